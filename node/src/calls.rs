@@ -4,6 +4,7 @@
 //! authorized ([`grants`]) and goes to a node ([`node_selection`]), perhaps again ([`retry`], [`repeated_calls`]). There
 //! it comes in by [`inbound_calls`]. A [`Node`] is all that this takes.
 
+mod backend_health;
 mod backends;
 pub(crate) mod brokers;
 mod call_executor;
@@ -25,6 +26,7 @@ pub(crate) mod messenger;
 mod node;
 mod node_selection;
 mod operator_calls;
+mod outage;
 mod peer_calls;
 mod questions;
 mod repeated_calls;
@@ -38,6 +40,7 @@ mod sleeping;
 mod spans;
 mod traced_store;
 
+pub(crate) use backend_health::check_backends;
 pub(crate) use call_stats::{CallStats, ComponentCalls, LastFailure};
 pub(crate) use commands::{COMMAND, CommandLine, CommandStart, MAX_STDIN, RUN};
 pub(crate) use host_services::NodeHostServices;

@@ -15,15 +15,13 @@ use wattle_contracts::record::{App, Backend, ProviderKind, ProviderSpec, Version
 use wattle_mesh::core::links::Target as Link;
 use wattle_mesh::net::Reply;
 
+use super::backend_health::in_time;
 use super::node::Node;
 use super::node_selection::not_running;
 use super::retry::RetryableCall;
 use crate::apps::{DesiredState, Target, values_digest};
 use crate::providers::backends::{Kind, MadeOf, Service, Settings, Store};
 use crate::providers::keyvalue;
-
-/// Who declares a provider waits so long for its back end to answer.
-const BACKEND_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
     /// Does what `request` says on the back end of `provider`, from this node.
@@ -172,10 +170,7 @@ impl Node {
         let asked = backends.map(|(name, backend)| async move {
             let provider = ComponentId::new(app.name.clone(), name.clone());
             let answer = async { self.open_backend(&provider, backend).await?.check().await };
-            let answer = tokio::time::timeout(BACKEND_CHECK_TIMEOUT, answer).await;
-            let answer = answer
-                .unwrap_or_else(|_| Err(format!("no answer within {BACKEND_CHECK_TIMEOUT:?}")));
-            answer.err().map(|why| format!("provider `{name}`: {why}"))
+            in_time(answer).await.err().map(|why| format!("provider `{name}`: {why}"))
         });
         join_all(asked).await.into_iter().flatten().collect()
     }

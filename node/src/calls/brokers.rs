@@ -13,8 +13,8 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::trust::UnixMillis;
 
 pub(crate) use self::sessions::run;
+use super::outage::Outage;
 use crate::providers::messaging::Broker;
-use crate::timestamp::rfc3339;
 
 /// How this node is doing with the brokers that it is to be connected to, by provider.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(crate) struct Brokers {
 
 enum State {
     Connected(Arc<dyn Broker>),
-    Away { since: UnixMillis, why: String },
+    Away(Outage),
 }
 
 impl Brokers {
@@ -32,7 +32,7 @@ impl Brokers {
     pub(super) fn connected(&self, provider: &ComponentId) -> Option<Arc<dyn Broker>> {
         match self.locked().get(provider)? {
             State::Connected(broker) => Some(Arc::clone(broker)),
-            State::Away { .. } => None,
+            State::Away(_) => None,
         }
     }
 
@@ -41,9 +41,7 @@ impl Brokers {
         let states = self.locked();
         let away = states.iter().filter_map(|(provider, state)| match state {
             State::Connected(_) => None,
-            State::Away { since, why } => {
-                Some((provider.clone(), format!("away since {}: {why}", rfc3339(since.0))))
-            }
+            State::Away(outage) => Some((provider.clone(), outage.to_string())),
         });
         away.collect()
     }
@@ -60,13 +58,14 @@ impl Brokers {
     /// Notes that there is no connection. Returns whether that, or its reason, is news.
     fn note_away(&self, provider: &ComponentId, now: UnixMillis, why: String) -> bool {
         let mut states = self.locked();
-        let since = match states.get(provider) {
-            Some(State::Away { why: before, .. }) if *before == why => return false,
-            Some(State::Away { since, .. }) => *since,
-            Some(State::Connected(_)) | None => now,
+        let known = match states.get(provider) {
+            Some(State::Away(outage)) => Some(outage),
+            Some(State::Connected(_)) | None => None,
         };
-        states.insert(provider.clone(), State::Away { since, why });
-        true
+        let outage = Outage::after(known, now, why);
+        let is_news = known != Some(&outage);
+        states.insert(provider.clone(), State::Away(outage));
+        is_news
     }
 
     /// Forgets a provider for which another node is connected. Returns whether there was anything to forget.

@@ -18,6 +18,7 @@ use wattle_mesh::core::routing::carries;
 use wattle_mesh::net::{Mesh, Messenger, Records};
 use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
+use super::backend_health::BackendHealth;
 use super::brokers::Brokers;
 use super::call_executor::CallExecutor;
 use super::grants::Grants;
@@ -60,6 +61,7 @@ pub(crate) struct Node {
     keyvalue: KeyValueTables,
     http_client: HttpClient,
     backends: Backends,
+    backend_health: BackendHealth,
     processes: Processes,
     brokers: Brokers,
     transactions: Transactions,
@@ -169,6 +171,7 @@ impl Node {
             keyvalue: KeyValueTables::new(database.clone()),
             http_client: HttpClient::new()?,
             backends: Backends::default(),
+            backend_health: BackendHealth::default(),
             processes: Processes::new(process_publishers, data_dir.processes(as_own_users())),
             brokers: Brokers::default(),
             transactions: Transactions::default(),
@@ -278,6 +281,10 @@ impl Node {
     /// Back ends of providers that this node has open.
     pub(crate) fn backends(&self) -> &Backends {
         &self.backends
+    }
+
+    pub(crate) fn backend_health(&self) -> &BackendHealth {
+        &self.backend_health
     }
 
     /// Providers that are processes on this node.

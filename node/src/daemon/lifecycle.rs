@@ -30,7 +30,7 @@ use super::systemd;
 use crate::api;
 use crate::apps::ValueSources;
 use crate::audit::{self, Audit, Folder};
-use crate::calls::{Node, NodeService, NodeSettings, brokers, messenger};
+use crate::calls::{Node, NodeService, NodeSettings, brokers, check_backends, messenger};
 use crate::data_dir::{self, DataDir, DataDirLock, Release};
 use crate::deploy::prefetch;
 use crate::exporters::{Exporter, MetricsPage, OtlpSettings};
@@ -189,6 +189,7 @@ pub(crate) async fn run(work: Handle, options: UpOptions, ready: impl FnOnce()) 
     tasks.spawn(scheduler::follow_records(Arc::clone(&node), mesh.clone(), stop.clone()));
     tasks.spawn(scheduler::run(Arc::clone(&node), mesh.clone(), stop.clone()));
     tasks.spawn(scheduler::follow_values(Arc::clone(&node), stop.clone()));
+    tasks.spawn(check_backends(Arc::clone(&node), stop.clone()));
     tasks.spawn(updates::run(Arc::clone(&node), mesh.clone(), stop.clone()));
     tasks.spawn(prefetch(Arc::clone(&node), mesh.clone(), stop.clone()));
     tasks.spawn(look_after_stores(Arc::clone(&node), stop.clone()));

@@ -270,6 +270,13 @@ impl Backends {
         self.locked().retain(|provider, _| is_declared(provider));
     }
 
+    /// Those that need a health check. A broker's session notices by itself that it is lost.
+    pub(crate) fn checkable(&self) -> Vec<(ComponentId, Service)> {
+        let open = self.locked();
+        let all = open.iter().filter(|(_, open)| !matches!(open.service, Service::Messaging(_)));
+        all.map(|(provider, open)| (provider.clone(), open.service.clone())).collect()
+    }
+
     /// Those that were made of values of this node, and of which.
     pub(crate) fn made_of_values(&self) -> Vec<(ComponentId, MadeOf)> {
         let open = self.locked();

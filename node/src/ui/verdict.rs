@@ -168,6 +168,12 @@ fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
     // What does not run at all comes first.
     found.sort_by_key(|(runs, _)| *runs);
     let mut notices: Vec<Notice> = found.into_iter().map(|(_, notice)| notice).collect();
+    for provider in state.apps.apps.iter().flat_map(|app| &app.providers) {
+        if let Some((node, why)) = provider.failing.first_key_value() {
+            let text = format!("{} does not answer {}: {why}", provider.id, name(node));
+            notices.push(Notice { text, app: Some(provider.id.app.clone()), node: None });
+        }
+    }
     let reached = Reached::of(&state.nodes.nodes);
     for node in &state.nodes.nodes {
         let (id, called) = (node.id, name(&node.id));
@@ -303,6 +309,21 @@ pub(super) mod tests {
         assert_eq!(verdict(&bound).1, "The app shop serves. Any one machine may fail, except c.");
         let said = MeshState { survival: Some("Any two machines may fail.".into()), ..bound };
         assert_eq!(verdict(&said).1, "The app shop serves. Any two machines may fail.");
+    }
+
+    #[test]
+    fn a_back_end_that_is_away_needs_attention() {
+        let failing = json!({ id(1).to_string(): "away since noon: refused" });
+        let store =
+            json!({"id": "shop/carts", "contract": "wasi:keyvalue", "on": {}, "failing": failing});
+        let basket = component("shop/basket", 1, &[id(1)], &json!({}));
+        let state = state(&[node(1, "a", "alive")], &[("shop", vec![basket], vec![store])]);
+        let verdict = Verdict::of(&state, &called(&state.nodes.nodes));
+        assert_eq!(verdict.level, Level::Attention);
+        assert_eq!(
+            verdict.notices[0].text,
+            "shop/carts does not answer a: away since noon: refused"
+        );
     }
 
     #[test]

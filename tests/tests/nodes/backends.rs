@@ -90,9 +90,25 @@ async fn a_component_counts_in_redis_as_in_a_store_of_the_mesh() {
     assert_eq!(redis.ask(&["SET", key, "40"]), "OK");
     assert_eq!(get(http, "a", "/").await.number(), 41);
 
+    // Every node says that it is away, since when, and who has seen that.
+    redis.process.kill();
+    let apps = async || compute.verb(["apps"]).await.ok();
+    eventually("Redis is shown as away", PATIENCE, async || {
+        let status = compute.verb(["status", "counter"]).await.ok();
+        let is_told = status.contains("away since 2")
+            && status.contains(&uplink.id()[uplink.id().len() - 8..]);
+        holds(is_told && apps().await.contains("away"), status)
+    })
+    .await;
     redis.restart();
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(served(http, "a", "/peek").await.number(), 41);
+
+    eventually("Redis is shown as back", PATIENCE, async || {
+        let apps = apps().await;
+        holds(!apps.contains("away"), apps)
+    })
+    .await;
 
     // The history tells of it as of any app.
     let history: Value = uplink.verb(["history", "app/counter", "--json"]).await.json();
