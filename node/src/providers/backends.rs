@@ -320,6 +320,8 @@ mod broker_conformance;
 ))]
 mod conformance;
 #[cfg(test)]
+mod conformance_table;
+#[cfg(test)]
 #[cfg(any(feature = "onnx", feature = "openai"))]
 mod inference_conformance;
 #[cfg(test)]

@@ -140,11 +140,26 @@ pub(super) async fn conforms(containers: &dyn Containers, name: &str) {
     say("photos", Op::ObjectInfo("a/b".into())).await.unwrap_err();
     assert_eq!(say("photos", Op::Clear).await.unwrap(), Done, "{name}");
     assert!(names(containers, "photos").await.is_empty(), "{name}");
-    write(containers, "last", data(1)).await.unwrap();
+    let differences = differences(containers).await;
     for container in ["photos", "photos", "photos-2"] {
         assert_eq!(say(container, Op::DeleteContainer).await.unwrap(), Done, "{name}");
         assert_eq!(say(container, Op::ContainerExists).await.unwrap(), Exists(false), "{name}");
     }
+    conformance_table::passed("wasi:blobstore", name, &differences);
+}
+
+/// How a container answers where back ends may differ. It has objects afterwards.
+async fn differences(containers: &dyn Containers) -> [&'static str; 2] {
+    for number in (0..50).rev() {
+        write(containers, &format!("{number:02}"), data(1)).await.unwrap();
+    }
+    let made = ask(containers, "photos", Op::ContainerInfo).await.unwrap();
+    let listed = ask(containers, "photos", Op::ListObjects(None)).await.unwrap();
+    let is_sorted = matches!(listed, Objects(names, _) if names.is_sorted());
+    [
+        if made == Container(0) { "0" } else { "known" },
+        if is_sorted { "by name" } else { "not by name" },
+    ]
 }
 
 async fn ranges(containers: &dyn Containers, name: &str) {

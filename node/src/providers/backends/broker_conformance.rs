@@ -144,7 +144,7 @@ fn message(subject: &str, body: &[u8], sequence: Option<u64>) -> Outgoing {
 }
 
 /// `ours` is one provider's, `other` another program's. Both may do everything.
-async fn conforms(server: &mut Server, ours: Arc<dyn Broker>, other: Arc<dyn Broker>) {
+async fn conforms(name: &str, server: &mut Server, ours: Arc<dyn Broker>, other: Arc<dyn Broker>) {
     let patterns = ["orders.*.placed", "stock.>"];
     let mut connected = Connected::new(&ours, "wattle_test", &patterns).await;
     let others = Connected::new(&other, "wattle_other", &[]).await;
@@ -192,4 +192,5 @@ async fn conforms(server: &mut Server, ours: Arc<dyn Broker>, other: Arc<dyn Bro
     ours.publish(message("stock.a", b"again", Some(9))).await.unwrap();
     // What a killed server had not written down of the acknowledgements, it sends again.
     while connected.next().await.1 != "again" {}
+    conformance_table::passed(MESSAGING, name, &[]);
 }

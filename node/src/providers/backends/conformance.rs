@@ -175,6 +175,26 @@ impl Tested {
         );
         assert_eq!(self.ask("long", Op::Get(key.clone())).await, KeyValueReply::Value(value));
         assert_eq!(self.keys("long").await, [key], "{name}");
+        conformance_table::passed(KEY_VALUE, name, &self.differences().await);
+    }
+
+    /// How it answers where stores may differ. It is left as it was.
+    async fn differences(&self) -> [&'static str; 3] {
+        let taken = async |operation| match self.ask("odd", operation).await {
+            KeyValueReply::Failed(_) => "an error",
+            _ => "taken",
+        };
+        let keys: Vec<String> = (0..50).rev().map(|number| format!("{number:02}")).collect();
+        taken(Op::SetMany(keys.iter().map(|key| (key.clone(), vec![1])).collect())).await;
+        let listed = self.ask("odd", Op::ListKeys(None)).await;
+        let is_sorted = matches!(listed, KeyValueReply::Keys(keys, _) if keys.is_sorted());
+        let found = [
+            taken(Op::Set(long_key(KeyValueRequest::MAX_KEY), vec![1])).await,
+            taken(Op::Increment("n".into(), 1 << 63)).await,
+            if is_sorted { "by key" } else { "not by key" },
+        ];
+        self.is_cleared_by_pages("odd").await;
+        found
     }
 
     /// Each page is deleted before the next one is asked for, and no key is left.
@@ -246,5 +266,5 @@ pub(super) fn left_out(why: &str) {
 async fn the_embedded_store_answers_as_every_store_does() {
     let folder = tempfile::tempdir().unwrap();
     let tables = KeyValueTables::new(Database::open(&folder.path().join("db")).unwrap());
-    Tested::Embedded(tables, "shop/carts".parse().unwrap()).conforms("embedded").await;
+    Tested::Embedded(tables, "shop/carts".parse().unwrap()).conforms("`embedded`").await;
 }

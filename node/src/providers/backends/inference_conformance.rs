@@ -49,7 +49,7 @@ pub(super) fn cosine(one: &[f32], other: &[f32]) -> f32 {
 }
 
 /// Holds `models` to all that a back end must do, as far as it can, by the names of those that can.
-pub(super) async fn conforms(models: &dyn Models, can: &[(Can, &str)]) {
+pub(super) async fn conforms(backend: &str, models: &dyn Models, can: &[(Can, &str)]) {
     let requests = [
         (Can::Embed, Request::Embed(texts(&["a"]))),
         (Can::Classify, Request::Classify(texts(&["good"]))),
@@ -76,6 +76,9 @@ pub(super) async fn conforms(models: &dyn Models, can: &[(Can, &str)]) {
             Can::Generate => generates(models).await,
         }
     }
+    let does = |what| if can.iter().any(|(can, _)| *can == what) { "yes" } else { "`unsupported`" };
+    let differences = [Can::Embed, Can::Classify, Can::Generate].map(does);
+    conformance_table::passed(INFERENCE, backend, &differences);
 }
 
 async fn embeds(models: &dyn Models) {

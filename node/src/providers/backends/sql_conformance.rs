@@ -142,6 +142,25 @@ pub(super) async fn conforms(databases: &dyn Databases, name: &str) {
         assert_eq!(reply, expected, "{what}");
     }
     transactions(databases, name).await;
+    let differences = differences(databases).await;
+    conformance_table::passed("wattle:sql", name, &differences.each_ref().map(String::as_str));
+}
+
+/// How they answer where back ends may differ.
+async fn differences(databases: &dyn Databases) -> [String; 3] {
+    let said = async |statement| match databases.run(DEFAULT, statement).await.unwrap() {
+        SqlReply::Rows(SqlRows { columns, rows, .. }) => match rows.first() {
+            Some(row) => format!("`{:?}`", row[0]).to_lowercase(),
+            None => if columns.is_empty() { "none" } else { "known" }.to_owned(),
+        },
+        SqlReply::Changed(count) => count.to_string(),
+        other => panic!("{other:?}"),
+    };
+    [
+        said(query("SELECT 1 = 1", &[])).await,
+        said(query("SELECT id FROM goods WHERE id < 0", &[])).await,
+        said(execute("SELECT 1", &[])).await,
+    ]
 }
 
 async fn transactions(databases: &dyn Databases, name: &str) {
@@ -172,7 +191,7 @@ async fn transactions(databases: &dyn Databases, name: &str) {
 async fn sqlite_answers_as_every_sql_database_does() {
     let folder = tempfile::tempdir().unwrap();
     let databases = databases(&sqlite::KIND, folder.path(), &Settings::new());
-    conforms(&*databases, "sqlite").await;
+    conforms(&*databases, "`sqlite`").await;
     let refused = databases.run("../default", query("SELECT 1", &[])).await.unwrap_err();
     assert_eq!(refused.kind, Refused);
 }

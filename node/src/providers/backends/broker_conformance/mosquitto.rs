@@ -32,7 +32,7 @@ async fn an_mqtt_broker_serves_as_every_broker_does() {
     answers(&*ours).await;
     let why = open("wrong").check().await.unwrap_err();
     assert!(why.contains("127.0.0.1") && !why.contains("wrong"), "{why}");
-    conforms(&mut server, ours, open("secret")).await;
+    conforms("`mqtt`: Mosquitto", &mut server, ours, open("secret")).await;
 }
 
 #[tokio::test]

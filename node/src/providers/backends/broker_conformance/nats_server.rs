@@ -52,7 +52,7 @@ async fn nats_serves_as_every_broker_does() {
     let nowhere = other.publish(message("prices.a", b"1", Some(100))).await;
     assert!(matches!(nowhere, Err(NotPublished::Refused(_))), "{nowhere:?}");
     publisher.close().await;
-    conforms(&mut server, ours, other).await;
+    conforms("`nats`", &mut server, ours, other).await;
 }
 
 #[tokio::test]

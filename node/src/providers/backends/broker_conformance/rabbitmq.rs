@@ -96,5 +96,5 @@ async fn rabbitmq_serves_as_every_broker_does() {
     changed.close().await;
     publisher.close().await;
 
-    conforms(&mut rabbitmq.server, ours, other).await;
+    conforms("`amqp`: RabbitMQ", &mut rabbitmq.server, ours, other).await;
 }

@@ -106,7 +106,7 @@ async fn a_component_answers_as_every_store_does() {
         let actor = Actor::new(&component, config, Arc::new(Host(behind.clone()))).unwrap();
         let store = Arc::new(ComponentStore { actor, behind: behind.clone() });
         let tested = Tested::Backend(store);
-        tested.conforms(&format!("a component with {reuse} calls for each instance")).await;
+        tested.conforms(&format!("a component: `cache`, `reuse = {reuse}`")).await;
         for bucket in ["b", "a/b: é%2F", "long"] {
             let keys = tested.keys(bucket).await;
             assert_eq!(tested.ask(bucket, Op::DeleteMany(keys)).await, KeyValueReply::Done);

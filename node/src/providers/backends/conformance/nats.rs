@@ -26,7 +26,7 @@ async fn nats_answers_as_every_store_does() {
     let why = open("wrong", "carts").check().await.unwrap_err();
     assert!(why.contains("127.0.0.1") && !why.contains("wrong"), "{why}");
     let nats = Tested::Backend(nats);
-    nats.conforms_with_keys_of(LONGEST, "nats").await;
+    nats.conforms_with_keys_of(LONGEST, "`nats`").await;
 
     for (operation, part) in [
         (Op::Set("a".into(), vec![0; 100_000]), "max_payload"),

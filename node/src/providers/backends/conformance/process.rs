@@ -53,7 +53,7 @@ async fn a_process_answers_as_every_store_does_and_keeps_its_files() {
     let store = processes.start(program(EXAMPLE, &logged));
     store.check().await.unwrap_or_else(|why| panic!("{why}: {:?}", logged.lock().unwrap()));
     let tested = Tested::Backend(store);
-    tested.conforms("a process").await;
+    tested.conforms("a process: `store.py`").await;
 
     // The next one of the same provider waits for the end of this one, and finds what it has written.
     let next = Tested::Backend(processes.start(program(EXAMPLE, &logged)));

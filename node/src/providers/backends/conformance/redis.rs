@@ -59,7 +59,7 @@ async fn redis_answers_as_every_store_does() {
     };
     let redis = server.store(&[]);
     answers(&*redis).await;
-    Tested::Backend(redis).conforms("redis").await;
+    Tested::Backend(redis).conforms("`redis`").await;
 
     let why = server.store(&[("password", "wrong")]).check().await.unwrap_err();
     assert!(why.contains("127.0.0.1") && !why.contains("wrong"), "{why}");

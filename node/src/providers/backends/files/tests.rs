@@ -9,7 +9,7 @@ async fn files_answer_as_every_blob_store_does() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("shop/photos");
     let containers = containers(&KIND, &root, &Settings::new());
-    conforms(&*containers, "files").await;
+    conforms(&*containers, "`files`").await;
     assert!(names_in(&root.join(DRAFTS)).unwrap().is_empty(), "nothing is left behind");
 }
 

@@ -33,7 +33,7 @@ async fn a_published_model_embeds_texts_as_its_authors_do() {
         return;
     };
     let onnx = models(&KIND, &settings(&folder));
-    conforms(&*onnx, &[(Can::Embed, "all-minilm-l6-v2")]).await;
+    conforms("`onnx`: all-MiniLM-L6-v2", &*onnx, &[(Can::Embed, "all-minilm-l6-v2")]).await;
     // By ONNX Runtime, with the tokenizer and the pooling that the model's page describes.
     let found = embed(
         &*onnx,
@@ -58,12 +58,13 @@ async fn a_model_with_labels_classifies_texts() {
     write_classifier(folder.path());
     let onnx = models(&KIND, &settings(folder.path()));
     let name = folder.path().file_name().unwrap().to_str().unwrap();
-    conforms(&*onnx, &[(Can::Classify, name)]).await;
+    conforms("`onnx`: a classifier", &*onnx, &[(Can::Classify, name)]).await;
     // The same, as it comes with an app.
     let packed = pack(folder.path());
     let mut signed = settings(&packed);
     signed.insert("name".into(), "small".into());
-    conforms(&*models(&KIND, &signed), &[(Can::Classify, "small")]).await;
+    conforms("`onnx`: a classifier, signed", &*models(&KIND, &signed), &[(Can::Classify, "small")])
+        .await;
     fs::write(&packed, b"x").unwrap();
     assert!(models(&KIND, &signed).check().await.unwrap_err().contains("damaged"));
 

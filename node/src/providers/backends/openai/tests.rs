@@ -19,7 +19,8 @@ fn settings(url: &str, key: &str, model: &str) -> Settings {
 async fn a_server_of_openais_protocol_answers_as_every_model_does() {
     let server = server::start().await;
     let models = opened(&KIND, &settings(&server.url, KEY, "parrot"));
-    conforms(&*models, &[(Can::Embed, "words"), (Can::Generate, "parrot")]).await;
+    conforms("`openai`: a mock", &*models, &[(Can::Embed, "words"), (Can::Generate, "parrot")])
+        .await;
 }
 
 #[tokio::test]

@@ -41,7 +41,7 @@ fn set(key: &str, value: &str) -> Op {
 async fn postgresql_answers_as_every_store_does() {
     let Some(server) = TestServer::start().await else { return };
     let postgres = server.store(&[]);
-    Tested::Backend(Arc::clone(&postgres)).conforms("postgres").await;
+    Tested::Backend(Arc::clone(&postgres)).conforms("`postgres`").await;
 
     // Numbers have 64 bits, as in the embedded store.
     let largest = u64::MAX.to_string();
@@ -90,7 +90,7 @@ async fn a_pooler_may_give_each_statement_another_connection() {
     let url = format!("postgres://wattle@127.0.0.1:{}/postgres", pooler.port);
     let pooled = server.store(&[(URL, &url)]);
     answers(&*pooled).await;
-    Tested::Backend(Arc::clone(&pooled)).conforms("postgres behind pgbouncer").await;
+    Tested::Backend(Arc::clone(&pooled)).conforms("`postgres`, behind PgBouncer").await;
     let done = join_all((0..40).map(|_| ask(&*pooled, Op::Increment("n".into(), 1)))).await;
     assert!(done.contains(&KeyValueReply::Number(47)), "{done:?}");
 }
@@ -208,7 +208,7 @@ async fn who_may_not_come_in_or_make_the_table_learns_what_to_do() {
     assert!(why.contains("needs SELECT, INSERT"), "{why}");
     let grant = "GRANT SELECT, INSERT, UPDATE, DELETE ON s.carts TO shop";
     client.batch_execute(grant).await.unwrap();
-    Tested::Backend(shop).conforms("a table of somebody else's").await;
+    Tested::Backend(shop).conforms("`postgres`, in another user's table").await;
 }
 
 #[tokio::test]

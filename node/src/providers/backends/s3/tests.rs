@@ -24,14 +24,14 @@ fn opened(server: &TestServer<Kept>, more: &[(&str, &str)]) -> Arc<dyn Container
 #[tokio::test]
 async fn s3_answers_as_every_blob_store_does_with_buckets_and_within_one() {
     let server = server::start().await;
-    conforms(&*opened(&server, &[]), "buckets").await;
+    conforms(&*opened(&server, &[]), "`s3`: a mock, a bucket for each container").await;
     assert!(server.kept.lock().unwrap().buckets.is_empty(), "they were made and are gone");
 
     let shared = opened(&server, &[("bucket", "shop")]);
     assert!(shared.check().await.unwrap_err().contains("NoSuchBucket"));
     server.kept.lock().unwrap().buckets.insert("shop".into(), Default::default());
     shared.check().await.unwrap();
-    conforms(&*shared, "within one").await;
+    conforms(&*shared, "`s3`: a mock, all in one bucket").await;
     assert!(server.kept.lock().unwrap().buckets["shop"].is_empty());
 }
 

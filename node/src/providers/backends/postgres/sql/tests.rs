@@ -22,7 +22,7 @@ async fn postgresql_answers_as_every_sql_database_does() {
     let Some(mut server) = TestServer::start().await else { return };
     let databases = server.databases(&[("connections", "2")]);
     databases.check().await.unwrap();
-    conforms(&*databases, "postgres").await;
+    conforms(&*databases, "`postgres`").await;
     values(&*databases).await;
     connections(&*databases).await;
 
