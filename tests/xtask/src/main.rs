@@ -3,6 +3,7 @@
 mod bench;
 mod check;
 mod command;
+mod conda_package;
 mod fuzz;
 mod guests;
 mod models;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
+use crate::conda_package;
 use crate::models;
 use crate::packages;
 use crate::python_package;
@@ -58,6 +59,7 @@ pub(crate) fn run() -> Result<()> {
     models::download()?;
     GO.install()?;
     COLLECTOR.install_if_possible();
+    install_s3_if_possible();
     Ok(())
 }
 
@@ -70,6 +72,7 @@ pub(crate) fn for_tests() {
     }
     GO.install_if_possible();
     COLLECTOR.install_if_possible();
+    install_s3_if_possible();
 }
 
 /// What benchmarks use, as far as it can be had.
@@ -94,6 +97,16 @@ impl PythonProgram {
             let package = self.package;
             eprintln!("warning: {error:#}. What needs {package} is left out, and says so.");
         }
+    }
+}
+
+/// A server of S3, which Debian has none of. Without `micromamba`, the tests have their mock alone.
+fn install_s3_if_possible() {
+    if is_there("garage") || !is_there("micromamba") {
+        return;
+    }
+    if let Err(error) = conda_package::install("garage", "2.2.0") {
+        eprintln!("warning: {error:#}. What needs garage is left out, and says so.");
     }
 }
 

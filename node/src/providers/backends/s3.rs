@@ -296,7 +296,7 @@ impl Containers for S3 {
             // A bucket of this name may be missing, or be somebody else's: then the keys are right.
             let place = self.places.of("wattle")?;
             let is_fine = |failure: &Failure| {
-                !self.places.are_shared() && (is_missing(failure) || failure.code == "AccessDenied")
+                !self.places.are_shared() && (is_missing(failure) || is_anothers(failure))
             };
             match self.keys(&place, None, 1).await {
                 Err(failure) if is_fine(&failure) => Ok(()),
@@ -306,6 +306,15 @@ impl Containers for S3 {
     }
 }
 
+/// Whether a bucket is refused to keys that are right. Garage has the same code for wrong ones, with other words.
+fn is_anothers(failure: &Failure) -> bool {
+    let is_login =
+        ["Invalid signature", "No such key"].iter().any(|words| failure.why.contains(words));
+    failure.code == "AccessDenied" && !is_login
+}
+
+#[cfg(test)]
+mod garage;
 #[cfg(test)]
 mod server;
 #[cfg(test)]
