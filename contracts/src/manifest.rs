@@ -73,6 +73,8 @@ pub struct ManifestComponent {
     /// Signed components that it is composed with, relative to the manifest's folder: each gives it what it imports and nodes
     /// don't serve.
     pub adapters: Vec<PathBuf>,
+    /// The folder whose files it may read, relative to the manifest's folder. They travel as its last adapter.
+    pub files: Option<PathBuf>,
     /// On how many nodes. Where that follows the load, the number for versions that know no ranges.
     pub replicas: u32,
     /// Between which numbers it follows the load.

@@ -25,7 +25,7 @@ use wattle_contracts::record::LimitSpec;
 pub use self::command::{Command, CommandEvent};
 pub(crate) use self::exports::Export;
 use self::exports::Exports;
-use self::http::Handler;
+use self::http::{Handler, SpinRoutes};
 use self::instances::{Instances, Seat};
 pub use self::latency::LatencyHistogram;
 pub(crate) use self::shared::Shared;
@@ -57,6 +57,7 @@ pub struct Actor {
     instances: Arc<Instances>,
     /// Where it takes HTTP requests.
     handler: Option<Handler>,
+    spin_routes: Option<SpinRoutes>,
 }
 
 impl Actor {
@@ -77,10 +78,11 @@ impl Actor {
         let exports = Exports::of(component);
         let handler = Handler::of(&exports, &instances)
             .map_err(|error| BindError::Engine { id: id.clone(), error })?;
-        let shared = Arc::new(Shared::new(id, config, limits, host_services));
+        let spin_routes = SpinRoutes::of(&config);
+        let shared = Arc::new(Shared::new(id, config, component.files(), limits, host_services));
         let component = component.clone();
         let instances = Arc::new(Instances::new(instances, component.engine().clone()));
-        Ok(Arc::new(Self { shared, component, exports, instances, handler }))
+        Ok(Arc::new(Self { shared, component, exports, instances, handler, spin_routes }))
     }
 
     /// Its name in the mesh.

@@ -6,6 +6,7 @@
 //! own, before the older one in [`BUILT_IN`].
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use wattle_contracts::id::{ContractId, Digest};
 
@@ -44,7 +45,7 @@ macro_rules! with_memory {
 }
 
 /// All that were ever released, of those with the same exports the newest first.
-const BUILT_IN: [BuiltIn; 8] = [
+const BUILT_IN: [BuiltIn; 9] = [
     BuiltIn {
         digest: "31d2afa4f90a11dafcc56c64960b3fb34ca77922f44b3a4b7b6b02eb00d073e3",
         exports: &[
@@ -70,6 +71,26 @@ const BUILT_IN: [BuiltIn; 8] = [
         exports: &["fermyon:spin/key-value@2.0.0", "fermyon:spin/variables@2.0.0"],
         calls: &[],
         text: include_str!("adapters/fermyon-spin.wat"),
+    },
+    BuiltIn {
+        digest: "22ca0d17e53eebc213b54748042ccf8ea28ac2fdd91215614c4cd3fb2ebb653f",
+        exports: &[
+            "fermyon:spin/llm@2.0.0",
+            "fermyon:spin/mqtt@2.0.0",
+            "fermyon:spin/postgres@2.0.0",
+            "fermyon:spin/redis@2.0.0",
+            "fermyon:spin/sqlite@2.0.0",
+        ],
+        calls: &[],
+        text: with_memory!(
+            "sql.wat",
+            "spin-sqlite.wat",
+            "spin-postgres.wat",
+            "spin-llm.wat",
+            "spin-messages.wat",
+            "spin-redis.wat",
+            "spin-mqtt.wat"
+        ),
     },
     BuiltIn {
         digest: "2b9e054ee73a63400eff17fb7114a573e1c7a943edc280721f1148d70ffa7012",
@@ -117,9 +138,9 @@ const BUILT_IN: [BuiltIn; 8] = [
 
 /// What nodes have nothing like, and what to do instead.
 const WITHOUT_MATCH: [(&str, &str); 3] = [
-    ("fermyon:spin/mqtt", "publish with `wattle:messaging/producer`"),
     ("fermyon:spin/mysql", "use `fermyon:spin/postgres` or `fermyon:spin/sqlite`"),
-    ("fermyon:spin/redis", "use `fermyon:spin/key-value`, whose provider may have Redis behind it"),
+    ("spin:postgres/postgres", "use `fermyon:spin/postgres`, which is `spin_sdk::pg`"),
+    ("spin:sqlite/sqlite", "use `fermyon:spin/sqlite`, which is `spin_sdk::sqlite`"),
 ];
 
 impl Adapter {
@@ -167,11 +188,12 @@ impl BuiltIn {
 
 /// The interfaces that components get through built-in adapters, for users.
 pub(crate) fn adapted() -> String {
-    BUILT_IN.iter().flat_map(|one| one.exports).copied().collect::<Vec<_>>().join(", ")
+    let all: BTreeSet<&str> = BUILT_IN.iter().flat_map(|one| one.exports).copied().collect();
+    Vec::from_iter(all).join(", ")
 }
 
 /// What to do instead of using a contract that nodes have nothing like.
-pub(crate) fn instead_of(contract: &ContractId) -> Option<&'static str> {
+pub fn instead_of(contract: &ContractId) -> Option<&'static str> {
     let name = contract.unversioned().to_string();
     WITHOUT_MATCH.iter().find(|(other, _)| *other == name).map(|(_, instead)| *instead)
 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use wasmtime::component::types::{ComponentFunc, ComponentItem};
+use wattle_contracts::artifact;
 use wattle_contracts::id::{ContractId, Digest};
 
 use crate::adapters::Adapter;
 use crate::engine::{Engine, EngineError, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
+use crate::files::Files;
 use crate::host::takes_requests;
 use crate::interface_names::InterfaceNames;
 use crate::value;
@@ -27,6 +29,7 @@ struct Inner {
     imports: Vec<Interface>,
     exports: Vec<Interface>,
     functions: Vec<Function>,
+    files: Option<Arc<Files>>,
 }
 
 /// An interface that a component imports or exports.
@@ -97,6 +100,9 @@ pub enum LoadError {
     /// The engine for its functions can't be started.
     #[error("the component has asynchronous functions: {0}")]
     Engine(EngineError),
+    /// What comes with it as its files is no folder.
+    #[error("the component's files can't be used: {0}")]
+    Files(String),
     /// It is damaged, or uses what this engine does not have.
     #[error("the component can't be compiled: {0:#}")]
     Invalid(wasmtime::Error),
@@ -113,7 +119,8 @@ impl Component {
     }
 
     /// The same of a component that is composed with adapters first: what it imports and exports is
-    /// what all of them together do. The caller has verified each adapter, too.
+    /// what all of them together do. The caller has verified each adapter, too. One of them may be
+    /// the component's files, which are signed and passed on as adapters are.
     pub fn load_adapted(
         engine: &Engine,
         digest: &Digest,
@@ -121,6 +128,8 @@ impl Component {
         adapters: &[Adapter],
     ) -> Result<Self, LoadError> {
         check_kind(bytes)?;
+        let (files, adapters) = files_among(adapters)?;
+        let adapters = adapters.as_slice();
         let engine = &engine.for_component(bytes, adapters)?;
         let refused = |names: InterfaceNames| {
             let interface = names.of_wasi_3().filter(|_| !cfg!(feature = "wasi-0-3"))?.to_owned();
@@ -155,7 +164,15 @@ impl Component {
             .collect();
         let (engine, digest) = (engine.clone(), *digest);
         Ok(Self {
-            inner: Arc::new(Inner { engine, digest, component, imports, exports, functions }),
+            inner: Arc::new(Inner {
+                engine,
+                digest,
+                component,
+                imports,
+                exports,
+                functions,
+                files,
+            }),
         })
     }
 
@@ -202,9 +219,28 @@ impl Component {
         &self.inner.engine
     }
 
+    pub(crate) fn files(&self) -> Option<Arc<Files>> {
+        self.inner.files.clone()
+    }
+
     pub(crate) fn wasmtime(&self) -> &wasmtime::component::Component {
         &self.inner.component
     }
+}
+
+/// The files of a component, and its adapters without them: other files need no other code.
+fn files_among(all: &[Adapter]) -> Result<(Option<Arc<Files>>, Vec<Adapter>), LoadError> {
+    let (mut files, mut adapters) = (None, Vec::new());
+    for one in all {
+        match artifact::files(&one.file) {
+            None => adapters.push(one.clone()),
+            Some(_) if files.is_some() => {
+                return Err(LoadError::Files("it has more than one folder of them".into()));
+            }
+            Some(found) => files = Some(Files::new(one.digest, &found).map_err(LoadError::Files)?),
+        }
+    }
+    Ok((files.map(Arc::new), adapters))
 }
 
 /// Tells the usual mistakes apart before the compiler sees them.

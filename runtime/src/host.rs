@@ -3,6 +3,7 @@
 mod blobstore;
 mod clock;
 mod config;
+mod filesystem;
 mod http;
 mod keyvalue;
 mod logging;
@@ -17,8 +18,7 @@ mod wasi_3;
 use wasmtime::component::{HasData, Linker, ResourceTable};
 use wasmtime_wasi::cli::{WasiCli, WasiCliView as _};
 use wasmtime_wasi::clocks::{WasiClocks, WasiClocksView as _};
-use wasmtime_wasi::filesystem::{WasiFilesystem, WasiFilesystemView as _};
-use wasmtime_wasi::p2::bindings::{self as wasi, cli, clocks, filesystem, io, random, sockets};
+use wasmtime_wasi::p2::bindings::{self as wasi, cli, clocks, io, random, sockets};
 use wasmtime_wasi::random::{WasiRandom, WasiRandomView as _};
 use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsView as _};
 use wasmtime_wasi_http::p2::bindings as wasi_http;
@@ -128,10 +128,8 @@ pub(crate) const INTERFACES: &[HostInterface] = interfaces! {
         |l| cli::terminal_stdout::add_to_linker::<_, WasiCli>(l, State::cli);
     "wasi:cli/terminal-stderr" WASI =>
         |l| cli::terminal_stderr::add_to_linker::<_, WasiCli>(l, State::cli);
-    "wasi:filesystem/types" WASI =>
-        |l| filesystem::types::add_to_linker::<_, WasiFilesystem>(l, State::filesystem);
-    "wasi:filesystem/preopens" WASI =>
-        |l| filesystem::preopens::add_to_linker::<_, WasiFilesystem>(l, State::filesystem);
+    "wasi:filesystem/types" WASI => filesystem::add_types;
+    "wasi:filesystem/preopens" WASI => filesystem::add_preopens;
     "wasi:sockets/network" WASI => |l| {
         let options = wasi::LinkOptions::default();
         sockets::network::add_to_linker::<_, WasiSockets>(l, &(&options).into(), State::sockets)

@@ -12,6 +12,7 @@ mod bind;
 mod component;
 mod deadline;
 mod engine;
+mod files;
 mod host;
 mod host_services;
 mod http_body;
@@ -26,7 +27,7 @@ pub mod value;
 pub use actor::{
     Actor, ActorConfig, CallStats, Command, CommandEvent, FailedCall, LatencyHistogram, Measures,
 };
-pub use adapters::Adapter;
+pub use adapters::{Adapter, instead_of};
 pub use bind::BindError;
 pub use component::{Component, Function, Interface, LoadError};
 pub use deadline::MovingDeadline;
@@ -34,6 +35,7 @@ pub use engine::{
     Allocator, CacheConfig, CompilerProcess, Engine, EngineConfig, EngineError, OUT_OF_MEMORY,
     free_memory, serve_compiler,
 };
+pub use files::pack_folder;
 pub use host::CommandEvents;
 pub use host_services::{
     BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpOutError,

@@ -15,6 +15,12 @@ impl ConfigName {
     /// The longest name, in bytes.
     pub const MAX: usize = 256;
 
+    /// What the names of those begin with that the component also has as environment variables, without it.
+    pub const ENVIRONMENT: &str = "env.";
+
+    /// The name of the routes of a component that was built for Spin, as Spin writes them, with spaces between them.
+    pub const SPIN_ROUTES: &str = "spin.routes";
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0

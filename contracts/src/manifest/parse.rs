@@ -88,6 +88,9 @@ fn component(at: Text<'_>, raw: &RawComponent) -> Result<ManifestComponent, Mani
     if let Some(adapter) = raw.adapters.iter().find(|adapter| adapter.get_ref().is_empty()) {
         return Err(at.error(adapter.span(), "expected the path of a signed adapter"));
     }
+    if let Some(files) = raw.files.as_ref().filter(|files| files.get_ref().is_empty()) {
+        return Err(at.error(files.span(), "expected the path of a folder, such as \"public\""));
+    }
     let (replicas, range) = replicas::replicas(at, raw)?;
     let (config, from_node) = values::values(at, raw)?;
     Ok(ManifestComponent {
@@ -96,6 +99,7 @@ fn component(at: Text<'_>, raw: &RawComponent) -> Result<ManifestComponent, Mani
         source: raw.source.as_ref().map(|source| source.get_ref().into()),
         build: raw.build.as_ref().map(|command| command.get_ref().clone()),
         adapters: raw.adapters.iter().map(|adapter| adapter.get_ref().into()).collect(),
+        files: raw.files.as_ref().map(|files| files.get_ref().into()),
         replicas,
         range,
         spread: raw.spread.as_ref().map(|key| label(at, key)).transpose()?,

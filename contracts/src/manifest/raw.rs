@@ -38,6 +38,7 @@ pub(super) struct RawComponent {
     pub(super) build: Option<Text>,
     #[serde(default)]
     pub(super) adapters: Vec<Text>,
+    pub(super) files: Option<Text>,
     pub(super) replicas: Option<Spanned<toml::Value>>,
     pub(super) scaling: Option<Spanned<RawScaling>>,
     pub(super) spread: Option<Text>,

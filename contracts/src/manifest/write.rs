@@ -66,6 +66,9 @@ impl Manifest {
                 let adapters = component.adapters.iter().map(|path| path.display());
                 writeln!(out, "adapters = {}", list(adapters))?;
             }
+            if let Some(files) = &component.files {
+                writeln!(out, "files = {}", quoted(&files.display().to_string()))?;
+            }
             replicas::write(out, component)?;
             labels(out, "on", &component.on)?;
             for line in values::lines(&component.config, &component.from_node) {
@@ -269,18 +272,20 @@ mod tests {
         });
         let source = option::of("(?s:.){1,12}".prop_map(Into::into));
         let build = option::of("[!-~](?s:.){0,12}");
-        let files = ("(?s:.){1,12}", source, build, vec("(?s:.){1,12}".prop_map(Into::into), 0..3));
+        let path = || "(?s:.){1,12}".prop_map(Into::into);
+        let files = ("(?s:.){1,12}", source, build, vec(path(), 0..3), option::of(path()));
         let place = (replicas(), option::of("(?s:.){1,9}"), some_labels());
         (files, place, (config, of_node), limits).prop_map(
             |(files, place, (config, from_node), (memory, time, concurrency, reuse))| {
                 let ((replicas, range), spread, on) = place;
-                let (wasm, source, build, adapters) = files;
+                let (wasm, source, build, adapters, files) = files;
                 ManifestComponent {
                     wasm: wasm.into(),
                     position: (0, 0),
                     source,
                     build,
                     adapters,
+                    files,
                     replicas,
                     range,
                     spread,

@@ -6,13 +6,14 @@ use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use tempfile::NamedTempFile;
 use wattle_contracts::artifact;
 use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_contracts::manifest::ModelFolder;
 use wattle_project::componentize;
+use wattle_runtime::pack_folder;
 
 use super::output::print;
 use crate::data_dir;
@@ -20,8 +21,8 @@ use crate::user_keys::usual_publisher_key;
 
 #[derive(Args)]
 pub(super) struct Sign {
-    /// The component, or a module for WASI preview 1, of which one is made; or the program of a provider or the folder of
-    /// a model, whose signature is written beside it.
+    /// The component, or a module for WASI preview 1, of which one is made; or the program of a provider, or a folder with
+    /// a model or with a component's files, whose signature is written beside it.
     file: PathBuf,
     /// The publisher's private key: `publisher.key` here, or else your own (`~/.config/wattle`).
     #[arg(long, value_name = "FILE", default_value_os_t = usual_publisher_key())]
@@ -66,18 +67,14 @@ impl Sign {
     }
 }
 
-/// What is in a file; of a folder, what a node needs of the model in it.
+/// What is in a file; of a folder, all files, or what a node needs of the model in it.
 fn contents(path: &Path) -> Result<Vec<u8>> {
     let read =
         |path: &Path| std::fs::read(path).with_context(|| format!("can't read {}", path.display()));
     if !path.is_dir() {
         return read(path);
     }
-    let graph = ModelFolder::GRAPHS.into_iter().find(|graph| path.join(graph).is_file());
-    let graph = graph.with_context(|| {
-        let names = ModelFolder::GRAPHS.join(", ");
-        format!("{} is a folder without a model: expected {names} in it", path.display())
-    })?;
+    let Some(graph) = graph_in(path) else { return Ok(pack_folder(path)?) };
     let data = ModelFolder::DATA.map(|end| format!("{graph}{end}"));
     let others = ModelFolder::FILES.map(str::to_owned).into_iter().chain(data);
     let is_needed = |file: &String| ModelFolder::FILES.iter().take(2).any(|name| name == file);
@@ -88,6 +85,11 @@ fn contents(path: &Path) -> Result<Vec<u8>> {
     });
     let files = files.collect::<Result<BTreeMap<_, _>>>()?;
     artifact::of_files(&files).with_context(|| format!("can't use {}", path.display()))
+}
+
+/// Where a folder has the graph of a model, if it has one.
+fn graph_in(folder: &Path) -> Option<&'static str> {
+    ModelFolder::GRAPHS.into_iter().find(|graph| folder.join(graph).is_file())
 }
 
 /// A program is signed in the form of a component.
@@ -159,6 +161,29 @@ pub(super) fn read(component: &Path) -> Result<Vec<u8>> {
     }
 }
 
+/// The same of the model of a provider.
+pub(super) fn read_model(path: &Path) -> Result<Vec<u8>> {
+    let (name, graphs) = (path.display(), ModelFolder::GRAPHS.join(", "));
+    ensure!(
+        !path.is_dir() || graph_in(path).is_some(),
+        "{name} is a folder without a model: expected {graphs} in it"
+    );
+    read(path)
+}
+
+/// The same of the files of a component.
+pub(super) fn read_files(path: &Path) -> Result<Vec<u8>> {
+    let name = path.display();
+    if let Some(graph) = graph_in(path) {
+        bail!(
+            "{name} has {graph} in it, and would be signed as a model: put that into another folder within it"
+        );
+    }
+    let file = read(path)?;
+    ensure!(artifact::files(&file).is_some(), "{name} is one file: expected a folder of files");
+    Ok(file)
+}
+
 /// The same of the program of a provider.
 pub(super) fn read_program(path: &Path) -> Result<Vec<u8>> {
     let file = read(path)?;
@@ -187,7 +212,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, name).unwrap();
         };
-        let why = contents(folder.path()).unwrap_err().to_string();
+        let why = read_model(folder.path()).unwrap_err().to_string();
         assert!(why.contains("without a model") && why.contains("model.onnx"), "{why}");
         let needed = ["config.json", "onnx/model.onnx", "onnx/model.onnx_data"];
         needed.iter().for_each(|name| write(name));
@@ -201,6 +226,8 @@ mod tests {
         assert!(files.iter().all(|(name, content)| name.as_bytes() == *content));
         let names: Vec<&str> = files.into_keys().collect();
         assert_eq!(names, [&needed[..], &["tokenizer.json"]].concat());
+        let why = read_files(folder.path()).unwrap_err().to_string();
+        assert!(why.contains("would be signed as a model"), "{why}");
         assert_eq!(beside(Path::new("models/small/")), Path::new("models/small.sig"));
     }
 

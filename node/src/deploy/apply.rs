@@ -313,6 +313,11 @@ impl Node {
                 if contract.unversioned().to_string() == http_message::OUTGOING {
                     continue;
                 }
+                if let Some(instead) = wattle_runtime::instead_of(contract) {
+                    return Err(format!(
+                        "it imports `{contract}`, which nodes don't serve: {instead}"
+                    ));
+                }
                 return Err(format!(
                     "it imports `{contract}`, and no [[link]] says where that goes; the app \
                      declares {}",

@@ -99,6 +99,7 @@ impl Draft {
             source: None,
             build: None,
             adapters: Vec::new(),
+            files: None,
             replicas: 1,
             range: None,
             spread: None,

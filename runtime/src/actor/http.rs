@@ -3,6 +3,7 @@
 mod handler;
 #[cfg(feature = "wasi-0-3")]
 mod service;
+mod spin_headers;
 mod whole;
 
 use std::future::Future;
@@ -12,7 +13,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::header::HOST;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderValue, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use tokio::sync::oneshot;
@@ -21,6 +22,7 @@ use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 
 pub(super) use self::handler::Handler;
+pub(super) use self::spin_headers::SpinRoutes;
 use super::{Actor, Shared};
 use crate::deadline::MovingDeadline;
 use crate::host::REQUEST_HANDLER;
@@ -39,8 +41,13 @@ impl Actor {
     pub async fn http(
         &self,
         context: CallContext,
-        request: Request<HttpBody>,
+        mut request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, CallError> {
+        if self.spin_routes.as_ref().is_some_and(|routes| !routes.tell(&mut request)) {
+            let mut response = Response::new(HttpBody::empty());
+            *response.status_mut() = StatusCode::NOT_FOUND;
+            return Ok(response);
+        }
         let trace = context.trace;
         let begun = self.begin(context, request)?;
         let response = self.answer(begun, trace).await;

@@ -10,6 +10,7 @@ use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 use wattle_contracts::id::ComponentId;
 
 use super::stats::CallCounter;
+use crate::files::Files;
 use crate::host_services::{HostServices, LogLevel};
 use crate::limits::Limits;
 
@@ -17,6 +18,7 @@ use crate::limits::Limits;
 pub(crate) struct Shared {
     pub(crate) id: ComponentId,
     pub(crate) config: BTreeMap<String, String>,
+    pub(crate) files: Option<Arc<Files>>,
     pub(crate) limits: Limits,
     pub(crate) host_services: Arc<dyn HostServices>,
     pub(super) in_flight: AtomicUsize,
@@ -37,6 +39,7 @@ impl Shared {
     pub(crate) fn new(
         id: ComponentId,
         config: BTreeMap<String, String>,
+        files: Option<Arc<Files>>,
         limits: Limits,
         host_services: Arc<dyn HostServices>,
     ) -> Self {
@@ -45,6 +48,7 @@ impl Shared {
         Self {
             id,
             config,
+            files,
             limits,
             host_services,
             in_flight: AtomicUsize::new(0),

@@ -1,5 +1,6 @@
 //! What one call has of WASI: clocks, randomness and standard streams.
 
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use rand_wasi::rngs::StdRng;
 use wasmtime_wasi::clocks::{HostMonotonicClock, HostWallClock};
 use wasmtime_wasi::p2::pipe::MemoryInputPipe;
 use wasmtime_wasi::{WasiCtx, WasiCtxBuilder};
+use wattle_contracts::id::ConfigName;
 
 use crate::actor::{Command, Shared};
 use crate::host::{CommandOutput, CurrentTrace, LogStream};
@@ -17,9 +19,12 @@ use crate::host_services::{ClockAndRandom, LogLevel};
 /// in no limit of its memory; but that is at once, so each thread has those of one call.
 const MAX_RANDOM_BYTES: u64 = 16 << 20;
 
-/// No arguments, environment, files or network; what it writes goes to the log.
+/// No arguments and no network; what it writes goes to the log.
 pub(super) fn for_call(actor: &Arc<Shared>, trace: &CurrentTrace) -> Box<WasiCtx> {
     let mut context = without_streams(actor);
+    for (name, value) in environment(actor) {
+        context.env(name, value);
+    }
     let stream = |level, name| LogStream::new(actor.clone(), trace.clone(), level, name);
     context.stdout(stream(LogLevel::Info, "stdout")).stderr(stream(LogLevel::Warn, "stderr"));
     Box::new(context.build())
@@ -33,6 +38,7 @@ pub(super) fn for_command(
     output: &CommandOutput,
 ) -> Box<WasiCtx> {
     let mut environment = actor.config.clone();
+    environment.extend(self::environment(actor).map(|(name, value)| (name.into(), value.into())));
     environment.extend(command.environment);
     let environment: Vec<(String, String)> = environment.into_iter().collect();
     let mut context = without_streams(actor);
@@ -44,6 +50,15 @@ pub(super) fn for_command(
         .stdout(output.stdout())
         .stderr(output.stderr());
     Box::new(context.build())
+}
+
+/// The configuration values that are meant as environment variables. Not all: each call would copy them.
+fn environment(actor: &Shared) -> impl Iterator<Item = (&str, &str)> {
+    let from = (Bound::Excluded(ConfigName::ENVIRONMENT), Bound::Unbounded);
+    let values = actor.config.range::<str, _>(from);
+    values.map_while(|(name, value)| {
+        Some((name.strip_prefix(ConfigName::ENVIRONMENT)?, value.as_str()))
+    })
 }
 
 fn without_streams(actor: &Arc<Shared>) -> WasiCtxBuilder {

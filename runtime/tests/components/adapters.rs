@@ -1,6 +1,7 @@
 //! Components that were built for other systems, composed with adapters.
 
 mod databases;
+mod files;
 mod wasmcloud;
 
 use std::sync::Arc;
@@ -64,6 +65,36 @@ async fn a_store_of_spin_is_a_bucket() {
     assert_eq!(said, expected);
     assert_eq!(node.store.values.lock().unwrap().len(), 2500);
     assert_eq!(lines(ask(&probe, "spin-store", &["secret"]).await), ["open: Error::AccessDenied"]);
+}
+
+#[tokio::test]
+async fn redis_of_spin_is_a_bucket_and_its_channels_are_subjects() {
+    let (node, probe) = probe();
+    let mut said = lines(ask(&probe, "spin-redis", &[]).await);
+    let refused = said.pop().unwrap();
+    assert!(refused.ends_with("use get, set, incr and del\"))"), "{refused}");
+    let expected = [
+        "set: Ok(())",
+        r#"get: Ok(Some("one"))"#,
+        "incr: (Ok(1), Ok(2))",
+        "del: Ok(2)",
+        "get: Ok(None)",
+        "publish: Ok(())",
+    ];
+    assert_eq!(said, expected);
+    assert_eq!(*node.published.lock().unwrap(), [("orders.new".into(), b"7".to_vec())]);
+}
+
+#[tokio::test]
+async fn a_topic_of_spin_is_a_subject_and_at_least_once_is_durable() {
+    let (node, probe) = probe();
+    let said = lines(ask(&probe, "spin-mqtt", &["hall/1/heat"]).await);
+    // This node keeps no durable messages.
+    assert_eq!(
+        said,
+        ["publish: Ok(())", r#"publish: Err(Error::Other("the message got no name"))"#]
+    );
+    assert_eq!(node.published.lock().unwrap()[0], ("hall.1.heat".into(), b"21".to_vec()));
 }
 
 #[tokio::test]
@@ -186,11 +217,14 @@ fn an_adapter_that_does_not_fit_is_refused_with_what_is_wrong() {
 #[test]
 fn what_nodes_have_nothing_like_is_refused_with_what_to_use() {
     let (engine, node) = (engine(), Node::new());
-    let text = r#"(component (import "fermyon:spin/redis@2.0.0" (instance
+    let text = r#"(component (import "fermyon:spin/mysql@2.0.0" (instance
         (export "connection" (type (sub resource))))))"#;
     let component = adapted(&engine, &wat::parse_str(text).unwrap());
     let error = actor_with(&component, "t/a", &node, Limits::default()).unwrap_err().to_string();
-    assert!(error.contains("fermyon:spin/redis") && error.contains("key-value"), "{error}");
+    assert!(
+        error.contains("fermyon:spin/mysql") && error.contains("use `fermyon:spin/postgres`"),
+        "{error}"
+    );
 }
 
 #[cfg(not(feature = "wasi-0-3"))]

@@ -1,7 +1,7 @@
 //! From text to a checked scenario.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -133,8 +133,11 @@ fn declared(
     let folder = Path::new(&file).parent().unwrap_or(Path::new(""));
     let components = || manifest.components.iter();
     let files = components().map(|(name, one)| (name.clone(), folder.join(&one.wasm))).collect();
-    let beside = |paths: &[PathBuf]| paths.iter().map(|path| folder.join(path)).collect();
-    let adapters = components().map(|(name, one)| (name.clone(), beside(&one.adapters))).collect();
+    let adapters = components().map(|(name, one)| {
+        let paths = one.adapters.iter().chain(&one.files);
+        (name.clone(), paths.map(|path| folder.join(path)).collect())
+    });
+    let adapters = adapters.collect();
     let update = manifest.update.clone();
     let mut app = app::declared(manifest, &nodes.plans).map_err(|why| at.error(place, why))?;
     for (name, value) in &raw.values {

@@ -50,7 +50,10 @@ impl Compiler {
     ) -> Result<Component, CodeError> {
         let read = |file: &PathBuf| {
             let failed = |error| CodeError::Read { id: id.clone(), file: file.clone(), error };
-            std::fs::read(file).map_err(failed)
+            match file.is_dir() {
+                true => wattle_runtime::pack_folder(file).map_err(failed),
+                false => std::fs::read(file).map_err(failed),
+            }
         };
         let file = declared.files.get(&id.name).cloned().unwrap_or_default();
         let bytes = read(&file)?;

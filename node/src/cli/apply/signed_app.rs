@@ -54,9 +54,9 @@ impl SignedApp {
         let (mut files, mut all) = (AppFiles::default(), Vec::new());
         for (name, component) in &written.components {
             let (line, column) = component.position;
-            let mut read = |path: &Path, is_built_here| {
+            let mut read = |path: &Path, read: fn(&Path) -> Result<Vec<u8>>, is_built_here| {
                 let path = folder.join(path);
-                let bytes = match sign::read(&path).and_then(|file| signed(is_built_here, file)) {
+                let bytes = match read(&path).and_then(|file| signed(is_built_here, file)) {
                     Ok(bytes) => Bytes::from(bytes),
                     Err(error) => bail!("{file}:{line}:{column}: component `{name}`: {error:#}"),
                 };
@@ -65,9 +65,12 @@ impl SignedApp {
                 Ok(digest)
             };
             let is_built_here = component.source.is_some() || component.build.is_some();
-            files.artifacts.insert(name.clone(), read(&component.wasm, is_built_here)?);
-            let adapters = component.adapters.iter().map(|path| read(path, false));
-            let adapters: Vec<Digest> = adapters.collect::<Result<_>>()?;
+            files.artifacts.insert(name.clone(), read(&component.wasm, sign::read, is_built_here)?);
+            let adapters = component.adapters.iter().map(|path| read(path, sign::read, false));
+            let mut adapters: Vec<Digest> = adapters.collect::<Result<_>>()?;
+            if let Some(folder) = &component.files {
+                adapters.push(read(folder, sign::read_files, true)?);
+            }
             if !adapters.is_empty() {
                 files.adapters.insert(name.clone(), adapters);
             }
@@ -84,7 +87,7 @@ impl SignedApp {
             let (path, read) = match (&model, program) {
                 (Some(model), _) => {
                     let path = folder.join(&model.path);
-                    let read = sign::read(&path);
+                    let read = sign::read_model(&path);
                     (path, read)
                 }
                 (None, Some(program)) => {

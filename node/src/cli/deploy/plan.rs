@@ -117,6 +117,7 @@ pub(in crate::cli) fn manifest_of(app: &App) -> Manifest {
             source: None,
             build: None,
             adapters: Vec::new(),
+            files: None,
             position: (0, 0),
             replicas: spec.replicas,
             range: spec.range.clone(),

@@ -115,7 +115,9 @@ impl Session {
         let app =
             SignedApp::read(&project.manifest, |_, file| Ok(artifact::sign(&file, &self.key)?))?;
         let elsewhere = app.manifest().components.values().filter(|one| one.source.is_none());
-        self.watcher.watch_others(elsewhere.map(|one| self.folder.join(&one.wasm)).collect());
+        let files = app.manifest().components.values().filter_map(|one| one.files.as_ref());
+        let others = elsewhere.map(|one| &one.wasm).chain(files);
+        self.watcher.watch_others(others.map(|path| self.folder.join(path)).collect());
         let manifest = alone(app.manifest());
         let next = Running {
             app: manifest.app.clone(),

@@ -108,7 +108,7 @@ impl Rehearsal<'_> {
             }
             match self.after.components.get(name).filter(|_| !self.recoded.contains(name)) {
                 Some(same) => {
-                    let adapters = same.adapters.iter();
+                    let adapters = same.adapters.iter().chain(&same.files);
                     component.wasm = in_other_words(&self.absolute(&same.wasm));
                     component.adapters =
                         adapters.map(|path| in_other_words(&self.absolute(path))).collect();
@@ -133,6 +133,7 @@ impl Rehearsal<'_> {
             component.wasm = self.absolute(&component.wasm);
             component.adapters =
                 component.adapters.iter().map(|path| self.absolute(path)).collect();
+            component.files = component.files.as_ref().map(|path| self.absolute(path));
             (component.source, component.build) = (None, None);
         }
         // Stores stay where they are.

@@ -50,7 +50,8 @@ impl HostServices for Upstream {
 
 fn call(limits: Limits) -> Call {
     let id = "shop/caller".parse().unwrap();
-    let shared = Shared::new(id, std::collections::BTreeMap::new(), limits, Arc::new(Upstream));
+    let shared =
+        Shared::new(id, std::collections::BTreeMap::new(), None, limits, Arc::new(Upstream));
     let deadline = Instant::now() + Duration::from_millis(50);
     let context = CallContext::new(Source::Gateway, deadline);
     Call::new(Arc::new(shared), context)

@@ -5,11 +5,13 @@ mod bindings {
 }
 
 use std::fmt::Debug;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::{env, fs};
 
 use bindings::exports::example::adapted::probe::Guest;
 use bindings::fermyon::spin::key_value::Store;
 use bindings::fermyon::spin::rdbms_types::ParameterValue;
-use bindings::fermyon::spin::{postgres, sqlite, variables};
+use bindings::fermyon::spin::{mqtt, postgres, redis, sqlite, variables};
 use bindings::wasi::config::runtime;
 use bindings::wasi::keyvalue::{atomics, batch, store};
 
@@ -41,6 +43,52 @@ fn sum<E: Debug>(times: u32, read: impl Fn() -> Result<Option<Vec<u8>>, E>) -> R
 }
 
 impl Guest for Probe {
+    fn spin_redis() -> Vec<String> {
+        let server = match redis::Connection::open("redis://:secret@cache.example") {
+            Ok(server) => server,
+            Err(error) => return vec![said("open", error)],
+        };
+        vec![
+            said("set", server.set("a", b"one")),
+            said("get", text(server.get("a"))),
+            said("incr", (server.incr("n"), server.incr("n"))),
+            said("del", server.del(&["a", "none", "n"].map(String::from))),
+            said("get", text(server.get("a"))),
+            said("publish", server.publish("orders:new", b"7")),
+            said("smembers", server.smembers("a")),
+        ]
+    }
+
+    fn spin_mqtt(topic: String) -> Vec<String> {
+        let broker = match mqtt::Connection::open("mqtt://broker.example", "user", "secret", 30) {
+            Ok(broker) => broker,
+            Err(error) => return vec![said("open", error)],
+        };
+        let publish = |qos| said("publish", broker.publish(&topic, b"21", qos));
+        vec![publish(mqtt::Qos::AtMostOnce), publish(mqtt::Qos::AtLeastOnce)]
+    }
+
+    fn file(path: String) -> Vec<String> {
+        let names = fs::read_dir(&path).and_then(|entries| {
+            entries.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>, _>>()
+        });
+        let end = fs::File::open(&path).and_then(|mut file| {
+            let mut end = String::new();
+            file.seek(SeekFrom::End(-2))?;
+            file.read_to_string(&mut end).map(|_| end)
+        });
+        vec![
+            said("list", names.map_err(|error| error.kind())),
+            said("size", fs::read(&path).map(|all| all.len()).map_err(|error| error.kind())),
+            said("end", end.ok()),
+            said("changed", fs::write(&path, "").is_ok() || fs::remove_file(&path).is_ok()),
+        ]
+    }
+
+    fn environment() -> Vec<String> {
+        env::vars().map(|(name, value)| format!("{name}={value}")).collect()
+    }
+
     fn spin_store(label: String) -> Vec<String> {
         let store = match Store::open(&label) {
             Ok(store) => store,

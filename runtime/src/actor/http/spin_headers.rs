@@ -1,0 +1,133 @@
+//! The headers in which Spin tells a component by which route a request has come. Routers of its SDKs read them.
+//!
+//! No adapter can add them: a component can't make an incoming request.
+
+use std::collections::BTreeMap;
+
+use http::{HeaderName, HeaderValue, Request};
+use wattle_contracts::id::ConfigName;
+
+/// The routes of a component, as Spin writes them: `/shop/:id/...`.
+pub(in crate::actor) struct SpinRoutes(Vec<String>);
+
+/// What a route makes of a path.
+struct Matched<'a> {
+    route: &'a str,
+    /// What `:name` stands for.
+    parameters: Vec<(&'a str, &'a str)>,
+    /// What `/...` stands for.
+    rest: &'a str,
+}
+
+impl SpinRoutes {
+    /// Those in a component's configuration; `None` for a component that was not built for Spin.
+    pub(in crate::actor) fn of(config: &BTreeMap<String, String>) -> Option<Self> {
+        let routes = config.get(ConfigName::SPIN_ROUTES)?.split_whitespace();
+        let mut routes: Vec<String> = routes.map(Into::into).collect();
+        // The narrowest first: at the first place where two differ, a name is before a parameter, and that before the rest.
+        let width = |part: &str| u8::from(part.starts_with(':')) + 2 * u8::from(part == "...");
+        routes.sort_by_cached_key(|route| route.split('/').map(width).collect::<Vec<_>>());
+        Some(Self(routes))
+    }
+
+    /// Gives `request` the headers, in the place of any that its client has sent. Returns whether a route is for it.
+    pub(super) fn tell<B>(&self, request: &mut Request<B>) -> bool {
+        let uri = request.uri().clone();
+        let Some(matched) = self.0.iter().find_map(|route| matched(route, uri.path())) else {
+            return false;
+        };
+        let headers = request.headers_mut();
+        let sent = headers.keys().filter(|name| name.as_str().starts_with("spin-"));
+        for name in sent.cloned().collect::<Vec<_>>() {
+            headers.remove(name);
+        }
+        let mut set = |name: &str, value: &str| {
+            if let (Ok(name), Ok(value)) =
+                (HeaderName::try_from(name), HeaderValue::try_from(value))
+            {
+                headers.insert(name, value);
+            }
+        };
+        let Matched { route, parameters, rest } = matched;
+        set("spin-full-url", &uri.to_string());
+        set("spin-base-path", "/");
+        set("spin-matched-route", route);
+        set("spin-raw-component-route", route);
+        set("spin-component-route", route.strip_suffix("/...").unwrap_or(route));
+        set("spin-path-info", rest);
+        for (name, value) in parameters {
+            set(&format!("spin-path-match-{}", name.replace('_', "-")), value);
+        }
+        true
+    }
+}
+
+fn matched<'a>(route: &'a str, path: &'a str) -> Option<Matched<'a>> {
+    let (mut rest, mut parameters) = (path, Vec::new());
+    for wanted in route.split('/').filter(|part| !part.is_empty()) {
+        if wanted == "..." {
+            return Some(Matched { route, parameters, rest });
+        }
+        let below = rest.strip_prefix('/')?;
+        let (part, after) = below.split_at_checked(below.find('/').unwrap_or(below.len()))?;
+        match wanted.strip_prefix(':') {
+            Some(name) if !part.is_empty() => parameters.push((name, part)),
+            None if wanted == part => {}
+            _ => return None,
+        }
+        rest = after;
+    }
+    matches!(rest, "" | "/").then_some(Matched { route, parameters, rest: "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(routes: &str, url: &str) -> Option<BTreeMap<String, String>> {
+        let config = BTreeMap::from([(ConfigName::SPIN_ROUTES.to_owned(), routes.to_owned())]);
+        let request = Request::get(url).header("spin-path-match-role", "admin");
+        let mut request = request.body(()).unwrap();
+        SpinRoutes::of(&config).unwrap().tell(&mut request).then(|| {
+            let all = request.headers().iter();
+            all.map(|(name, value)| (name.to_string(), value.to_str().unwrap().into())).collect()
+        })
+    }
+
+    #[test]
+    fn a_request_has_the_headers_of_its_route_and_none_of_its_clients() {
+        let url = "https://shop.example/carts/7/items/2?all=1";
+        let expected = [
+            ("spin-base-path", "/"),
+            ("spin-component-route", "/carts/:cart_id"),
+            ("spin-full-url", url),
+            ("spin-matched-route", "/carts/:cart_id/..."),
+            ("spin-path-info", "/items/2"),
+            ("spin-path-match-cart-id", "7"),
+            ("spin-raw-component-route", "/carts/:cart_id/..."),
+        ];
+        let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        assert_eq!(told("/carts/:cart_id/...", url), Some(expected.into()));
+        assert!(SpinRoutes::of(&BTreeMap::new()).is_none());
+    }
+
+    #[test]
+    fn the_narrowest_route_is_taken() {
+        for (routes, path, expected) in [
+            ("/... /a/... /a/:x /a/b", "/a/b", Some(("/a/b", ""))),
+            ("/... /a/... /a/:x /a/b", "/a/c/", Some(("/a/:x", ""))),
+            ("/... /a/... /a/:x /a/b", "/a/c/d", Some(("/a/...", "/c/d"))),
+            ("/... /a/... /a/:x /a/b", "/a", Some(("/a/...", ""))),
+            ("/... /a/... /a/:x /a/b", "/ab", Some(("/...", "/ab"))),
+            ("/...", "/", Some(("/...", "/"))),
+            ("/... /", "/", Some(("/", ""))),
+            ("/a/:x", "/a/", None),
+            ("/a", "/a/b", None),
+        ] {
+            let headers = told(routes, &format!("http://a{path}"));
+            let found =
+                headers.as_ref().map(|all| (&*all["spin-matched-route"], &*all["spin-path-info"]));
+            assert_eq!(found, expected, "{path} by {routes}");
+        }
+    }
+}

@@ -1,0 +1,61 @@
+
+  ;; for fermyon:spin/mqtt@2.0.0
+  ;; A connection is nothing: where messages go, the component's link says.
+  (type $mqtt (resource (rep i32)))
+  (core func $new-mqtt (canon resource.new $mqtt))
+  (core module $mqtt-code
+    (import "heap" "memory" (memory 1))
+    (import "messages" "publish" (func $publish (param i32 i32 i32 i32 i32) (result i32)))
+    (import "mqtt" "new" (func $new (param i32) (result i32)))
+    (func (export "open") (param i32 i32 i32 i32 i32 i32 i64) (result i32)
+      (i32.store8 (i32.const 16) (i32.const 0))
+      (i32.store (i32.const 20) (call $new (i32.const 0)))
+      (i32.const 16))
+    ;; What is to arrive at least once is durable.
+    (func (export "publish") (param i32) (param $topic i32) (param $length i32) (param $body i32) (param $size i32)
+      (param $qos i32) (result i32)
+      (call $publish (local.get $topic) (local.get $length) (local.get $body) (local.get $size) (local.get $qos))))
+  (core instance $mqtt-functions (instantiate $mqtt-code
+    (with "heap" (instance $heap))
+    (with "messages" (instance $messages))
+    (with "mqtt" (instance (export "new" (func $new-mqtt))))))
+  (type $mqtt-error (variant
+    (case "invalid-address") (case "too-many-connections") (case "connection-failed" string) (case "other" string)))
+  (type $qos (enum "at-most-once" "at-least-once" "exactly-once"))
+  (func $open-mqtt (param "address" string) (param "username" string) (param "password" string)
+    (param "keep-alive-interval-in-secs" u64) (result (result (own $mqtt) (error $mqtt-error)))
+    (canon lift (core func $mqtt-functions "open") (memory (core memory $heap "memory"))
+      (realloc (core func $heap "realloc")) (post-return (core func $heap "free"))))
+  (func $publish-mqtt (param "self" (borrow $mqtt)) (param "topic" string) (param "payload" (list u8))
+    (param "qos" $qos) (result (result (error $mqtt-error)))
+    (canon lift (core func $mqtt-functions "publish") (memory (core memory $heap "memory"))
+      (realloc (core func $heap "realloc")) (post-return (core func $heap "free"))))
+  (component $mqtt-names
+    (import "import-connection" (type $c (sub resource)))
+    (type $error-cases (variant
+      (case "invalid-address") (case "too-many-connections") (case "connection-failed" string) (case "other" string)))
+    (import "import-error" (type $e (eq $error-cases)))
+    (type $qos-names (enum "at-most-once" "at-least-once" "exactly-once"))
+    (import "import-qos" (type $q (eq $qos-names)))
+    (import "import-open" (func $open (param "address" string) (param "username" string) (param "password" string)
+      (param "keep-alive-interval-in-secs" u64) (result (result (own $c) (error $e)))))
+    (import "import-publish" (func $publish (param "self" (borrow $c)) (param "topic" string)
+      (param "payload" (list u8)) (param "qos" $q) (result (result (error $e)))))
+    (export $connection "connection" (type $c))
+    (export $error "error" (type $e))
+    (export $qos "qos" (type $q))
+    (type $bytes (list u8))
+    (export $payload "payload" (type $bytes))
+    (export "[static]connection.open" (func $open) (func (param "address" string) (param "username" string)
+      (param "password" string) (param "keep-alive-interval-in-secs" u64)
+      (result (result (own $connection) (error $error)))))
+    (export "[method]connection.publish" (func $publish) (func (param "self" (borrow $connection))
+      (param "topic" string) (param "payload" $payload) (param "qos" $qos) (result (result (error $error))))))
+  (instance $mqtt-interface (instantiate $mqtt-names
+    (with "import-connection" (type $mqtt))
+    (with "import-error" (type $mqtt-error))
+    (with "import-qos" (type $qos))
+    (with "import-open" (func $open-mqtt))
+    (with "import-publish" (func $publish-mqtt))))
+  (export "fermyon:spin/mqtt@2.0.0" (instance $mqtt-interface))
+  ;; end

@@ -1,0 +1,195 @@
+//! The files that come with a component: a tree in memory, which it may read.
+
+mod folder;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use wattle_contracts::id::Digest;
+
+pub use self::folder::pack_folder;
+
+/// The most files of one component.
+const MAX_FILES: usize = 100_000;
+
+/// The most folders that a file is within.
+const MAX_DEPTH: usize = 64;
+
+/// The files and folders of a component.
+#[derive(Debug)]
+pub(crate) struct Files {
+    /// Of the signed file that they came in.
+    digest: Digest,
+    /// The first one is the folder that has all others.
+    entries: Vec<Entry>,
+}
+
+/// The place of a file or a folder in its [`Files`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct EntryId(pub(crate) usize);
+
+#[derive(Debug)]
+pub(crate) enum Entry {
+    File(Bytes),
+    Folder(BTreeMap<String, EntryId>),
+}
+
+/// Why a path leads nowhere.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NotFound {
+    Missing,
+    /// It goes on behind a file.
+    NoFolder,
+    /// It leaves the folder at which it begins.
+    Outside,
+}
+
+impl Files {
+    /// The folder that has all others.
+    pub(crate) const ROOT: EntryId = EntryId(0);
+
+    /// The tree of these files, each by its path; or what is wrong with them.
+    pub(crate) fn new(digest: Digest, all: &BTreeMap<&str, &[u8]>) -> Result<Self, String> {
+        if all.len() > MAX_FILES {
+            return Err(format!(
+                "they are {}, more than the {MAX_FILES} that are accepted",
+                all.len()
+            ));
+        }
+        let mut files = Self { digest, entries: vec![Entry::Folder(BTreeMap::new())] };
+        for (path, content) in all {
+            let added = files.add(path, content);
+            added.ok_or_else(|| format!("{path:?} is no path that a file among them can have"))?;
+        }
+        Ok(files)
+    }
+
+    pub(crate) fn digest(&self) -> &Digest {
+        &self.digest
+    }
+
+    pub(crate) fn entry(&self, id: EntryId) -> Result<&Entry, NotFound> {
+        self.entries.get(id.0).ok_or(NotFound::Missing)
+    }
+
+    /// What is in the folder `id`.
+    pub(crate) fn folder(&self, id: EntryId) -> Result<&BTreeMap<String, EntryId>, NotFound> {
+        match self.entry(id)? {
+            Entry::Folder(names) => Ok(names),
+            Entry::File(_) => Err(NotFound::NoFolder),
+        }
+    }
+
+    /// Where `path` leads from the folder `from`.
+    pub(crate) fn find(&self, from: EntryId, path: &str) -> Result<EntryId, NotFound> {
+        if path.starts_with('/') {
+            return Err(NotFound::Outside);
+        }
+        let (mut at, mut above) = (from, Vec::new());
+        for name in path.split('/') {
+            let names = self.folder(at)?;
+            match name {
+                "" | "." => {}
+                ".." => at = above.pop().ok_or(NotFound::Outside)?,
+                name => {
+                    above.push(at);
+                    at = *names.get(name).ok_or(NotFound::Missing)?;
+                }
+            }
+        }
+        Ok(at)
+    }
+
+    fn add(&mut self, path: &str, content: &[u8]) -> Option<()> {
+        let names: Vec<&str> = path.splitn(MAX_DEPTH + 1, '/').collect();
+        if names.iter().any(|name| ["", ".", ".."].contains(name) || name.contains('/')) {
+            return None;
+        }
+        let (file, folders) = names.split_last()?;
+        let mut at = Self::ROOT;
+        for name in folders {
+            at = match self.folder(at).ok()?.get(*name).copied() {
+                Some(known) => known,
+                None => self.insert(at, name, Entry::Folder(BTreeMap::new()))?,
+            };
+        }
+        self.insert(at, file, Entry::File(Bytes::copy_from_slice(content))).map(drop)
+    }
+
+    /// `None` where `folder` is a file, or has something of this name.
+    fn insert(&mut self, folder: EntryId, name: &str, entry: Entry) -> Option<EntryId> {
+        let id = EntryId(self.entries.len());
+        let Entry::Folder(names) = self.entries.get_mut(folder.0)? else { return None };
+        if names.insert(name.to_owned(), id).is_some() {
+            return None;
+        }
+        self.entries.push(entry);
+        Some(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Files that have their paths in them.
+    fn files(paths: &[&str]) -> Result<Files, String> {
+        Files::new(Digest::of(b""), &paths.iter().map(|path| (*path, path.as_bytes())).collect())
+    }
+
+    fn read(files: &Files, from: EntryId, path: &str) -> Result<String, NotFound> {
+        Ok(match files.entry(files.find(from, path)?)? {
+            Entry::File(content) => String::from_utf8(content.to_vec()).unwrap(),
+            Entry::Folder(names) => format!("{:?}", names.keys()),
+        })
+    }
+
+    #[test]
+    fn paths_lead_where_they_do_on_a_disk_and_never_above_their_beginning() {
+        let files = files(&["a/b/c.txt", "a/d", "é f"]).unwrap();
+        for (path, expected) in [
+            (".", Ok(r#"["a", "é f"]"#)),
+            ("a/", Ok(r#"["b", "d"]"#)),
+            ("./a//b/../b/c.txt", Ok("a/b/c.txt")),
+            ("é f", Ok("é f")),
+            ("A", Err(NotFound::Missing)),
+            ("none/../a/d", Err(NotFound::Missing)),
+            ("a/d/", Err(NotFound::NoFolder)),
+            ("a/d/..", Err(NotFound::NoFolder)),
+            ("a/../..", Err(NotFound::Outside)),
+            ("/a", Err(NotFound::Outside)),
+        ] {
+            assert_eq!(read(&files, Files::ROOT, path), expected.map(Into::into), "{path}");
+        }
+        let b = files.find(Files::ROOT, "a/b").unwrap();
+        assert_eq!(read(&files, b, "c.txt"), Ok("a/b/c.txt".into()));
+        assert_eq!(read(&files, b, "../d"), Err(NotFound::Outside));
+    }
+
+    #[test]
+    fn files_that_no_folder_can_have_are_refused() {
+        let deep = |folders| "a/".repeat(folders) + "b";
+        assert!(files(&[&deep(MAX_DEPTH)]).is_ok());
+        let too_deep = deep(MAX_DEPTH + 1);
+        let all: [&[&str]; 6] = [&[""], &["/a"], &["a/../b"], &["a/"], &["a", "a/b"], &[&too_deep]];
+        for paths in all {
+            assert!(files(paths).unwrap_err().contains("is no path"), "{paths:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn each_file_that_is_accepted_is_found_by_its_path(
+            paths in proptest::collection::vec("[abc]{1,2}(/[abc.]{1,2}){0,3}", 0..6),
+        ) {
+            let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+            if let Ok(files) = files(&paths) {
+                for path in paths {
+                    prop_assert_eq!(read(&files, Files::ROOT, path), Ok(path.to_owned()));
+                }
+            }
+        }
+    }
+}

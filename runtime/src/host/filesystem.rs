@@ -1,0 +1,319 @@
+//! `wasi:filesystem` over the files that come with the component.
+//!
+//! Not over a folder of the machine, as wasmtime has it: each open file would take a descriptor of the node's, and each
+//! read another thread, which no rehearsal drives.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use wasmtime::component::{HasData, Linker, Resource};
+use wasmtime_wasi::p2::bindings::filesystem::preopens;
+use wasmtime_wasi::p2::bindings::filesystem::types::{
+    self, Advice, Descriptor, DescriptorFlags, DescriptorStat, DescriptorType, DirectoryEntry,
+    DirectoryEntryStream, ErrorCode, MetadataHashValue, NewTimestamp, OpenFlags, PathFlags,
+};
+use wasmtime_wasi::p2::pipe::MemoryInputPipe;
+use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult};
+
+use crate::files::{Entry, EntryId, Files, NotFound};
+use crate::state::State;
+
+/// The most bytes that one `read` gives; the caller asks again for the rest.
+const MAX_READ_BYTES: usize = 1 << 20;
+
+/// In the table of resources it stands for an [`EntryId`], and not for wasmtime's own type.
+type Open = Resource<Descriptor>;
+
+/// A folder that is being listed, and the last name that was given of it.
+struct Listing(EntryId, Option<String>);
+
+pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    types::add_to_linker::<_, HasState>(linker, |state| state)
+}
+
+pub(super) fn add_preopens(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    preopens::add_to_linker::<_, HasState>(linker, |state| state)
+}
+
+struct HasState;
+
+impl HasData for HasState {
+    type Data<'a> = &'a mut State;
+}
+
+impl From<NotFound> for FsError {
+    fn from(why: NotFound) -> Self {
+        Self::from(match why {
+            NotFound::Missing => ErrorCode::NoEntry,
+            NotFound::NoFolder => ErrorCode::NotDirectory,
+            NotFound::Outside => ErrorCode::NotPermitted,
+        })
+    }
+}
+
+fn read_only<T>() -> FsResult<T> {
+    Err(ErrorCode::ReadOnly.into())
+}
+
+fn kind(entry: &Entry) -> DescriptorType {
+    match entry {
+        Entry::File(_) => DescriptorType::RegularFile,
+        Entry::Folder(_) => DescriptorType::Directory,
+    }
+}
+
+impl State {
+    fn files(&self) -> Result<&Files, NotFound> {
+        self.actor().files.as_deref().ok_or(NotFound::Missing)
+    }
+
+    fn opened(&mut self, open: &Open) -> FsResult<EntryId> {
+        Ok(*self.table().get(&Resource::<EntryId>::new_borrow(open.rep()))?)
+    }
+
+    fn found(&mut self, folder: &Open, path: &str) -> FsResult<EntryId> {
+        let folder = self.opened(folder)?;
+        Ok(self.files()?.find(folder, path)?)
+    }
+
+    /// What is in a file from `offset` on.
+    fn content(&mut self, file: &Open, offset: u64) -> FsResult<Bytes> {
+        let file = self.opened(file)?;
+        let Entry::File(content) = self.files()?.entry(file)? else {
+            return Err(ErrorCode::IsDirectory.into());
+        };
+        Ok(content.slice(usize::try_from(offset).unwrap_or(usize::MAX).min(content.len())..))
+    }
+
+    /// No times: they would differ from replica to replica.
+    fn described(&self, id: EntryId) -> FsResult<DescriptorStat> {
+        let entry = self.files()?.entry(id)?;
+        Ok(DescriptorStat {
+            type_: kind(entry),
+            link_count: 1,
+            size: match entry {
+                Entry::File(content) => content.len() as u64,
+                Entry::Folder(_) => 0,
+            },
+            data_access_timestamp: None,
+            data_modification_timestamp: None,
+            status_change_timestamp: None,
+        })
+    }
+
+    /// C libraries take the lower half for the number of an inode, of which 0 is none.
+    fn hashed(&self, id: EntryId) -> FsResult<MetadataHashValue> {
+        let version = self.files()?.digest().as_bytes().first_chunk().copied().unwrap_or_default();
+        Ok(MetadataHashValue { lower: id.0 as u64 + 1, upper: u64::from_le_bytes(version) })
+    }
+}
+
+impl preopens::Host for State {
+    fn get_directories(&mut self) -> wasmtime::Result<Vec<(Open, String)>> {
+        if self.files().is_err() {
+            self.count_host_call();
+            return Ok(Vec::new());
+        }
+        let root = self.table().push(Files::ROOT)?;
+        Ok(vec![(Resource::new_own(root.rep()), "/".into())])
+    }
+}
+
+impl types::Host for State {
+    fn convert_error_code(&mut self, error: FsError) -> wasmtime::Result<ErrorCode> {
+        self.count_host_call();
+        error.downcast()
+    }
+
+    /// No stream of a file fails.
+    fn filesystem_error_code(
+        &mut self,
+        _: Resource<wasmtime::Error>,
+    ) -> wasmtime::Result<Option<ErrorCode>> {
+        self.count_host_call();
+        Ok(None)
+    }
+}
+
+impl types::HostDescriptor for State {
+    async fn open_at(
+        &mut self,
+        folder: Open,
+        _: PathFlags,
+        path: String,
+        how: OpenFlags,
+        flags: DescriptorFlags,
+    ) -> FsResult<Open> {
+        if how.intersects(OpenFlags::CREATE | OpenFlags::TRUNCATE)
+            || flags.contains(DescriptorFlags::WRITE)
+        {
+            return read_only();
+        }
+        let found = self.found(&folder, &path)?;
+        if how.contains(OpenFlags::DIRECTORY) {
+            self.files()?.folder(found)?;
+        }
+        Ok(Resource::new_own(self.table().push(found)?.rep()))
+    }
+
+    fn drop(&mut self, open: Open) -> wasmtime::Result<()> {
+        self.table().delete(Resource::<EntryId>::new_own(open.rep()))?;
+        Ok(())
+    }
+
+    async fn read(&mut self, file: Open, length: u64, offset: u64) -> FsResult<(Vec<u8>, bool)> {
+        let mut rest = self.content(&file, offset)?;
+        let length = usize::try_from(length).unwrap_or(usize::MAX).min(MAX_READ_BYTES);
+        let part = rest.split_to(length.min(rest.len()));
+        Ok((part.to_vec(), rest.is_empty()))
+    }
+
+    fn read_via_stream(&mut self, file: Open, offset: u64) -> FsResult<Resource<DynInputStream>> {
+        let stream: DynInputStream = Box::new(MemoryInputPipe::new(self.content(&file, offset)?));
+        Ok(self.table().push(stream)?)
+    }
+
+    async fn read_directory(&mut self, folder: Open) -> FsResult<Resource<DirectoryEntryStream>> {
+        let folder = self.found(&folder, ".")?;
+        Ok(Resource::new_own(self.table().push(Listing(folder, None))?.rep()))
+    }
+
+    async fn get_flags(&mut self, open: Open) -> FsResult<DescriptorFlags> {
+        self.opened(&open).map(|_| DescriptorFlags::READ)
+    }
+
+    async fn get_type(&mut self, open: Open) -> FsResult<DescriptorType> {
+        let id = self.opened(&open)?;
+        Ok(kind(self.files()?.entry(id)?))
+    }
+
+    async fn stat(&mut self, open: Open) -> FsResult<DescriptorStat> {
+        self.opened(&open).and_then(|id| self.described(id))
+    }
+
+    async fn stat_at(
+        &mut self,
+        folder: Open,
+        _: PathFlags,
+        path: String,
+    ) -> FsResult<DescriptorStat> {
+        self.found(&folder, &path).and_then(|id| self.described(id))
+    }
+
+    async fn metadata_hash(&mut self, open: Open) -> FsResult<MetadataHashValue> {
+        self.opened(&open).and_then(|id| self.hashed(id))
+    }
+
+    async fn metadata_hash_at(
+        &mut self,
+        folder: Open,
+        _: PathFlags,
+        path: String,
+    ) -> FsResult<MetadataHashValue> {
+        self.found(&folder, &path).and_then(|id| self.hashed(id))
+    }
+
+    async fn is_same_object(&mut self, one: Open, other: Open) -> wasmtime::Result<bool> {
+        Ok(self.opened(&one)? == self.opened(&other)?)
+    }
+
+    /// Nothing is a link.
+    async fn readlink_at(&mut self, folder: Open, path: String) -> FsResult<String> {
+        self.found(&folder, &path).and(Err(ErrorCode::Invalid.into()))
+    }
+
+    async fn advise(&mut self, open: Open, _: u64, _: u64, _: Advice) -> FsResult<()> {
+        self.opened(&open).map(drop)
+    }
+
+    async fn sync(&mut self, open: Open) -> FsResult<()> {
+        self.opened(&open).map(drop)
+    }
+
+    async fn sync_data(&mut self, open: Open) -> FsResult<()> {
+        self.opened(&open).map(drop)
+    }
+
+    fn write_via_stream(&mut self, _: Open, _: u64) -> FsResult<Resource<DynOutputStream>> {
+        read_only()
+    }
+
+    fn append_via_stream(&mut self, _: Open) -> FsResult<Resource<DynOutputStream>> {
+        read_only()
+    }
+
+    async fn write(&mut self, _: Open, _: Vec<u8>, _: u64) -> FsResult<u64> {
+        read_only()
+    }
+
+    async fn set_size(&mut self, _: Open, _: u64) -> FsResult<()> {
+        read_only()
+    }
+
+    async fn set_times(&mut self, _: Open, _: NewTimestamp, _: NewTimestamp) -> FsResult<()> {
+        read_only()
+    }
+
+    async fn set_times_at(
+        &mut self,
+        _: Open,
+        _: PathFlags,
+        _: String,
+        _: NewTimestamp,
+        _: NewTimestamp,
+    ) -> FsResult<()> {
+        read_only()
+    }
+
+    async fn create_directory_at(&mut self, _: Open, _: String) -> FsResult<()> {
+        read_only()
+    }
+
+    async fn remove_directory_at(&mut self, _: Open, _: String) -> FsResult<()> {
+        read_only()
+    }
+
+    async fn link_at(
+        &mut self,
+        _: Open,
+        _: PathFlags,
+        _: String,
+        _: Open,
+        _: String,
+    ) -> FsResult<()> {
+        read_only()
+    }
+
+    async fn symlink_at(&mut self, _: Open, _: String, _: String) -> FsResult<()> {
+        read_only()
+    }
+
+    async fn rename_at(&mut self, _: Open, _: String, _: Open, _: String) -> FsResult<()> {
+        read_only()
+    }
+
+    async fn unlink_file_at(&mut self, _: Open, _: String) -> FsResult<()> {
+        read_only()
+    }
+}
+
+impl types::HostDirectoryEntryStream for State {
+    async fn read_directory_entry(
+        &mut self,
+        listing: Resource<DirectoryEntryStream>,
+    ) -> FsResult<Option<DirectoryEntry>> {
+        let files = self.actor().files.clone().ok_or(NotFound::Missing)?;
+        let Listing(folder, last) =
+            self.table().get_mut(&Resource::<Listing>::new_borrow(listing.rep()))?;
+        let after = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let next = files.folder(*folder)?.range::<str, _>((after, Bound::Unbounded)).next();
+        let Some((name, id)) = next else { return Ok(None) };
+        *last = Some(name.clone());
+        Ok(Some(DirectoryEntry { type_: kind(files.entry(*id)?), name: name.clone() }))
+    }
+
+    fn drop(&mut self, listing: Resource<DirectoryEntryStream>) -> wasmtime::Result<()> {
+        self.table().delete(Resource::<Listing>::new_own(listing.rep()))?;
+        Ok(())
+    }
+}
