@@ -134,6 +134,12 @@ impl Draft {
         self.link(from, LinkName::default(), "store", ProviderKind::KeyValue, grant)
     }
 
+    /// Lets a component publish messages to the mesh.
+    fn messages(&mut self, from: &LocalName) -> Result<(), String> {
+        let kind = ProviderKind::Messaging { subjects: vec![parsed(">")?] };
+        self.link(from, LinkName::default(), "messages", kind, Grant::default())
+    }
+
     /// Gives a component these SQL databases of the app.
     fn databases(&mut self, from: &LocalName, databases: Vec<String>) -> Result<(), String> {
         let Some(kind) = ProviderKind::embedded("wattle:sql").filter(|_| !databases.is_empty())

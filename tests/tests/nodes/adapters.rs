@@ -1,7 +1,7 @@
 //! Components that were built for other systems, and adapters that an app brings along.
 
 use wattle_tests::command::wattle;
-use wattle_tests::http::served;
+use wattle_tests::http::{get, served};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::wait::PATIENCE;
@@ -16,6 +16,14 @@ source = "adapted.wasm"
 key_value_stores = ["default"]
 sqlite_databases = ["default"]
 variables = { greeting = "hello" }
+allowed_outbound_hosts = ["redis://cache.example:6379", "mqtt://broker.example:1883"]
+environment = { MODE = "live" }
+files = [{ source = "public", destination = "/" }]
+[component.pages]
+source = "streamer.wasm"
+[[trigger.http]]
+route = "/:page"
+component = "pages"
 "#;
 
 /// A component that imports `shop:bill/bill`, and one that exports it: its adapter.
@@ -39,9 +47,18 @@ const BILL: &str = r#"(component
 #[tokio::test]
 async fn an_app_for_spin_runs_unchanged_and_every_node_composes_it_alike() {
     let mesh = TestMesh::new().await;
-    let [first, second] = Up::start_all([mesh.node("first"), mesh.node("second")]).await;
+    let [first, second] =
+        Up::start_all([mesh.node("first").http(), mesh.node("second").http()]).await;
     meet(&[&first, &second], PATIENCE).await;
-    mesh.publisher().sign(&paths::guest("adapted"), &mesh.folder().join("adapted.wasm")).await;
+    for guest in ["adapted", "streamer"] {
+        mesh.publisher()
+            .sign(&paths::guest(guest), &mesh.folder().join(format!("{guest}.wasm")))
+            .await;
+    }
+    let public = mesh.folder().join("public");
+    std::fs::create_dir(&public).unwrap();
+    mesh.write("public/index.html", "one");
+    mesh.publisher().sign_beside(&public).await;
     for (name, text) in [("web", WEB), ("bill", BILL)] {
         let built = mesh.write(&format!("{name}.built"), wat::parse_str(text).unwrap());
         mesh.publisher().sign(&built, &mesh.folder().join(format!("{name}.wasm"))).await;
@@ -66,7 +83,35 @@ async fn an_app_for_spin_runs_unchanged_and_every_node_composes_it_alike() {
         let said = node.call("shop/probe", "spin-sqlite", select).await.unwrap();
         assert!(said.contains("Value::Integer(-1)") && said.contains("Value::Null"), "{said}");
         assert_eq!(node.call("shop/web", "twice", "").await.unwrap(), "42");
+        let said = node.call("shop/probe", "spin-redis", "").await.unwrap();
+        assert!(said.contains("del: Ok(2)") && said.contains("publish: Ok(())"), "{said}");
+        let said = node.call("shop/probe", "spin-mqtt", "\"hall/1\"").await.unwrap();
+        assert_eq!(said, r#"["publish: Ok(())", "publish: Ok(())"]"#);
+        assert_eq!(node.call("shop/probe", "environment", "").await.unwrap(), r#"["MODE=live"]"#);
+        let said = node.call("shop/probe", "file", "\"index.html\"").await.unwrap();
+        assert!(said.contains("size: Ok(3)"), "{said}");
+        let gateway = node.http().await;
+        let request = served(gateway, "shop.example", "/request").await.text;
+        assert!(request.contains("spin-path-match-page: request"), "{request}");
+        assert_eq!(get(gateway, "shop.example", "/request/more").await.status, 404);
     }
+    // Files are signed as code is, and other ones are another version.
+    mesh.write("public/index.html", "other");
+    let why = first.apply(&manifest).await.refused();
+    assert!(why.contains("public is refused"), "{why}");
+    mesh.publisher().sign_beside(&public).await;
+    first.apply(&manifest).await.ok();
+    for node in [&first, &second] {
+        let said = node.call("shop/probe", "file", "\"index.html\"").await.unwrap();
+        assert!(said.contains("size: Ok(5)"), "{said}");
+    }
+    // What no adapter gives is refused with what there is in its place.
+    let mysql = r#"(component (import "fermyon:spin/mysql@2.0.0" (instance (export "f" (func)))))"#;
+    let built = mesh.write("old.built", wat::parse_str(mysql).unwrap());
+    mesh.publisher().sign(&built, &mesh.folder().join("old.wasm")).await;
+    let old = mesh.write("old.toml", "app = \"old\"\n[component.old]\nwasm = \"old.wasm\"\n");
+    let why = first.apply(&old).await.refused();
+    assert!(why.contains("use `fermyon:spin/postgres`"), "{why}");
     // Two stores that differ by their name only are two buckets, and a component has those that its link grants.
     let said = first.call("shop/probe", "spin-store", "\"other\"").await.unwrap();
     assert!(said.contains("open: Error::"), "{said}");

@@ -16,9 +16,6 @@ pub(super) fn outbound_host(text: &str) -> Result<String, &'static str> {
         "postgres" | "postgresql" => {
             return Err("link a provider of `wattle:sql` that has the back end `postgres`");
         }
-        "redis" | "rediss" => {
-            return Err("use a key-value store, whose provider may have Redis behind it");
-        }
         _ => return Err("components reach other hosts over HTTP only"),
     };
     let authority = authority.trim_end_matches('/');
@@ -32,6 +29,9 @@ pub(super) fn outbound_host(text: &str) -> Result<String, &'static str> {
     match (host, port) {
         ("self" | "self.alt", _) => Err("components call each other by links"),
         (host, _) if host.ends_with(".spin.internal") => Err("components call each other by links"),
+        (host, _) if host.contains('/') => {
+            Err("components have no sockets: name each host that is asked over HTTP")
+        }
         ("*", "" | "*") => Ok("*".into()),
         (host, "") => Ok(host.into()),
         (host, port) if port == usual => Ok(host.into()),
@@ -67,6 +67,7 @@ mod tests {
             "postgres://db.example:5432",
             "mqtt://broker.example",
             "http://self",
+            "*://127.0.0.0/24:5001",
             "https://{{ host }}",
             "http://back.spin.internal",
             "https://api.example.com:*",

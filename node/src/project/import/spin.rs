@@ -1,10 +1,14 @@
 //! `spin.toml`, in both of its versions.
 
+#[path = "spin/files.rs"]
+mod files;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use toml::{Table, Value};
-use wattle_contracts::id::LocalName;
+use wattle_contracts::id::{ConfigName, LocalName};
+use wattle_contracts::record::HttpRoute;
 
 use super::outbound_host::outbound_host;
 use super::{Draft, Imported, brought_here, named};
@@ -12,16 +16,14 @@ use super::{Draft, Imported, brought_here, named};
 /// Settings of a component that say nothing about how it runs.
 const SILENT: &[&str] = &["description", "targets", "tool"];
 
+/// The bucket in which the adapter for `fermyon:spin/redis` has its keys.
+const REDIS_BUCKET: &str = "redis";
+
 /// What else a component may say in Spin, and why it has no match.
 const NO_MATCH: &[(&str, &str)] = &[
     ("ai_models", "add a provider of `wattle:inference` that has them, and link it"),
     ("dependencies_inherit_configuration", "an adapter has what its component has"),
-    ("environment", "components that serve have no environment: let it read `config`"),
-    ("exclude_files", "components have no files"),
-    (
-        "files",
-        "components have no files: serve them beside the mesh, or put them into the component",
-    ),
+    ("exclude_files", "a component has all files of its folder but the hidden ones"),
     ("profile", "a manifest has one profile: what stands outside of this table was taken"),
 ];
 
@@ -38,6 +40,13 @@ pub(super) fn import(mut manifest: Table) -> Result<Imported, String> {
         self::trigger(&mut draft, &kind, trigger, &variables)?;
     }
     let is_unsigned = draft.manifest.components.values().any(|one| one.build.is_none());
+    let folders = draft.manifest.components.values().filter_map(|one| one.files.clone());
+    for folder in folders.filter(|_| is_unsigned).collect::<Vec<_>>() {
+        draft.note(
+            "files",
+            format!("sign its folder of files, too: wattle sign {}", folder.display()),
+        );
+    }
     if is_unsigned {
         draft.note("files", "sign each component: wattle sign FILE");
     }
@@ -172,9 +181,30 @@ fn component(
             }
         }
     }
-    let mut hosts = Vec::new();
+    surroundings(draft, &name, &mut settings);
+    let (mut hosts, mut buckets) = (Vec::new(), texts(&mut settings, "key_value_stores"));
+    let mut publishes = false;
     for key in ["allowed_outbound_hosts", "allowed_http_hosts"] {
         for host in texts(&mut settings, key) {
+            let instead = match host.split_once("://") {
+                Some(("redis" | "rediss", _)) => {
+                    if !buckets.iter().any(|bucket| bucket == REDIS_BUCKET) {
+                        buckets.push(REDIS_BUCKET.into());
+                    }
+                    Some(
+                        "the app's store; to keep it in Redis, give the provider `store` the back end `redis`",
+                    )
+                }
+                Some(("mqtt" | "mqtts", _)) => Some(
+                    "the mesh; to publish to a broker, give the provider `messages` the back end `mqtt`",
+                ),
+                _ => None,
+            };
+            if let Some(instead) = instead {
+                publishes = true;
+                draft.note(&about, format!("in the place of `{host}` it has {instead}"));
+                continue;
+            }
             match outbound_host(&host) {
                 Ok(host) if hosts.contains(&host) => {}
                 Ok(host) => hosts.push(host),
@@ -183,7 +213,10 @@ fn component(
         }
     }
     draft.internet(&name, hosts)?;
-    draft.buckets(&name, texts(&mut settings, "key_value_stores"))?;
+    draft.buckets(&name, buckets)?;
+    if publishes {
+        draft.messages(&name)?;
+    }
     draft.databases(&name, texts(&mut settings, "sqlite_databases"))?;
     dependencies(draft, &name, table(&mut settings, "dependencies"));
     for (key, _) in settings.iter().filter(|(key, _)| !SILENT.contains(&key.as_str())) {
@@ -192,6 +225,21 @@ fn component(
         draft.note(&about, format!("`{key}` is left out: {why}"));
     }
     Ok(name)
+}
+
+/// The files of a component, and its environment.
+fn surroundings(draft: &mut Draft, name: &LocalName, settings: &mut Table) {
+    let folder = settings.remove("files").map_or(Ok(None), |all| files::folder(&all));
+    let folder = folder.unwrap_or_else(|why| {
+        draft.note(format!("component `{name}`"), format!("`files` is left out: {why}"));
+        None
+    });
+    let Some(component) = draft.manifest.components.get_mut(name) else { return };
+    component.files = folder;
+    for (variable, value) in table(settings, "environment") {
+        let Value::String(value) = value else { continue };
+        component.config.insert(format!("{}{variable}", ConfigName::ENVIRONMENT), value);
+    }
 }
 
 /// The command that builds a component, in the folder in which Spin runs it.
@@ -260,10 +308,18 @@ fn trigger(
     let path = if path.is_empty() { "/".to_owned() } else { path };
     let is_same = |below: &str| below.trim_end_matches('/') == path.trim_end_matches('/');
     if !route.strip_suffix("...").is_some_and(is_same) {
-        let what = format!("it answers all that is below `{path}`, where Spin had `{route}`");
+        let what =
+            format!("it has all that is below `{path}`, and answers 404 to what is not `{route}`");
         draft.note(format!("component `{component}`"), what);
     }
-    draft.route(component, path);
+    if let Some(declared) = draft.manifest.components.get_mut(&component) {
+        let routes = declared.config.entry(ConfigName::SPIN_ROUTES.into()).or_default();
+        *routes = format!("{routes} {route}").trim_start().to_owned();
+    }
+    let is_there = |other: &HttpRoute| other.component == component && other.path == path;
+    if !draft.manifest.http.iter().any(is_there) {
+        draft.route(component, path);
+    }
     Ok(())
 }
 

@@ -40,6 +40,7 @@ source = "shop/target/wasm32-wasip1/release/shop.wasm"
 allowed_outbound_hosts = ["https://api.example.com", "redis://cache:6379"]
 key_value_stores = ["default"]
 files = ["pictures/*"]
+environment = { MODE = "live" }
 [component.shop.variables]
 price = "in {{ currency }}"
 region = "{{ region }}"
@@ -53,6 +54,7 @@ watch = ["src/**/*.rs"]
 source = { url = "https://example.com/users.wasm", digest = "sha256:00" }
 allowed_outbound_hosts = ["http://mail.example.com:8025"]
 ai_models = ["llama2-chat"]
+files = [{ source = "public", destination = "/" }]
 sqlite_databases = ["default"]
 [component.users.dependencies]
 "example:billing/bill@1.0.0" = { path = "bill.wasm" }
@@ -64,11 +66,13 @@ sqlite_databases = ["default"]
 wasm = "shop/target/wasm32-wasip1/release/shop.wasm"
 source = "shop"
 build = "cargo build --target wasm32-wasip1 --release"
-config = { "price" = "in EUR" }
+config = { "env.MODE" = "live", "price" = "in EUR", "spin.routes" = "/shop/..." }
 
 [component.users]
 wasm = "users.wasm"
 adapters = ["bill.wasm"]
+files = "public"
+config = { "spin.routes" = "/users/:id" }
 
 [provider.databases]
 contract = "wattle:sql"
@@ -76,6 +80,10 @@ contract = "wattle:sql"
 [provider.internet]
 contract = "wasi:http/outgoing-handler"
 hosts = ["api.example.com", "mail.example.com:8025"]
+
+[provider.messages]
+contract = "wattle:messaging"
+subjects = [">"]
 
 [provider.store]
 contract = "wasi:keyvalue"
@@ -90,7 +98,12 @@ hosts = ["api.example.com"]
 from = "shop"
 contract = "wasi:keyvalue"
 to = "store"
-buckets = ["default"]
+buckets = ["default", "redis"]
+
+[[link]]
+from = "shop"
+contract = "wattle:messaging"
+to = "messages"
 
 [[link]]
 from = "users"
@@ -115,19 +128,20 @@ path = "/users"
     assert_eq!(imported.manifest.to_string(), expected);
     for note in [
         "`Web_Shop` is called `web-shop`",
-        "`redis://cache:6379` of `allowed_outbound_hosts` is left out",
+        "in the place of `redis://cache:6379` it has the app's store",
+        "wattle sign public",
         "`files` is left out",
         "`region` has no value",
         "wattle secret put web-shop/shop token",
         "users.wasm; it is from { digest = \"sha256:00\", url",
         "`ai_models` is left out",
-        "below `/users`, where Spin had `/users/:id`",
+        "below `/users`, and answers 404 to what is not `/users/:id`",
         "`redis` { channel = \"orders\" } is left out",
         "wattle sign FILE",
     ] {
         has(&imported, note);
     }
-    assert_eq!(imported.notes.len(), 10, "{:#?}", imported.notes);
+    assert_eq!(imported.notes.len(), 11, "{:#?}", imported.notes);
 }
 
 #[test]

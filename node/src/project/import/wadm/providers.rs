@@ -31,8 +31,10 @@ pub(super) fn link(draft: &mut Draft, link: ToProvider<'_>) -> Result<(), String
             return draft.internet(from, vec!["*".into()]);
         }
         "wasi:keyvalue" if image.contains("keyvalue-redis") => {
-            let url =
-                settings.get("url").cloned().unwrap_or_else(|| "redis://127.0.0.1:6379".into());
+            let url = match settings.get("url").map_or("127.0.0.1:6379", String::as_str) {
+                url if url.contains("://") => url.to_owned(),
+                address => format!("redis://{address}"),
+            };
             let settings = BTreeMap::from([("url".into(), url)]);
             ProviderKind::Backend(Box::new(Backend {
                 contract,
@@ -47,6 +49,13 @@ pub(super) fn link(draft: &mut Draft, link: ToProvider<'_>) -> Result<(), String
                 format!("its store is one of the mesh and begins empty, where it had {image}"),
             );
             ProviderKind::KeyValue
+        }
+        "wasi:blobstore" => {
+            draft.note(
+                &about,
+                format!("its blobs are files on a node and begin empty, where it had {image}"),
+            );
+            ProviderKind::embedded(&contract).ok_or("nodes have no blob store")?
         }
         "wasmcloud:messaging" => {
             draft.note(

@@ -220,3 +220,32 @@ fn what_is_no_application_is_refused() {
     assert!(error("kind: Deployment\nspec: {}\n").contains("no application of wasmCloud 1"));
     assert!(error("kind: [\n").starts_with("wadm.yaml:"));
 }
+
+#[test]
+fn a_blob_store_is_linked_and_redis_may_be_named_without_its_scheme() {
+    let text = r#"
+apiVersion: core.oam.dev/v1beta1
+kind: Application
+metadata: { name: album }
+spec:
+  components:
+    - name: web
+      type: component
+      properties: { image: "file://web.wasm" }
+      traits:
+        - type: link
+          properties: { target: blobs, namespace: wasi, package: blobstore, interfaces: [blobstore] }
+        - type: link
+          properties:
+            target: { name: cache, config: [{ name: redis, properties: { url: "10.0.0.7:6379" } }] }
+            namespace: wasi
+            package: keyvalue
+            interfaces: [store]
+    - { name: blobs, type: capability, properties: { image: "registry.example/blobstore-fs:1" } }
+    - { name: cache, type: capability, properties: { image: "registry.example/keyvalue-redis:1" } }
+"#;
+    let manifest = crate::import("wadm.yaml", text.as_bytes()).unwrap().manifest.to_string();
+    for part in ["contract = \"wasi:blobstore\"\nto = \"blobs\"", "redis://10.0.0.7:6379"] {
+        assert!(manifest.contains(part), "{manifest}");
+    }
+}

@@ -1,0 +1,21 @@
+//! What Spin says of the files that a component may read.
+
+use std::path::PathBuf;
+
+use toml::Value;
+
+/// The folder that a component sees as `/`, where its `files` come to one; else what to do.
+pub(super) fn folder(files: &Value) -> Result<Option<PathBuf>, &'static str> {
+    let root = |mount: &Value| {
+        let is_root = matches!(mount.get("destination")?.as_str()?, "/" | "." | "./");
+        mount.get("source")?.as_str().filter(|_| is_root).map(PathBuf::from)
+    };
+    match files.as_array().map(Vec::as_slice) {
+        Some([]) => Ok(None),
+        Some([one]) if root(one).is_some() => Ok(root(one)),
+        _ => Err(
+            "a component has one folder of files, as its `/`: put them into one as it is to see them, and name that in \
+                  its `files`",
+        ),
+    }
+}
