@@ -3,11 +3,13 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
+use crate::paths;
 use crate::wait::{PATIENCE, eventually, holds, within};
 
 /// The program, as `requirement::programs` asks for it.
@@ -100,6 +102,26 @@ impl Browser {
             holds(value == expected, value)
         })
         .await;
+    }
+
+    /// Loads Wattle's page again, and has it show a mesh of 200 nodes that is made up.
+    pub async fn pretend_many_nodes(&mut self) {
+        self.ask("Page.enable", json!({})).await;
+        let script = json!({ "source": include_str!("browser/many_nodes.js") });
+        self.ask("Page.addScriptToEvaluateOnNewDocument", script).await;
+        self.value("location.hash = '#/'; document.body.replaceChildren()").await;
+        self.ask("Page.reload", json!({})).await;
+        self.shows("document.querySelectorAll('.map .node').length", 200).await;
+    }
+
+    /// Keeps what it shows as `target/pictures/NAME.png`, for people to look at.
+    pub async fn picture(&mut self, name: &str) {
+        let taken = self.ask("Page.captureScreenshot", json!({})).await;
+        let picture = BASE64_STANDARD.decode(taken["data"].as_str().expect("it is text"));
+        let folder = paths::in_repository("target/pictures");
+        std::fs::create_dir_all(&folder).expect("the repository may be written to");
+        let path = folder.join(name).with_extension("png");
+        std::fs::write(path, picture.expect("it is Base64")).expect("the folder may be written to");
     }
 
     /// Everything that its pages have asked for, as URLs.

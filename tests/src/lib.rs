@@ -31,6 +31,7 @@ pub mod publisher;
 pub mod requirement;
 pub mod servers;
 pub mod steady;
+pub mod ui;
 pub mod up;
 pub mod view;
 pub mod wait;

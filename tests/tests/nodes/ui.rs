@@ -1,15 +1,13 @@
 //! The page of `wattle ui`, in a browser.
 
-use std::process::Stdio;
-
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
 use wattle_tests::browser::{self, Browser};
 use wattle_tests::http::get;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
-use wattle_tests::wait::{PATIENCE, within};
+use wattle_tests::ui::Ui;
+use wattle_tests::wait::PATIENCE;
+use wattle_tests::wire::Wires;
 use wattle_tests::{TestMesh, Up, requirement};
 
 const MANIFEST: &str = r#"app = "bad"
@@ -33,10 +31,8 @@ async fn the_page_tells_how_the_mesh_is_and_shows_what_others_wrote_as_text() {
     near.run(&manifest, "bad/misbehave", &far).await;
     near.call("bad/misbehave", "panic", &json!(MARKUP).to_string()).await.unwrap_err();
 
-    let mut command = near.command(["ui", "--print"]);
-    let mut ui = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-    let mut printed = BufReader::new(ui.stdout.take().unwrap()).lines();
-    let link = within("the link", PATIENCE, printed.next_line()).await.unwrap().unwrap();
+    let mut ui = Ui::start(&near);
+    let link = ui.link().await;
     let (page, _) = link.split_once('#').unwrap();
     let address = page.trim_start_matches("http://").trim_end_matches('/');
 
@@ -48,13 +44,11 @@ async fn the_page_tells_how_the_mesh_is_and_shows_what_others_wrote_as_text() {
     if requirement::programs("the page in a browser", &[browser::PROGRAM]) {
         look(&link, page, near.id()).await;
         // The link has been used.
-        let next = within("the next link", PATIENCE, printed.next_line()).await.unwrap().unwrap();
+        let next = ui.link().await;
         assert!(next.contains(page) && !next.contains(&link), "{next}");
     }
 
-    kill_process(Pid::from_raw(ui.id().unwrap().try_into().unwrap()).unwrap(), Signal::INT)
-        .unwrap();
-    assert!(within("the end of the page", PATIENCE, ui.wait()).await.unwrap().success());
+    ui.stop().await;
 }
 
 async fn look(link: &str, page: &str, near: &str) {
@@ -65,7 +59,12 @@ async fn look(link: &str, page: &str, near: &str) {
     browser.shows(sentence, true).await;
     browser.shows("document.querySelectorAll('.map .node:not(.away)').length", 2).await;
     let light = browser.value("getComputedStyle(document.body).backgroundColor").await;
+    browser.picture("light").await;
+    browser.look(1200, "dark").await;
+    browser.picture("dark").await;
     browser.look(360, "dark").await;
+    browser.shows("document.documentElement.scrollWidth <= innerWidth", true).await;
+    browser.picture("phone").await;
     assert_ne!(browser.value("getComputedStyle(document.body).backgroundColor").await, light);
 
     let node = format!("#/nodes/{near}");
@@ -101,4 +100,36 @@ async fn look(link: &str, page: &str, near: &str) {
     let elsewhere = browser.requests().iter().filter(|url| !url.starts_with(page));
     assert_eq!(elsewhere.collect::<Vec<_>>(), Vec::<&String>::new());
     browser.close().await;
+}
+
+#[tokio::test]
+async fn the_page_of_a_node_that_is_cut_off_shows_the_cut_and_has_room_for_200_nodes() {
+    let test = "the_page_of_a_node_that_is_cut_off_shows_the_cut_and_has_room_for_200_nodes";
+    if !requirement::programs(test, &[browser::PROGRAM]) {
+        return;
+    }
+    let (mesh, network) = (TestMesh::new().await, Wires::default());
+    let wires = [network.string().await, network.string().await, network.string().await];
+    let node = |name: &str, wire| mesh.node(name).behind(wire).args(["--name", name]);
+    let nodes = [node("ship", &wires[0]), node("port", &wires[1]), node("office", &wires[2])];
+    let [ship, port, office] = Up::start_all(nodes).await;
+    meet(&[&ship, &port, &office], PATIENCE).await;
+    let (mut ui, mut browser) = (Ui::start(&ship), Browser::start().await);
+    browser.look(1200, "light").await;
+    browser.open(&ui.link().await).await;
+    let count = |what: &str| format!("document.querySelectorAll('{what}').length");
+    browser.shows(&count(".map .node:not(.away)"), 3).await;
+
+    network.cut_off(&wires[0]);
+    browser.shows(&count(".map .node:not(.away)"), 1).await;
+    browser.shows("document.body.textContent.includes(\"port can't be reached\")", true).await;
+    browser.picture("cut").await;
+    network.heal();
+    browser.shows(&count(".map .node:not(.away)"), 3).await;
+
+    browser.pretend_many_nodes().await;
+    browser.shows("document.documentElement.scrollWidth <= innerWidth", true).await;
+    browser.picture("200-nodes").await;
+    browser.close().await;
+    ui.stop().await;
 }
