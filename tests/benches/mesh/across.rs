@@ -190,21 +190,21 @@ impl Sides {
             ours: micros(ours.p50()),
             theirs: if there { micros(nats.p50()) } else { nats::MISSING.into() },
             found: there.then(|| ours.p50() / nats.p50()),
-            target: Target::AtMost(0.6),
+            target: Target::AtMost(0.5),
         });
         report.compare(Comparison {
             what: "two nodes, 1 in flight, p50, function, rate and bytes granted (all granted)",
             ours: micros(granted.p50()),
             theirs: micros(ours.p50()),
             found: Some(granted.p50() / ours.p50()),
-            target: Target::AtMost(1.1),
+            target: Target::AtMost(1.05),
         });
         report.compare(Comparison {
             what: "one node, 1 in flight, p50, function and rate granted (all granted)",
             ours: micros(near_granted.p50()),
             theirs: micros(near.p50()),
             found: Some(near_granted.p50() / near.p50()),
-            target: Target::AtMost(1.1),
+            target: Target::AtMost(1.05),
         });
         report.print("two nodes, 1 in flight, Wattle", ours.text());
         if there {
@@ -250,25 +250,31 @@ impl Sides {
         }
         let [(_, nats, framed), (_, thin_nats, thin_framed)] = others;
         let there = self.usual.nats.is_some();
-        let (our_rate, their_rate) = (median(&ours), median(&nats));
-        report.compare(Comparison {
-            what: "two nodes, 100 bytes, 64 in flight, calls per second (NATS request/reply)",
-            ours: grouped(our_rate),
-            theirs: if there { grouped(their_rate) } else { nats::MISSING.into() },
-            found: there.then_some(our_rate / their_rate),
-            target: Target::AtLeast(1.5),
-        });
+        let their_rate = median(&nats).max(median(&thin_nats));
+        for (what, our_rate, least) in [
+            (
+                "two nodes, 100 bytes, 64 in flight, calls per second (NATS at its best)",
+                median(&ours),
+                2.0,
+            ),
+            ("the same, an instance for each call (NATS at its best)", median(&fresh), 1.3),
+        ] {
+            report.compare(Comparison {
+                what,
+                ours: grouped(our_rate),
+                theirs: if there { grouped(their_rate) } else { nats::MISSING.into() },
+                found: there.then_some(our_rate / their_rate),
+                target: Target::AtLeast(least),
+            });
+        }
         let (caller, callee) = (micros(median(&caller)), micros(median(&callee)));
         report.print(
             "two nodes, 64 in flight, Wattle, CPU per call",
             format!("{caller} on the caller's node, {callee} on the callee's"),
         );
         let per_second = |rates: &[f64]| format!("{} calls/s", grouped(median(rates)));
-        report.print(
-            "two nodes, 64 in flight, Wattle, an instance for each call",
-            per_second(&fresh),
-        );
         if there {
+            report.print("two nodes, 64 in flight, NATS", per_second(&nats));
             report.print("two nodes, 64 in flight, NATS, one thread each", per_second(&thin_nats));
         }
         report.print("two nodes, 64 in flight, quinn, framed", per_second(&framed));

@@ -8,12 +8,12 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
 
 Measures all rows, or the named ones: across same-node http durable blobs bodies stores sql
-messages adapters declared first-call first-steps idle.
+messages adapters declared telemetry update page first-call first-steps idle.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER names the nats-server to compare with; else it is the one of the system.
 Only a full run, without --quick and without names, writes docs/performance.md.";
 
-const ROWS: [&str; 14] = [
+const ROWS: [&str; 17] = [
     "across",
     "same-node",
     "http",
@@ -25,6 +25,9 @@ const ROWS: [&str; 14] = [
     "messages",
     "adapters",
     "declared",
+    "telemetry",
+    "update",
+    "page",
     "first-call",
     "first-steps",
     "idle",

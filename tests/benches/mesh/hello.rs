@@ -1,22 +1,20 @@
 //! HTTP through a node, beside wasmtime's own handler in a hyper server.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
 use crate::commands::Options;
 use crate::helper::Helper;
 use crate::load;
-use crate::node::Site;
+use crate::node::{Node, Site, wait};
 use crate::plain_http;
 use crate::report::{Comparison, Report, Target};
 use crate::statistics::{Latencies, grouped, median};
 use crate::threads::Threads;
 
-const CONNECTIONS: usize = 32;
-
-/// How long the app may take to start.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const CONNECTIONS: usize = 32;
 
 const APP: &str = r#"app = "bench"
 
@@ -31,17 +29,9 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     eprintln!("HTTP hello");
     let site = Site::new()?;
     let node = site.start("a", true).await?;
-    site.apply(&node, APP, &["hello"])?;
-    let server = node.http().await?;
-    let started = tokio::time::Instant::now();
-    while let Err(error) = load::put(server, 1, Duration::from_millis(1)).await {
-        if started.elapsed() > PATIENCE {
-            return Err(error).context("the app did not start");
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let server = served(&site, &node).await?;
     let plain = Helper::start(plain_http::SERVER, Threads::PerCore, None)?;
-    let other: std::net::SocketAddr = plain.said.parse()?;
+    let other: SocketAddr = plain.said.parse()?;
 
     let (rounds, time) = options.pick((6, Duration::from_secs(4)), (2, Duration::from_millis(300)));
     let [mut ours, mut theirs] = [const { Vec::new() }; 2];
@@ -62,9 +52,18 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         ours: grouped(ours),
         theirs: grouped(theirs),
         found: Some(ours / theirs),
-        target: Target::AtLeast(0.9),
+        target: Target::AtLeast(1.1),
     });
     report.print("HTTP hello, Wattle", our_times.text());
     report.print("HTTP hello, wasmtime's handler", their_times.text());
     Ok(())
+}
+
+/// Where `node` answers with `hello`, once it does.
+pub(crate) async fn served(site: &Site, node: &Node) -> Result<SocketAddr> {
+    site.apply(node, APP, &["hello"])?;
+    let server = node.http().await?;
+    wait("the app", async || load::put(server, 1, Duration::from_millis(1)).await.map(drop))
+        .await?;
+    Ok(server)
 }

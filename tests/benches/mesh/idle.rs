@@ -39,7 +39,14 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         );
     }
     drop(second);
-    let size = fs::metadata(places::wattle()?)?.len() as f64 / f64::from(1 << 20);
+    // One that is built for a profiler has its symbols.
+    let stripped = tempfile::NamedTempFile::new()?;
+    let mut strip = std::process::Command::new("strip");
+    anyhow::ensure!(
+        strip.arg("-o").arg(stripped.path()).arg(places::wattle()?).status()?.success(),
+        "strip failed"
+    );
+    let size = fs::metadata(stripped.path())?.len() as f64 / f64::from(1 << 20);
     report.print("stripped binary", format!("{size:.1} MiB"));
     Ok(())
 }

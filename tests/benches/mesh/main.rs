@@ -28,6 +28,7 @@ mod messages;
 mod nats;
 mod node;
 mod outside;
+mod page;
 mod places;
 mod plain_engine;
 mod plain_http;
@@ -41,8 +42,10 @@ mod sql;
 mod statistics;
 mod stores;
 mod streams;
+mod telemetry;
 mod threads;
 mod timed;
+mod update;
 
 use std::process::ExitCode;
 
@@ -109,6 +112,15 @@ async fn measure(options: &Options) -> Result<()> {
     }
     if options.wants("declared") {
         declared::measure(options, &mut report).await?;
+    }
+    if options.wants("telemetry") {
+        telemetry::measure(options, &mut report).await?;
+    }
+    if options.wants("update") {
+        update::measure(options, &mut report).await?;
+    }
+    if options.wants("page") {
+        page::measure(options, &mut report).await?;
     }
     if options.wants("first-call") {
         first_call::measure(options, &mut report).await?;

@@ -44,6 +44,11 @@ impl Site {
 
     /// Starts a node with the label `role=NAME`, and waits until its API answers.
     pub(crate) async fn start(&self, name: &str, http: bool) -> Result<Node> {
+        self.start_with(name, if http { &["--http", "127.0.0.1:0"] } else { &[] }).await
+    }
+
+    /// The same with these flags.
+    pub(crate) async fn start_with(&self, name: &str, flags: &[&str]) -> Result<Node> {
         let data = self.folder.path().join(name);
         let log = data.with_extension("log");
         let mut command = Command::new(&self.wattle);
@@ -60,10 +65,7 @@ impl Site {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&log)?);
-        if http {
-            command.args(["--http", "127.0.0.1:0"]);
-        }
-        let process = command.spawn().context("can't start a node")?;
+        let process = command.args(flags).spawn().context("can't start a node")?;
         let mut node = Node { process, data, log };
         wait("the node's API", async || {
             node.check_alive()?;

@@ -25,13 +25,11 @@ pub(crate) fn on_disk(name: &str) -> Result<TempDir> {
 /// The node's binary, built with the same profile as this.
 pub(crate) fn wattle() -> Result<PathBuf> {
     let own = env::current_exe().context("can't tell where this program is")?;
-    // target/release/deps/mesh-0123, and target/release/wattle.
+    // target/dist/deps/mesh-0123, and target/dist/wattle.
     let found = own.ancestors().skip(1).take(2).map(|folder| folder.join("wattle"));
     match found.into_iter().find(|path| path.is_file()) {
         Some(path) => Ok(path),
-        None => bail!(
-            "the node's binary is not there: run `cargo build --release`, or `cargo xtask bench`, which does it"
-        ),
+        None => bail!("the node's binary is not there: run `cargo xtask bench`, which builds it"),
     }
 }
 

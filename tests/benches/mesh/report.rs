@@ -125,7 +125,7 @@ impl Report {
 const METHOD: &str = "\
 ## How it is measured
 
-All on loopback, release profile, everything that is compared in separate processes on the same cores. Rounds alternate
+All on loopback, the profile `dist`, everything that is compared in separate processes on the same cores. Rounds alternate
 between the sides; each figure is the median of its rounds' values.
 
 - **Two nodes**: two `wattle up`, the component `relay` on one, `echo` on the other, linked by an app. Each call of the
@@ -135,7 +135,8 @@ between the sides; each figure is the median of its rounds' values.
   64 calls of `relay.many` at once through the node's API, all calls of `echo` through the time that all of them took.
 - **NATS**: the `nats-server` that is named above, a responder in a process of its own, `async-nats` in both, core
   request/reply without TLS, on the runtime that `#[tokio::main]` makes. *One thread each* is the same with a
-  single-threaded runtime in client and responder, which spares them waking threads. Wattle's calls are encrypted,
+  single-threaded runtime in client and responder, which spares them waking threads; *at its best* is the faster of the two.
+  Wattle's calls are encrypted,
   authenticated, checked against the app's links and end in a sandbox; NATS's responder gives back the bytes.
 - **quinn, framed**: the least that crosses between two processes with encryption: one stream, a length and a number
   before each payload, frames written together where several wait. Nothing decides, checks or runs.
@@ -177,6 +178,12 @@ between the sides; each figure is the median of its rounds' values.
   `fermyon:spin/key-value`, and through `wasi:keyvalue` without one.
 - **Apps, links and values**: one after the other through the API of a new node: an app of two components, an override
   of its link, and one of its configuration. Then all are listed, and a component of each app calls along its link.
+- **Telemetry**: `hello` on two nodes of two meshes, of which one sends to a collector that keeps nothing; the median of the
+  ratios of 60 pairs of rounds.
+- **Updates**: `hello` on two nodes, and ten new versions of its file, each from the start of `wattle apply` to its end; against
+  the same time without one. The clients ask as fast as they are answered, so the cores have no time to spare.
+- **The page**: headless Chromium with an empty cache, until the largest text is painted. The mesh of 200 nodes is made up in the
+  browser, and changes ten times a second.
 - **First call**: an engine that has not seen the component, its compiled code in the cache on disk, the file in the
   system's page cache. *Instantiate* ends when the component makes its first call out; *call* is from there until the
   answer.
@@ -191,5 +198,13 @@ cargo xtask bench                    # everything; writes this page
 cargo xtask bench -- -- --quick      # whether it works at all
 cargo xtask bench -- -- stores sql   # some rows
 WATTLE_NATS_SERVER=/opt/nats/nats-server cargo xtask bench   # beside that nats-server
+```
+
+To see where the time goes, keep the symbols, and record all processes while a row runs (`perf` is Debian's `linux-perf`):
+
+```
+CARGO_PROFILE_DIST_STRIP=false cargo xtask bench -- -- --quick idle
+CARGO_PROFILE_DIST_STRIP=false perf record -F 2000 cargo xtask bench -- -- across
+perf report --no-children --sort comm,symbol
 ```
 ";

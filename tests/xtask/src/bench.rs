@@ -18,14 +18,11 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<()> {
     setup::for_bench();
     guests::run(&guests::Options::default())?;
-    // As the profiles `dist` and `bench` have it. Whole-node benchmarks start the binary that lies beside them.
-    let cargo = || {
-        let mut cargo = command::cargo();
-        cargo.env("CARGO_PROFILE_RELEASE_LTO", "thin");
-        cargo
-    };
     // The same packages in both steps: cargo decides features by what is asked for, and would compile twice.
-    let packages = ["--package", "wattle-node", "--package", "wattle-tests"];
-    command::run(cargo().args(["build", "--release", "--bins", "--benches"]).args(packages))?;
-    command::run(cargo().args(["bench", "--bench", "*"]).args(packages).args(&options.args))
+    let what = ["--profile", "dist", "--package", "wattle-node", "--package", "wattle-tests"];
+    // Whole-node benchmarks start the binary that lies beside them.
+    command::run(
+        command::cargo().args(["build", "--bin", "wattle", "--bench", "mesh"]).args(what),
+    )?;
+    command::run(command::cargo().args(["bench", "--bench", "mesh"]).args(what).args(&options.args))
 }
