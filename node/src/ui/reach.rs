@@ -20,10 +20,20 @@ pub(super) struct Cut {
 
 impl<'a> Reached<'a> {
     pub(super) fn of(nodes: &'a [NodeInfo]) -> Self {
-        let seen = nodes.iter().flat_map(|node| &node.sees);
-        let reached =
-            seen.filter(|(_, how)| matches!(how.as_str(), "direct" | "relayed" | "one-way"));
-        let reached: BTreeSet<NodeId> = reached.map(|(node, _)| *node).collect();
+        // What two nodes last said of each other before both were lost is no sign of life of either.
+        let is_heard = |node: &&NodeInfo| node.is_self || node.connected || node.status == "alive";
+        let by_id: BTreeMap<NodeId, &NodeInfo> = nodes.iter().map(|node| (node.id, node)).collect();
+        let (mut heard, mut reached) =
+            (Vec::from_iter(nodes.iter().filter(is_heard)), BTreeSet::new());
+        while let Some(node) = heard.pop() {
+            for (other, how) in &node.sees {
+                if matches!(how.as_str(), "direct" | "relayed" | "one-way")
+                    && reached.insert(*other)
+                {
+                    heard.extend(by_id.get(other).copied());
+                }
+            }
+        }
         let is_reached =
             |node: &&NodeInfo| node.is_self || node.connected || reached.contains(&node.id);
         Self(nodes.iter().filter(is_reached).map(|node| (node.id, node.cell.as_str())).collect())

@@ -327,6 +327,20 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn two_nodes_that_were_lost_together_do_not_vouch_for_each_other() {
+        let lost = |number, name, other| {
+            let mut node = node(number, name, "unreachable");
+            (node["connected"], node["sees"]) =
+                (json!(false), json!({ id(other).to_string(): "direct" }));
+            node
+        };
+        let state = state(&[node(1, "a", "alive"), lost(2, "b", 3), lost(3, "c", 2)], &[]);
+        let notices = notices(&state, &called(&state.nodes.nodes));
+        let said: Vec<&str> = notices.iter().map(|notice| notice.text.as_str()).collect();
+        assert_eq!(said, ["b can't be reached", "c can't be reached"]);
+    }
+
+    #[test]
     fn nodes_of_one_name_are_told_apart() {
         let state =
             state(&[node(1, "a", "alive"), node(2, "a", "alive"), node(3, "b", "alive")], &[]);
