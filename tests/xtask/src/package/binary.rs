@@ -115,13 +115,16 @@ impl Binary {
         Ok(binary)
     }
 
-    /// The program, to be asked about itself; the same for this machine, where it is for another one.
+    /// The program, to be asked about itself; in an emulator, where it is for another machine.
     pub(super) fn speak(&self) -> Result<Command> {
         let mut command = Command::new(&self.path);
         if self.machine.name != std::env::consts::ARCH {
-            let build = ["build", "--package", "wattle-node", "--bin", "wattle"];
-            command::run(command::cargo().args(build))?;
-            command = Command::new(paths::target().join("debug/wattle"));
+            let emulator = format!("/usr/bin/qemu-{}-static", self.machine.name);
+            if !Path::new(&emulator).exists() {
+                crate::packages::install(&["qemu-user-static"])?;
+            }
+            command = Command::new(emulator);
+            command.arg(&self.path);
         }
         // Help texts name folders of whoever reads them, not of whoever made the package.
         command.env_clear().env("HOME", "~");
