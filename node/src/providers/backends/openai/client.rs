@@ -142,13 +142,15 @@ impl Client {
         }
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         let said = |name: &str| answer.pointer(name).and_then(Value::as_str);
-        let (code, parameter) = (said("/error/code"), said("/error/param"));
+        // The code of llama.cpp is the status once more.
+        let (code, parameter) =
+            (said("/error/code").or_else(|| said("/error/type")), said("/error/param"));
         let why = said("/error/message").or_else(|| said("/error")).or_else(|| said("/message"));
         let why = match why {
             Some(why) => format!("{}: {why}", head.status),
             None => head.status.to_string(),
         };
-        let failure = self.failure(kind(head.status, code), &why);
+        let failure = self.failure(kind(head.status, code, &why), &why);
         // By these, the server says that it has not begun.
         let is_busy = matches!(failure.error, InferenceError::Busy(_));
         let after =
@@ -158,12 +160,14 @@ impl Client {
     }
 }
 
-/// The error of the contract for a refusal with this status, and the code that the server has for it.
-fn kind(status: StatusCode, code: Option<&str>) -> fn(String) -> InferenceError {
+/// The error of the contract for a refusal with this status, and the code and the words that the server has for it.
+fn kind(status: StatusCode, code: Option<&str>, why: &str) -> fn(String) -> InferenceError {
     match (status, code) {
-        (_, Some("context_length_exceeded")) | (StatusCode::PAYLOAD_TOO_LARGE, _) => {
-            InferenceError::TooLarge
-        }
+        (_, Some("context_length_exceeded" | "exceed_context_size_error"))
+        | (StatusCode::PAYLOAD_TOO_LARGE, _) => InferenceError::TooLarge,
+        // Of a text to embed, llama.cpp says it in words alone.
+        _ if why.contains("is too large to process") => InferenceError::TooLarge,
+        (StatusCode::NOT_IMPLEMENTED, _) => InferenceError::Unsupported,
         // Waiting does not help.
         (_, Some("insufficient_quota")) => InferenceError::Refused,
         (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => InferenceError::Refused,
@@ -184,4 +188,28 @@ fn never_began(error: &HttpOutError) -> bool {
             | HttpOutError::Refused
             | HttpOutError::ConnectTimeout
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusals_of_llama_cpp_have_the_errors_of_the_contract() {
+        let error = |status, code, why| {
+            kind(StatusCode::from_u16(status).unwrap(), Some(code), why)(String::new())
+        };
+        for too_large in [
+            error(
+                400,
+                "exceed_context_size_error",
+                "request (4031 tokens) exceeds the available context size",
+            ),
+            error(500, "server_error", "input (6001 tokens) is too large to process."),
+        ] {
+            assert!(matches!(too_large, InferenceError::TooLarge(_)), "{too_large:?}");
+        }
+        assert!(matches!(error(501, "not_supported_error", ""), InferenceError::Unsupported(_)));
+        assert!(matches!(error(500, "server_error", "out of memory"), InferenceError::Failed(_)));
+    }
 }
