@@ -1,6 +1,7 @@
 //! What is declared, as this node sees it now: looked at on each call, replaced as a whole when a
 //! record changes.
 
+mod replaced_links;
 mod settings;
 mod updates;
 
@@ -9,6 +10,7 @@ pub(crate) use updates::AppUpdate;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest, NodeId};
 use wattle_contracts::manifest::{ModelFolder, Process};
@@ -21,6 +23,7 @@ use wattle_mesh::core::rollout::InForce;
 use wattle_mesh::core::routes::Routes;
 use wattle_mesh::net::{Declaration, Records};
 
+use replaced_links::ReplacedLinks;
 use updates::OtherVersion;
 
 /// Everything that is declared.
@@ -37,6 +40,7 @@ pub(crate) struct DesiredState {
     updates: BTreeMap<AppName, AppUpdate>,
     /// Both versions of those of which some nodes run one and some the other.
     other_versions: Vec<OtherVersion>,
+    replaced: ReplacedLinks,
 }
 
 /// What a name within an app stands for.
@@ -105,7 +109,24 @@ impl DesiredState {
             Some((update, *version))
         });
         let other_versions = updates::other_versions(versions, &overrides);
-        Self { apps, links, settings, publishers, routes, updates, other_versions }
+        let replaced = ReplacedLinks::default();
+        Self { apps, links, settings, publishers, routes, updates, other_versions, replaced }
+    }
+
+    /// The same in the place of `before`, along whose links calls may be under way.
+    pub(crate) fn after(mut self, before: &Self) -> Self {
+        self.replaced = before.replaced.next(&before.links, &self.links, Instant::now());
+        self
+    }
+
+    /// Until when calls may come to `target` along links that lead elsewhere by now.
+    pub(crate) fn is_called_until(&self, target: &ComponentId) -> Option<Instant> {
+        self.replaced.lead_to(target).filter(|until| Instant::now() < *until)
+    }
+
+    /// How many links lead to `target`.
+    pub(crate) fn links_to(&self, target: &ComponentId) -> usize {
+        self.links.iter().filter(|(_, _, link)| link.to == *target).count()
     }
 
     pub(crate) fn apps(&self) -> impl Iterator<Item = &App> {
@@ -209,7 +230,7 @@ impl DesiredState {
         let links = imports
             .flat_map(|import| import.targets().iter().map(move |link| (import.contract(), link)));
         let target = target.clone();
-        links.filter(move |(_, link)| link.to == target)
+        links.chain(self.replaced.of(source, contract)).filter(move |(_, link)| link.to == target)
     }
 
     /// Whether an HTTP route leads to `target`.

@@ -404,7 +404,8 @@ impl Node {
         }
         self.updates.read(&records);
         let in_force = |app: &App| self.updates.in_force(app);
-        let desired = Arc::new(DesiredState::with_updates(records.iter(), in_force));
+        let desired = DesiredState::with_updates(records.iter(), in_force);
+        let desired = Arc::new(desired.after(&self.desired()));
         for digest in self.desired().artifacts_replaced_by(&desired, &records) {
             self.artifacts.set_aside(digest);
         }

@@ -97,3 +97,34 @@ fn what_is_not_declared_is_named() {
     assert!(error.message.contains("contract = \"a:b/c\""), "{error}");
     assert!(error.message.contains("wattle link put shop/basket a:b/c"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_link_that_leads_elsewhere_counts_for_a_moment_and_one_that_was_removed_does_not() {
+    let linked = |to: Option<&str>| {
+        let mut app = shop();
+        app.links.retain(|_| to.is_some());
+        app.links.iter_mut().for_each(|link| link.to = to.unwrap().parse().unwrap());
+        DesiredState::new([&record(
+            RecordKey::App(app.name.clone()),
+            1,
+            RecordBody::App(Box::new(app)),
+        )])
+    };
+    let (basket, pricing) = ("shop/basket".parse().unwrap(), "shop/pricing".parse().unwrap());
+    let contract = "example:shop/pricing@0.1.0".parse().unwrap();
+    let to_pricing =
+        |desired: &DesiredState| desired.links_between(&basket, &contract, &pricing).count();
+    let first = linked(Some("pricing"));
+    assert_eq!(to_pricing(&linked(None).after(&first)), 0);
+
+    let second = linked(Some("other")).after(&first);
+    assert_eq!((to_pricing(&second), second.links_to(&pricing)), (1, 0));
+    assert_eq!(to_pricing(&linked(Some("pricing")).after(&second)), 1, "the present one alone");
+    assert_eq!(to_pricing(&linked(None).after(&second)), 0);
+    // Other changes neither end that time nor prolong it.
+    tokio::time::advance(std::time::Duration::from_secs(6)).await;
+    let third = linked(Some("other")).after(&second);
+    assert!(to_pricing(&third) == 1 && third.is_called_until(&pricing).is_some());
+    tokio::time::advance(std::time::Duration::from_secs(6)).await;
+    assert_eq!((to_pricing(&third), third.is_called_until(&pricing)), (0, None));
+}
