@@ -16,7 +16,7 @@ pub(crate) use database::Database;
 #[cfg(test)]
 pub(crate) use keyvalue::Access;
 pub(crate) use keyvalue::{
-    Departure, Handoff, KeyOf, KeyValueTables, Row, Sender, StoreAway, StoreSize,
+    Departure, Handoff, KeyOf, KeyValueTables, Outside, Row, Sender, StoreAway, StoreSize,
 };
 pub(crate) use messages::MessageTables;
 pub(crate) use provider_files::{PLAIN_FILES, ProviderFiles};

@@ -22,15 +22,24 @@ use super::retry::RetryableCall;
 use crate::apps::{DesiredState, Target, values_digest};
 use crate::providers::backends::{Kind, MadeOf, Service, Settings, Store};
 use crate::providers::keyvalue;
+use crate::state::Outside;
 
 impl Node {
-    /// Does what `request` says on the back end of `provider`, from this node.
+    /// Does what `request` says on the back end of `provider`, from this node; or in the store that it was switched to.
     pub(crate) async fn ask_backend(
         &self,
         provider: &ComponentId,
         backend: &Backend,
         request: KeyValueRequest,
     ) -> KeyValueReply {
+        let _writing = match self.keyvalue().admit_outside(provider, &request).await {
+            Ok(Outside::Ask(writing)) => writing,
+            Ok(Outside::Switched(to)) => {
+                let reply = self.ask_served_store(&to, request).await;
+                return reply.unwrap_or_else(|error| KeyValueReply::Failed(error.to_string()));
+            }
+            Err(error) => return KeyValueReply::Failed(format!("{error:#}")),
+        };
         match self.open_keyvalue(provider, backend).await {
             Ok(store) => store.handle(request).await,
             Err(why) => KeyValueReply::Failed(why),

@@ -9,7 +9,7 @@ use wattle_contracts::record::{Backend, ProviderKind};
 use super::node::Node;
 use crate::apps::{DesiredState, Target, home_in};
 use crate::providers::keyvalue::KeyPage;
-use crate::state::{Handoff, StoreAway};
+use crate::state::{Handoff, Outside, StoreAway};
 
 /// A store that was switched to another one, which was switched in its turn, and so on, is followed so far.
 const MAX_SWITCHES: usize = 8;
@@ -99,9 +99,17 @@ impl Node {
         Ok(KeyPage { next: next.map_err(|error| other(error.to_string()))?, keys })
     }
 
-    /// The store that answers in the place of `store`, an embedded one whose home this node is, if that was switched.
+    /// The name under which this node notes that `store` is being copied, or was switched.
+    pub(crate) fn handoff_name(&self, store: &ComponentId) -> String {
+        match self.desired().target(store) {
+            Ok(Target::Provider(spec)) if !spec.kind.is_stateful() => Outside::name(store),
+            _ => store.to_string(),
+        }
+    }
+
+    /// The store that answers in the place of `store`, if that was switched on this node.
     pub(crate) fn switched_here(&self, store: &ComponentId) -> Option<ComponentId> {
-        match self.keyvalue().handoff(&store.to_string()).ok()? {
+        match self.keyvalue().handoff(&self.handoff_name(store)).ok()? {
             Some(Handoff::Switched { to }) => Some(to),
             _ => None,
         }

@@ -5,6 +5,7 @@ mod departure;
 mod guard;
 mod handoff;
 mod list;
+mod outside;
 mod receive;
 mod transfer;
 
@@ -23,6 +24,7 @@ use super::Database;
 pub(crate) use self::departure::Departure;
 pub(crate) use self::guard::KeyOf;
 pub(crate) use self::handoff::{Access, Handoff, Sender, StoreAway};
+pub(crate) use self::outside::Outside;
 pub(crate) use self::transfer::{Row, StoreSize};
 
 /// (provider, bucket, key) to value. Ordered, so that listing a bucket is a range.

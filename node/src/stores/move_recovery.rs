@@ -16,7 +16,7 @@ use super::move_task::Move;
 use super::transfer_protocol::{Answer, Transfer};
 use crate::apps::home_in;
 use crate::calls::Node;
-use crate::state::{Handoff, Sender};
+use crate::state::{Handoff, Outside, Sender};
 use crate::wired::Wired;
 
 /// How often it is looked whether there is something to do.
@@ -42,6 +42,10 @@ pub(crate) async fn look_after_stores(node: Arc<Node>, stop: CancellationToken) 
             matches!(handoffs.get(store), Some(Handoff::Moved { attempt: last, .. }) if last == attempt)
         });
         for (name, handoff) in handoffs {
+            if let Some(store) = Outside::named(&name) {
+                forget_if_unused(&node, &store).await;
+                continue;
+            }
             let key = match &handoff {
                 Handoff::Moved { attempt, .. } => Some((name.clone(), *attempt)),
                 _ => None,
@@ -60,6 +64,17 @@ pub(crate) async fn look_after_stores(node: Arc<Node>, stop: CancellationToken) 
                 }
             }
         }
+    }
+}
+
+/// Forgets that a store outside of the mesh was switched, once no call comes to it any more: other nodes may serve it later.
+async fn forget_if_unused(node: &Node, store: &ComponentId) {
+    let desired = node.fresh_desired_state();
+    if desired.links_to(store) == 0
+        && desired.is_called_until(store).is_none()
+        && let Err(error) = node.keyvalue().forget(&Outside::name(store)).await
+    {
+        tracing::debug!(%store, "what is left of a switch waits: {error:#}");
     }
 }
 

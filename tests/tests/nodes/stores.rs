@@ -205,9 +205,71 @@ async fn a_counter_goes_on_in_redis_under_steady_requests_and_comes_back() {
     let places = places(&gate).await;
     assert_eq!(places, [(disk.id().to_owned(), "switched".to_owned())]);
     let refused = copy("counter/cache", STORE, "--switch").await.refused();
-    assert!(refused.contains("outside of the mesh"), "{refused}");
+    assert!(refused.contains("several nodes serve it"), "{refused}");
     copy("counter/cache", STORE, "").await.ok();
     gate.verb(["link", "rm", "counter/counter", "wasi:keyvalue"]).await.ok();
     assert_eq!(served(http, "any.example", "/").await.number(), last + 1);
     assert_eq!(count(), last, "Redis has the copy as it was");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_counter_leaves_redis_under_steady_requests_where_one_node_serves_that() {
+    let test = "a_counter_leaves_redis_under_steady_requests_where_one_node_serves_that";
+    if !programs(test, &["redis-server", "redis-cli"]) {
+        return;
+    }
+    let (mesh, port) = (TestMesh::new().await, ports::tcp().port());
+    let redis = Redis::start(&mesh, port);
+    let [gate, uplink] = Up::start_all(["gate", "uplink"].map(|name| mesh.node(name).http())).await;
+    meet(&[&gate, &uplink], PATIENCE).await;
+    let stores = format!(
+        "[provider.counts]\nbackend = \"redis\"\nsettings = {{ url = \"redis://127.0.0.1:{port}\" }}"
+    );
+    let manifest = ManifestText::of_example("counter")
+        .with("replicas = 1", "replicas = 2")
+        .with("[provider.counts]", &stores)
+        .and("\n[provider.spare]\ncontract = \"wasi:keyvalue\"\n")
+        .on("provider.counts", "uplink")
+        .on("provider.spare", "uplink");
+    uplink.apply(&manifest.write(&mesh, "counter.toml").await).await.ok();
+    put_password(&uplink, &mesh, STORE).await;
+    let http = gate.http().await;
+    assert_eq!(served(http, "any.example", "/").await.number(), 1);
+
+    let steady = Steady::start(&[&gate, &uplink, &gate, &uplink]).await;
+    gate.verb(["store", "copy", STORE, "counter/spare", "--switch"]).await.ok();
+    let left: u64 = redis.ask(&["GET", "counter/counts/visits/count"]).parse().unwrap();
+    eventually("it counts on", PATIENCE, async || {
+        let count = get(http, "any.example", "/peek").await.number();
+        holds(count > left + 20, count)
+    })
+    .await;
+    let mut seen = steady.stop().await;
+    assert!(seen.failed.is_empty(), "{:#?}", seen.failed);
+    seen.numbers.sort_unstable();
+    assert!(
+        seen.numbers.iter().copied().eq(2..seen.numbers.len() as u64 + 2),
+        "{:?}",
+        seen.numbers
+    );
+    assert_eq!(redis.ask(&["GET", "counter/counts/visits/count"]), left.to_string());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_fails_while_a_link_is_put_from_one_store_to_another() {
+    let mesh = TestMesh::new().await;
+    let [one, other] = Up::start_all(["one", "other"].map(|name| mesh.node(name).http())).await;
+    meet(&[&one, &other], PATIENCE).await;
+    let manifest = ManifestText::of_example("counter")
+        .with("replicas = 1", "replicas = 2")
+        .and("\n[provider.spare]\ncontract = \"wasi:keyvalue\"\n")
+        .on("provider.counts", "one")
+        .on("provider.spare", "other");
+    one.apply(&manifest.write(&mesh, "counter.toml").await).await.ok();
+    let steady = Steady::start(&[&one, &other].repeat(4)).await;
+    for (node, store) in [(&other, "counter/spare"), (&one, STORE)].repeat(5) {
+        node.verb(["link", "put", "counter/counter", "wasi:keyvalue", store]).await.ok();
+    }
+    let seen = steady.stop().await;
+    assert!(seen.failed.is_empty() && !seen.numbers.is_empty(), "{:#?}", seen.failed);
 }

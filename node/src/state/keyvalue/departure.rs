@@ -35,6 +35,8 @@ impl Departure {
 
     async fn drain(&self, hold: bool) -> Result<Vec<KeyOf>> {
         let (tables, store) = (self.tables.clone(), self.store.clone());
+        // Those that have gone to a server outside of the mesh are answered first.
+        let _alone = tables.guard.writes_outside(&store).write_owned().await;
         // On the writer's thread: all writes before this one are on the disk when it is.
         let take = move |_: &redb::WriteTransaction| tables.guard.changes(&store, hold);
         Ok(self.tables.database.write(take).await?.into_iter().collect())

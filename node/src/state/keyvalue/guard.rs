@@ -1,11 +1,11 @@
 //! Which stores of this node may be written to, and what is written to one that is leaving.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context as _, Result, ensure};
 use redb::{ReadableTable as _, TableDefinition, TableError};
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 
 use super::handoff::{Access, Handoff, StoreAway};
 use crate::state::Database;
@@ -36,6 +36,8 @@ struct State {
     /// Read from the disk when it is first needed.
     handoffs: Option<BTreeMap<String, Handoff>>,
     leaving: BTreeMap<String, Changes>,
+    /// Of each store outside of the mesh: shared by its writes that are under way.
+    outside: BTreeMap<String, Arc<RwLock<()>>>,
 }
 
 /// What was written to a store since it was last asked.
@@ -44,6 +46,26 @@ struct Changes {
     keys: BTreeSet<KeyOf>,
     bytes: usize,
     is_held: bool,
+}
+
+impl State {
+    fn note<'k>(
+        &mut self,
+        store: &str,
+        bucket: &str,
+        keys: impl IntoIterator<Item = &'k String>,
+    ) -> Result<(), Held> {
+        let Some(changes) = self.leaving.get_mut(store) else { return Ok(()) };
+        if changes.is_held {
+            return Err(Held);
+        }
+        for key in keys {
+            if changes.bytes < MAX_CHANGED && changes.keys.insert((bucket.into(), key.clone())) {
+                changes.bytes += bucket.len() + key.len() + size_of::<KeyOf>();
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Guard {
@@ -106,14 +128,22 @@ impl Guard {
         if let Access::Refuse(away) = Handoff::access(handoffs.get(store)) {
             return Err(away.into());
         }
-        let Some(changes) = state.leaving.get_mut(store) else { return Ok(()) };
-        ensure!(!changes.is_held, Held);
-        for key in keys {
-            if changes.bytes < MAX_CHANGED && changes.keys.insert((bucket.into(), key.clone())) {
-                changes.bytes += bucket.len() + key.len() + size_of::<KeyOf>();
-            }
-        }
-        Ok(())
+        Ok(state.note(store, bucket, keys)?)
+    }
+
+    /// The same of a store outside of the mesh, which does not move from node to node.
+    pub(super) fn note<'k>(
+        &self,
+        store: &str,
+        bucket: &str,
+        keys: impl IntoIterator<Item = &'k String>,
+    ) -> Result<(), Held> {
+        self.locked().note(store, bucket, keys)
+    }
+
+    /// What the writes to a store outside of the mesh share while they are under way.
+    pub(super) fn writes_outside(&self, store: &str) -> Arc<RwLock<()>> {
+        Arc::clone(self.locked().outside.entry(store.into()).or_default())
     }
 
     pub(super) fn is_leaving(&self, store: &str) -> bool {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh::core::routing::provides;
-use wattle_mesh::net::View;
+use wattle_mesh::net::{NodeStatus, NodeView, View};
 
 use crate::apps::{DesiredState, Target, home_in};
 use crate::calls::Node;
@@ -32,8 +32,10 @@ pub(crate) struct CopyPlan {
 /// A store and the nodes that serve it.
 struct Store<'a> {
     id: &'a ComponentId,
-    /// The node that alone does, as it has the data.
+    /// The node that has the data.
     home: Option<NodeId>,
+    /// The node through which all writes go, or why there is none.
+    only: Result<NodeId, String>,
     /// Those that can be asked now.
     nodes: Vec<NodeId>,
 }
@@ -55,6 +57,12 @@ impl Node {
         let [from, to] = [from, to].map(|id| Store::find(&desired, &view, id));
         plan(self.id(), &from?, &to?, *switch)
     }
+
+    /// Whether all writes to `store` go through this node.
+    pub(super) fn alone_serves(&self, desired: &DesiredState, store: &ComponentId) -> bool {
+        let found = self.view().ok().and_then(|view| Store::find(desired, &view, store).ok());
+        found.is_some_and(|found| found.only == Ok(self.id()))
+    }
 }
 
 impl<'a> Store<'a> {
@@ -74,7 +82,9 @@ impl<'a> Store<'a> {
             }
         }
         if !nodes.is_empty() {
-            return Ok(Self { id, home: home_in(desired, id), nodes });
+            let home = home_in(desired, id);
+            let only = home.map_or_else(|| only_server(view, &nodes, &problems), Ok);
+            return Ok(Self { id, home, only, nodes });
         }
         if problems.is_empty() {
             problems.push(match spec.node {
@@ -88,6 +98,24 @@ impl<'a> Store<'a> {
     /// The best of `nodes` is the one that is asked first anyway.
     fn best(own: NodeId, nodes: &[NodeId]) -> Option<NodeId> {
         nodes.iter().find(|node| **node == own).or(nodes.first()).copied()
+    }
+}
+
+/// The one node that serves a store outside of the mesh. A node that is cut off may go by an older declaration, by which it
+/// serves that store, too.
+fn only_server(view: &View, servers: &[NodeId], problems: &[String]) -> Result<NodeId, String> {
+    let is_cut_off =
+        |node: &&NodeView| !node.is_self && !node.is_reachable() && node.status != NodeStatus::Left;
+    match (servers, problems, view.nodes.values().find(is_cut_off)) {
+        ([only], [], None) => Ok(*only),
+        ([_], [], Some(node)) => Err(format!(
+            "node {} can't be reached, and may write to it: ask again when it is back",
+            node.id.short()
+        )),
+        _ => Err(
+            "several nodes serve it: give it an `on` that one node alone carries, and apply that"
+                .into(),
+        ),
     }
 }
 
@@ -113,15 +141,19 @@ fn plan(
 
 /// Whether the apps can go on in `to` without losing a write; if not, why, and what to do.
 fn check_switch(from: &Store<'_>, to: &Store<'_>) -> Result<(), String> {
-    let Some(home) = from.home else {
-        return Err(format!(
-            "`{}` is outside of the mesh, where nothing can hold writes back while the last of it is copied. Copy it without \
-             --switch, stop what writes to it, copy it again, and have its links lead to `{}` (wattle link put)",
-            from.id, to.id
-        ));
-    };
+    let home = from.only.clone().map_err(|why| {
+        format!("one node has to hold back the writes to `{}` while the last of it is copied, and {why}", from.id)
+    })?;
     if to.nodes.contains(&home) {
         return Ok(());
+    }
+    if from.home.is_none() {
+        return Err(format!(
+            "node {}, which serves `{}`, does not serve `{}`, to which it would pass calls on; give both the same `on`",
+            home.short(),
+            from.id,
+            to.id
+        ));
     }
     let at = to.nodes.first().map(NodeId::short).unwrap_or_default();
     Err(format!(
@@ -148,6 +180,10 @@ mod tests {
         let store = |id, home: Option<u8>, nodes: &[u8]| Store {
             id,
             home: home.map(node),
+            only: match nodes {
+                [only] => Ok(node(*only)),
+                _ => Err("several nodes serve it".into()),
+            },
             nodes: nodes.iter().copied().map(node).collect(),
         };
         let planned = |own, from: &Store<'_>, to: &Store<'_>, switch| {
@@ -166,6 +202,9 @@ mod tests {
         let wanted = format!("wattle store mv shop/carts --to {}", node(1).short());
         assert!(why.ends_with(&wanted), "{why}");
         let why = planned(3, &anywhere, &embedded, true).unwrap_err();
-        assert!(why.contains("outside of the mesh") && why.contains("wattle link put"), "{why}");
+        assert!(why.contains("hold back the writes") && why.contains("several nodes"), "{why}");
+        assert_eq!(planned(3, &store(&cache, None, &[2]), &embedded, true), both(2, 2));
+        let why = planned(3, &store(&cache, None, &[1]), &embedded, true).unwrap_err();
+        assert!(why.ends_with("give both the same `on`"), "{why}");
     }
 }

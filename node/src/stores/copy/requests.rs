@@ -10,7 +10,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use super::batches::{Batches, CopyCount};
 use super::ends::{ProviderStore, StoreEnd};
 use super::task::{Copy, CopyStatus, CopyTask};
-use crate::apps::{StoreSession, home_in};
+use crate::apps::StoreSession;
 use crate::calls::Node;
 use crate::stores::requests::STATUS_LINES;
 
@@ -52,24 +52,26 @@ impl Node {
         request: &OpenStore,
     ) -> Result<StoreSession> {
         let desired = self.fresh_desired_state();
-        let is_here = home_in(&desired, store) == Some(self.id());
         ensure!(
             self.serves_store(&desired, store),
             "`{store}` is not served by this node; ask again"
         );
         ensure!(
-            !self.keyvalue().is_leaving(&store.to_string()),
+            !self.keyvalue().is_leaving(&self.handoff_name(store)),
             "`{store}` is being moved or copied"
         );
-        if let Some(other) = self.switched_here(store).filter(|_| is_here) {
-            let links = desired.links().iter().filter(|(_, _, link)| link.to == *store).count();
+        if let Some(other) = self.switched_here(store) {
+            let links = desired.links_to(store);
             ensure!(
                 links == 0,
                 "`{store}` was switched to `{other}`, and passes on to it the calls of {links} links that still lead to \
                  `{store}` (wattle link ls): have them lead to `{other}` first"
             );
+            if let Some(until) = desired.is_called_until(store) {
+                tokio::time::sleep_until(until).await;
+            }
             // Nobody calls it any more, and what it has is older than the copy that comes.
-            self.keyvalue().forget(&store.to_string()).await?;
+            self.keyvalue().forget(&self.handoff_name(store)).await?;
         }
         match self.store_sessions().open(store.clone(), request.by) {
             Some(session) => Ok(session),
@@ -85,7 +87,6 @@ impl Node {
     ) -> Result<mpsc::Receiver<CopyStatus>> {
         let CopyStore { to, node, session, delete, switch } = request;
         let desired = self.fresh_desired_state();
-        let is_here = home_in(&desired, from) == Some(self.id());
         ensure!(
             self.serves_store(&desired, from),
             "`{from}` is not served by this node; ask again"
@@ -96,7 +97,7 @@ impl Node {
             false => Some((node, session)),
         };
         let (status, lines) = mpsc::channel(STATUS_LINES);
-        match self.switched_here(from).filter(|_| is_here) {
+        match self.switched_here(from) {
             // Only the links were not changed yet.
             Some(there) if there == to && switch => {
                 let (count, not_compared) = (CopyCount::default(), None);
@@ -109,7 +110,7 @@ impl Node {
             None => {}
         }
         ensure!(
-            !switch || (is_here && elsewhere.is_none()),
+            !switch || (self.alone_serves(&desired, from) && elsewhere.is_none()),
             "this node can't pass on to `{to}` what is asked of `{from}`; ask again"
         );
         let end = |store: &ComponentId, elsewhere| -> Box<dyn StoreEnd> {

@@ -141,10 +141,11 @@ impl Copy {
     /// Looks for what the second store alone has. The apps must not find that there after a switch.
     async fn compare(&mut self) -> Result<()> {
         let CopyTask { node, from, to, deletes, switches } = &self.task;
-        let (tables, name) = (node.keyvalue(), from.to_string());
+        let (tables, name) = (node.keyvalue(), node.handoff_name(from));
         if *switches {
             // From here on, it takes note of what is written.
-            self.departure = Some(tables.depart(&name)?);
+            // What was under way then has ended before anything is read.
+            self.departure.insert(tables.depart(&name)?).changes().await?;
         }
         if home_in(&node.desired(), from) == Some(node.id()) {
             self.of = Some(tables.size(&name).await?);
@@ -187,8 +188,8 @@ impl Copy {
         let CopyTask { node, from, to, .. } = &self.task;
         let desired = node.fresh_desired_state();
         ensure!(
-            home_in(&desired, from) == Some(node.id()) && node.serves_store(&desired, to),
-            "its app was changed meanwhile; ask again"
+            node.alone_serves(&desired, from) && node.serves_store(&desired, to),
+            "its app, or the nodes that serve it, have changed meanwhile; ask again"
         );
         ensure!(node.switched_here(to).is_none(), "`{to}` was switched itself; ask again");
         ensure!(self.held_until.is_some_and(|until| Instant::now() < until), too_slow());
