@@ -29,6 +29,15 @@ to = "store"
 from = "probe"
 contract = "wattle:sql"
 to = "database"
+
+[provider.messages]
+contract = "wattle:messaging"
+subjects = [">"]
+
+[[link]]
+from = "probe"
+contract = "wattle:messaging"
+to = "messages"
 "#;
 
 /// What `draft-store` leaves in the bucket: a number of two digits.

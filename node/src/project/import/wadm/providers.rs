@@ -35,6 +35,8 @@ pub(super) fn link(draft: &mut Draft, link: ToProvider<'_>) -> Result<(), String
                 url if url.contains("://") => url.to_owned(),
                 address => format!("redis://{address}"),
             };
+            // Examples name this machine by the address at which Redis listens.
+            let url = url.replace("//0.0.0.0", "//127.0.0.1");
             let settings = BTreeMap::from([("url".into(), url)]);
             ProviderKind::Backend(Box::new(Backend {
                 contract,

@@ -237,7 +237,7 @@ spec:
           properties: { target: blobs, namespace: wasi, package: blobstore, interfaces: [blobstore] }
         - type: link
           properties:
-            target: { name: cache, config: [{ name: redis, properties: { url: "10.0.0.7:6379" } }] }
+            target: { name: cache, config: [{ name: redis, properties: { url: "0.0.0.0:6380" } }] }
             namespace: wasi
             package: keyvalue
             interfaces: [store]
@@ -245,7 +245,7 @@ spec:
     - { name: cache, type: capability, properties: { image: "registry.example/keyvalue-redis:1" } }
 "#;
     let manifest = crate::import("wadm.yaml", text.as_bytes()).unwrap().manifest.to_string();
-    for part in ["contract = \"wasi:blobstore\"\nto = \"blobs\"", "redis://10.0.0.7:6379"] {
+    for part in ["contract = \"wasi:blobstore\"\nto = \"blobs\"", "redis://127.0.0.1:6380"] {
         assert!(manifest.contains(part), "{manifest}");
     }
 }
