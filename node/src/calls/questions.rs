@@ -37,6 +37,9 @@ const PACKAGE: (&str, &str) = ("wattle", "node");
 /// How long another node may take to begin its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Before a question that has not arrived is asked once more.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
 /// How many questions of other nodes are answered at a time; some answers go on until the asker goes away.
 const MAX_ANSWERS: usize = 256;
 
@@ -163,7 +166,13 @@ impl Node {
         let contract = contract(CONTRACT)?;
         let header = self.header(&context, &question.target, &contract, &question.name, encoding);
         // Not as calls of components are sent: how a node answers questions says nothing about those.
-        let reply = self.mesh_started()?.call(to, header, payload.into(), None).await;
+        let (mesh, payload) = (self.mesh_started()?, Bytes::from(payload));
+        let mut reply = mesh.call(to, header.clone(), payload.clone(), None).await;
+        // One of two connections to that node may just have been closed.
+        if reply.as_ref().is_err_and(CallError::is_unprocessed) {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            reply = mesh.call(to, header, payload, None).await;
+        }
         let reply = reply.map_err(|error| match error.kind {
             ErrorKind::Deadline => {
                 let message = format!("it has not answered within {ANSWER_TIMEOUT:?}");

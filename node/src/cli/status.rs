@@ -56,7 +56,10 @@ impl Status {
         name_unanswered("calls", &unanswered, &names);
         let HistoryReply { current, version, .. } = versions::of(&client, name).await?;
         let Some(app) = reply.apps.pop() else { bail!("{}", not_declared(name, version)) };
-        let log = match app.may_ask && app.components.iter().any(fails) {
+        let is_updated =
+            app.update.as_ref().is_some_and(|update| !update.is_done() && !update.went_back());
+        let is_failing = app.components.iter().any(|component| fails(component, is_updated));
+        let log = match app.may_ask && is_failing {
             true => logs::last_lines(asker, &nodes, name, LOG_LINES).await?,
             false => Vec::new(),
         };
@@ -78,10 +81,11 @@ fn not_declared(app: &AppName, version: Option<u64>) -> String {
     }
 }
 
-/// Whether a component does not run as often as it should, or its calls fail.
-fn fails(component: &ComponentInfo) -> bool {
+/// Whether a component does not run as often as it should, or its calls fail. During an update, the other nodes run the
+/// version before.
+fn fails(component: &ComponentInfo, is_updated: bool) -> bool {
     !component.failing.is_empty()
-        || component.running.len() < component.replicas as usize
+        || (component.running.len() < component.replicas as usize && !is_updated)
         || Total::of(component).failures > 0
 }
 
@@ -191,7 +195,7 @@ mod tests {
             "http": [{ "path": "/buy", "component": "web" }],
         });
         let app: AppInfo = serde_json::from_value(app).unwrap();
-        assert!(fails(&app.components[0]));
+        assert!(fails(&app.components[0], false));
         let urls = urls(&nodes, &app.http);
         let log = vec!["out of\u{1b}memory".to_owned()];
         let (declared_at, declared_by) = (Some(0), Some("ann".to_owned()));

@@ -9,6 +9,7 @@ use super::NodeArgs;
 use super::output::{labels, print, print_json, shown};
 use crate::api::{
     AppsReply, CompilingInfo, ComponentInfo, Names, NodeInfo, NodesReply, ProviderInfo, RangeInfo,
+    UpdateInfo,
 };
 
 #[derive(Args)]
@@ -59,12 +60,19 @@ impl Why {
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let names = nodes.names();
         let is_meant = |id: &ComponentId| id.app.as_str() == self.of || id.to_string() == self.of;
-        let components = apps.apps.iter().flat_map(|app| &app.components);
-        let components = components.filter(|component| is_meant(&component.id));
+        let components =
+            apps.apps.iter().flat_map(|app| app.components.iter().map(move |one| (app, one)));
+        let components = components.filter(|(_, component)| is_meant(&component.id));
         let providers = apps.apps.iter().flat_map(|app| &app.providers);
         let providers = providers.filter(|provider| is_meant(&provider.id));
         let explained: Vec<Explained> = components
-            .map(|component| explain(component, &nodes.nodes, &apps.compiling))
+            .map(|(app, component)| {
+                let mut explained = explain(component, &nodes.nodes, &apps.compiling);
+                if let Some(update) = app.update.as_ref().filter(|update| !update.is_done()) {
+                    explained.during(update, &nodes.nodes);
+                }
+                explained
+            })
             .chain(providers.map(|provider| explain_provider(provider, &nodes.nodes, &names)))
             .collect();
         if explained.is_empty() {
@@ -76,6 +84,22 @@ impl Why {
         }
         let parts: Vec<String> = explained.iter().map(|one| text(one, &names)).collect();
         print(&parts.join("\n"))
+    }
+}
+
+impl Explained {
+    /// Says which nodes serve with the version before, as `update` has not come to them.
+    fn during(&mut self, update: &UpdateInfo, nodes: &[NodeInfo]) {
+        self.summary.push_str(&format!("; {}", shown(&update.text)));
+        if update.went_back() {
+            return;
+        }
+        let starting = self.nodes.iter_mut().filter(|reason| reason.state == State::Starts);
+        for reason in starting {
+            if nodes.iter().any(|node| node.id == reason.node && node.runs.contains(&self.id)) {
+                (reason.state, reason.why) = (State::Runs, "runs the version before".into());
+            }
+        }
     }
 }
 
@@ -198,7 +222,9 @@ fn explain_provider(provider: &ProviderInfo, nodes: &[NodeInfo], names: &Names) 
             }
         }
     };
-    Explained { id: provider.id.clone(), summary, nodes: Vec::new(), help: None }
+    let away = provider.failing.iter();
+    let away = away.map(|(node, why)| Reason { node: *node, state: State::Fails, why: shown(why) });
+    Explained { id: provider.id.clone(), summary, nodes: away.collect(), help: None }
 }
 
 fn text(explained: &Explained, names: &Names) -> String {
