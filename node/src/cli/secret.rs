@@ -99,6 +99,9 @@ impl Put {
             .with_context(|| format!("can't seal secret `{about}`"))?;
         let reply = change(&node, &about, Some(sealed)).await?;
         changed(&reply, "put secret", node.json)?;
+        if let Some(what) = unintended(&value) {
+            eprintln!("wattle: secret `{about}` {what}");
+        }
         match node.json {
             true => Ok(()),
             false => {
@@ -106,6 +109,27 @@ impl Put {
                 print(&format!("sealed to {}\n", names.all(&nodes)))
             }
         }
+    }
+}
+
+/// What an editor may have added to a password, and what to do. A secret is any bytes, so nothing is taken off.
+fn unintended(value: &[u8]) -> Option<&'static str> {
+    let line = value.trim_ascii();
+    let is_one_line = str::from_utf8(line).is_ok_and(|line| !line.contains(['\r', '\n']));
+    match value {
+        [] => Some("is empty"),
+        [0xef, 0xbb, 0xbf, ..] => Some(
+            "begins with a byte-order mark, which the component reads as a part of it; else save it as UTF-8 without one, \
+             and put it again",
+        ),
+        [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..] => Some(
+            "looks like UTF-16, which the component reads as it is; else save it as UTF-8, and put it again",
+        ),
+        _ if is_one_line && line.len() < value.len() => Some(
+            "begins or ends with a line end or a blank, which the component reads as a part of it; else put it again \
+             without",
+        ),
+        _ => None,
     }
 }
 
@@ -169,4 +193,27 @@ fn row(info: &SecretInfo, names: &Names) -> [String; 6] {
         names.short(info.writer),
         rfc3339(info.at),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_editors_add_to_a_password_is_told_and_keys_are_left_alone() {
+        let told: [(&[u8], &str); 6] = [
+            (b"", "empty"),
+            (b"token\r", "line end"),
+            (b"token \n\n", "line end"),
+            (b" token", "blank"),
+            (b"\xef\xbb\xbftoken", "byte-order mark"),
+            (b"\xff\xfet\0o\0", "UTF-16"),
+        ];
+        for (value, what) in told {
+            assert!(unintended(value).is_some_and(|said| said.contains(what)), "{value:?}");
+        }
+        for value in [&b"a token"[..], b"-----BEGIN\nkey\n-----END\n", b"\x80\x01\n"] {
+            assert_eq!(unintended(value), None, "{value:?}");
+        }
+    }
 }
