@@ -179,7 +179,7 @@ pub enum LoadError {
         error: std::io::Error,
     },
     /// Something in it is wrong.
-    #[error("{0}")]
+    #[error(transparent)]
     Wrong(#[from] ScenarioError),
 }
 

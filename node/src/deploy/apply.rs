@@ -58,7 +58,7 @@ pub(crate) struct ApplyRequest {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
     /// The manifest is wrong.
-    #[error("{0}")]
+    #[error(transparent)]
     Manifest(#[from] ManifestError),
     /// It is right in itself, and can't work.
     #[error("{file}:{line}:{column}: component `{component}`: {why}")]

@@ -27,7 +27,7 @@ pub struct Code {
 #[non_exhaustive]
 pub enum CodeError {
     /// The engine does not work here.
-    #[error("{0}")]
+    #[error(transparent)]
     Engine(#[from] EngineError),
     /// A file can't be read.
     #[error(
@@ -53,7 +53,7 @@ pub enum CodeError {
         error: LoadError,
     },
     /// A component imports what it can't be given.
-    #[error("{0}")]
+    #[error(transparent)]
     Bind(#[from] BindError),
     /// A call of the scenario does not fit the component that it goes to.
     #[error("a [[call]] of `{function}` goes to `{id}`: {why}")]

@@ -97,3 +97,13 @@ async fn what_a_manifest_names_must_be_a_component() {
 
     assert!(node.apps().await.apps.is_empty());
 }
+
+#[tokio::test]
+async fn an_error_in_a_scenario_is_told_once() {
+    let mesh = TestMesh::new().await;
+    let text = "name = \"short\"\nrun = \"1s\"\n[[nodes]]\ngroup = \"shop\"\ncount = 3\n";
+    let scenario = mesh.write("short.toml", text);
+    let args = ["sim".as_ref(), "run".as_ref(), scenario.as_os_str()];
+    let said = wattle_tests::command::wattle(args).await.refused();
+    assert_eq!(said.matches("short.toml:2:7: ").count(), 1, "{said}");
+}

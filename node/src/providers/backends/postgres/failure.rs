@@ -14,7 +14,7 @@ pub(super) enum Failure {
     #[error("{0}")]
     Refused(String),
     /// What a component is told as it is.
-    #[error("{0}")]
+    #[error(transparent)]
     Sql(#[from] SqlError),
     #[error("{}", explain(.0))]
     Statement(#[from] Error),
