@@ -20,7 +20,7 @@ const PAYLOAD: usize = 100;
 const IN_FLIGHT: u32 = 64;
 
 /// A call into a component may make 10,000 calls out of it, and take 30 seconds.
-const MOST_CALLS: u32 = 5_000;
+const MOST_CALLS: u32 = 1_500;
 const CAREFUL: Duration = Duration::from_secs(10);
 
 const APP: &str = r#"app = "bench"

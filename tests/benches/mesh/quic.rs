@@ -2,15 +2,19 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use quinn::rustls::RootCertStore;
 use quinn::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
-use quinn::{ClientConfig, Connection, Endpoint, ServerConfig};
+use quinn::{ClientConfig, Connection, Endpoint, ServerConfig, TransportConfig};
 
 use crate::helper;
 
 const NAME: &str = "localhost";
+
+/// While the others have their turns, which may take longer than quinn keeps a silent connection.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Connects to a server that said this. The connection needs its endpoint.
 pub(crate) async fn connect(said: &str) -> Result<(Connection, Endpoint)> {
@@ -18,7 +22,11 @@ pub(crate) async fn connect(said: &str) -> Result<(Connection, Endpoint)> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from(hex::decode(certificate)?))?;
     let mut endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into())?;
-    endpoint.set_default_client_config(ClientConfig::with_root_certificates(Arc::new(roots))?);
+    let mut config = ClientConfig::with_root_certificates(Arc::new(roots))?;
+    let mut transport = TransportConfig::default();
+    transport.keep_alive_interval(Some(KEEP_ALIVE_INTERVAL));
+    config.transport_config(Arc::new(transport));
+    endpoint.set_default_client_config(config);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port.parse()?));
     let connection = endpoint.connect(address, NAME)?.await?;
     Ok((connection, endpoint))
