@@ -27,7 +27,9 @@ impl Ui {
 
     /// The link that it prints next: at first, and whenever one has been used.
     pub async fn link(&mut self) -> String {
-        within("a link", PATIENCE, self.printed.next_line()).await.unwrap().unwrap()
+        let line = within("a link", PATIENCE, self.printed.next_line()).await.unwrap().unwrap();
+        let link = line.split_whitespace().find(|word| word.starts_with("http://"));
+        link.unwrap_or_else(|| panic!("there is no link in `{line}`")).to_owned()
     }
 
     /// Ends it as Ctrl-C does.
