@@ -67,6 +67,8 @@ pub(super) fn build(target: Option<&str>) -> Result<PathBuf> {
         cargo.env(format!("CARGO_TARGET_{}_LINKER", name.to_uppercase()), &compiler);
         // What C code checks by the system's library is not in every one.
         cargo.env(format!("CFLAGS_{name}"), "-U_FORTIFY_SOURCE");
+        // With these headers SQLite would call `open64` and its like, which musl has not. On a machine of 64 bits, `open` is the same.
+        cargo.env("LIBSQLITE3_FLAGS", "-DSQLITE_DISABLE_LFS");
     }
     command::run(cargo.args(["--target", target]))?;
     Ok(paths::target().join(target).join("dist/wattle"))
