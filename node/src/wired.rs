@@ -16,6 +16,11 @@ impl Wired {
         Ok(Self(STANDARD.encode(wire::encode(value)?)))
     }
 
+    /// How many bytes it takes in a request.
+    pub(crate) fn size(&self) -> usize {
+        self.0.len()
+    }
+
     pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, String> {
         let bytes = STANDARD.decode(&self.0).map_err(|error| format!("not base64: {error}"))?;
         wire::decode(&bytes).map_err(|error| error.to_string())

@@ -17,11 +17,14 @@ use wattle_contracts::record::{App, Record, RecordKey};
 pub(crate) use self::transport::{ApiTransport, NetworkAddress};
 use super::json_lines::json_lines;
 use super::signing::{Asked, own_versions, sign_draft};
-use super::trust::{DRAFT, DraftsReply, RecordRequest, WITH_VERSIONS};
+use super::trust::{BatchRequest, DRAFT, DraftsReply, RecordRequest, WITH_VERSIONS};
 use super::types::ApiError;
 use crate::data_dir;
 use crate::deploy::Draft;
 use crate::wired::Wired;
+
+/// At how many bytes a batch of records is full: half of what a node takes in a request over the network.
+const BATCH_SIZE: usize = 4 << 20;
 
 /// Speaks to one node.
 pub(crate) struct Client {
@@ -189,7 +192,7 @@ impl Client {
         if status != StatusCode::ACCEPTED {
             return Ok((serde_json::from_slice(&bytes).map_err(ClientError::broken)?, Vec::new()));
         }
-        let DraftsReply { drafts, reply } =
+        let DraftsReply { drafts, reply, .. } =
             serde_json::from_slice(&bytes).map_err(ClientError::broken)?;
         let drafts: Result<Vec<Draft>, String> = drafts.iter().map(Wired::read).collect();
         let reply = serde_json::from_value(reply).map_err(ClientError::broken)?;
@@ -233,22 +236,39 @@ impl Client {
         let path =
             self.operator_key.as_deref().ok_or_else(|| unsigned("no key was given".into()))?;
         let key = data_dir::read_key(path).map_err(|error| unsigned(format!("{error:#}")))?;
-        let DraftsReply { drafts, reply } =
+        let DraftsReply { drafts, reply, takes_batches } =
             serde_json::from_slice(bytes).map_err(ClientError::broken)?;
+        let mut is_batch = takes_batches && drafts.len() > 1;
         let mut records = Vec::new();
         for draft in drafts {
             let draft = draft.read().map_err(ClientError::broken)?;
             let record =
                 sign_draft(draft, &key, asked).map_err(|error| unsigned(error.to_string()))?;
+            is_batch &= matches!(record.key, RecordKey::Config(_));
             records.push(Wired::of(&record).map_err(ClientError::broken)?);
         }
-        for record in records {
-            let body =
-                serde_json::to_vec(&RecordRequest { record }).map_err(ClientError::broken)?;
-            let taken = self.request(Method::POST, "/v1/records", body.into()).await?;
-            taken.into_body().collect().await.map_err(ClientError::broken)?;
+        if is_batch {
+            let mut records = records.into_iter().peekable();
+            while records.peek().is_some() {
+                let (mut batch, mut size) = (Vec::new(), 0);
+                while let Some(record) = records.next_if(|_| size < BATCH_SIZE) {
+                    size += record.size();
+                    batch.push(record);
+                }
+                self.submit("/v1/records/batch", &BatchRequest { records: batch }).await?;
+            }
+        } else {
+            for record in records {
+                self.submit("/v1/records", &RecordRequest { record }).await?;
+            }
         }
         serde_json::from_value(reply).map_err(ClientError::broken)
+    }
+
+    async fn submit(&self, path: &str, signed: &impl Serialize) -> Result<(), ClientError> {
+        let body = serde_json::to_vec(signed).map_err(ClientError::broken)?;
+        let taken = self.request(Method::POST, path, body.into()).await?;
+        taken.into_body().collect().await.map(drop).map_err(ClientError::broken)
     }
 
     async fn request(
@@ -266,7 +286,7 @@ impl Client {
         if let Some(authorization) = self.transport.authorization() {
             request = request.header(header::AUTHORIZATION, authorization);
         }
-        let request = match (&self.operator_key, path == "/v1/records") {
+        let request = match (&self.operator_key, path.starts_with("/v1/records")) {
             (Some(_), false) => request.header(DRAFT, WITH_VERSIONS),
             _ => request,
         };

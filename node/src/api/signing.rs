@@ -1,5 +1,7 @@
 //! Signing what a node has drafted, with a key that never leaves this process.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, bail};
 use wattle_contracts::id::AppName;
 use wattle_contracts::key::SigningKey;
@@ -16,8 +18,8 @@ use crate::deploy::{AppFiles, Draft, is_declared};
 /// What an operator has asked to have declared. Nothing else is signed: a node that has been taken over could
 /// ask for it.
 pub(crate) enum Asked {
-    /// These records.
-    Records(Vec<(RecordKey, RecordBody)>),
+    /// These records. A key may be said more than once.
+    Records(BTreeMap<RecordKey, Vec<RecordBody>>),
     /// The app of a manifest, with these components.
     App {
         /// The manifest.
@@ -32,7 +34,16 @@ pub(crate) enum Asked {
 impl Asked {
     /// One record.
     pub(crate) fn record(key: RecordKey, body: RecordBody) -> Self {
-        Self::Records(vec![(key, body)])
+        Self::records([(key, body)])
+    }
+
+    /// Several records.
+    pub(crate) fn records(records: impl IntoIterator<Item = (RecordKey, RecordBody)>) -> Self {
+        let mut all: BTreeMap<RecordKey, Vec<RecordBody>> = BTreeMap::new();
+        for (key, body) in records {
+            all.entry(key).or_default().push(body);
+        }
+        Self::Records(all)
     }
 
     fn covers(&self, draft: &Draft) -> bool {
@@ -42,7 +53,7 @@ impl Asked {
         }
         match (self, &draft.key, &draft.body) {
             (Self::Records(all), key, body) => {
-                all.iter().any(|(about, asked)| about == key && asked == body)
+                all.get(key).is_some_and(|asked| asked.contains(body))
             }
             (Self::App { manifest, files, former }, RecordKey::App(_), body) => {
                 body.app().is_some_and(|app| {
@@ -56,9 +67,7 @@ impl Asked {
     /// Whether it says something else of `app`, or removes it.
     fn is_about(&self, app: &AppName) -> bool {
         match self {
-            Self::Records(all) => {
-                all.iter().any(|(about, _)| matches!(about, RecordKey::App(name) if name == app))
-            }
+            Self::Records(all) => all.contains_key(&RecordKey::App(app.clone())),
             Self::App { manifest, .. } => manifest.app == *app,
         }
     }

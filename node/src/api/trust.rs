@@ -17,6 +17,15 @@ pub(crate) const WITH_VERSIONS: &str = "2";
 pub(crate) struct DraftsReply {
     pub(crate) drafts: Vec<Wired>,
     pub(crate) reply: serde_json::Value,
+    /// Whether the node takes a [`BatchRequest`]. One of version 0.1 does not.
+    #[serde(default)]
+    pub(crate) takes_batches: bool,
+}
+
+/// Signed configuration values, which share their writes to the disk.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BatchRequest {
+    pub(crate) records: Vec<Wired>,
 }
 
 /// A signed record.

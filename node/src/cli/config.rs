@@ -98,7 +98,7 @@ async fn change(
         };
         (RecordKey::Config(key), body)
     });
-    let asked = Asked::Records(records.collect());
+    let asked = Asked::records(records);
     let values = values.into_iter().map(|(name, value)| (name.to_string(), value)).collect();
     let (request, path) = (ConfigRequest { values, ahead }, format!("/v1/config/{component}"));
     Ok(node.client()?.declare(Method::PATCH, &path, &request, &asked).await?)

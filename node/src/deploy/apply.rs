@@ -268,6 +268,18 @@ impl Node {
         put.map(drop).map_err(|error| ApplyError::Node(error.to_string()))
     }
 
+    /// As [`Self::put_all`], for records that an operator has signed.
+    pub(crate) async fn take_all(&self, records: Vec<Record>) -> Result<(), ApplyError> {
+        let starting = || ApplyError::Node("this node is still starting".into());
+        let mesh = self.mesh().ok_or_else(starting)?;
+        let takes: Vec<_> = records.into_iter().map(|record| mesh.take_record(record)).collect();
+        let taken: Result<Vec<_>, _> =
+            stream::iter(takes).buffered(RECORDS_PER_WRITE).try_collect().await;
+        self.refresh_desired_state(mesh);
+        self.wake_scheduler();
+        taken.map(drop).map_err(|error| ApplyError::Node(error.to_string()))
+    }
+
     /// Takes a record that an operator, or the mesh's authority, has signed.
     pub(crate) async fn take(&self, record: Record) -> Result<(), ApplyError> {
         let starting = || ApplyError::Node("this node is still starting".into());

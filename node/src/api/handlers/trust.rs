@@ -25,6 +25,7 @@ use crate::wired::Wired;
 pub(super) fn routes() -> Router<Shared> {
     Router::new()
         .route("/v1/records", post(take))
+        .route("/v1/records/batch", post(take_batch))
         .route("/v1/stamps/{*key}", get(causal_context))
         .route("/v1/prints/{*of}", get(prints))
         .route("/v1/operators", get(operators))
@@ -57,7 +58,10 @@ pub(super) async fn draft(request: Request, next: Next) -> Response {
         Err(error) => return internal(error.to_string()),
     };
     match drafts.iter().map(Wired::of).collect() {
-        Ok(drafts) => (StatusCode::ACCEPTED, Json(DraftsReply { drafts, reply })).into_response(),
+        Ok(drafts) => {
+            (StatusCode::ACCEPTED, Json(DraftsReply { drafts, reply, takes_batches: true }))
+                .into_response()
+        }
         Err(error) => internal(error.to_string()),
     }
 }
@@ -78,6 +82,32 @@ async fn take(
     let key = record.key.to_string();
     match shared.node.take(record).await {
         Ok(()) => Json(RecordReply { key }).into_response(),
+        Err(error) => apply_failure(&error),
+    }
+}
+
+/// Takes many configuration values that an operator signed.
+async fn take_batch(
+    State(shared): State<Shared>,
+    request: Result<Json<BatchRequest>, JsonRejection>,
+) -> Response {
+    let read: Result<Vec<Record>, _> = match request {
+        Ok(Json(request)) => request.records.iter().map(Wired::read).collect(),
+        Err(error) => return failure(error.status(), error.body_text()),
+    };
+    let records = match read {
+        Ok(records) => records,
+        Err(error) => return failure(StatusCode::BAD_REQUEST, error),
+    };
+    // An app is declared under a lock, and with its earlier version kept.
+    if let Some(other) = records.iter().find(|record| !matches!(record.key, RecordKey::Config(_))) {
+        let why = format!("{} is no configuration value: send it to /v1/records", other.key);
+        return failure(StatusCode::BAD_REQUEST, why);
+    }
+    let taken: Vec<_> =
+        records.iter().map(|record| RecordReply { key: record.key.to_string() }).collect();
+    match shared.node.take_all(records).await {
+        Ok(()) => Json(taken).into_response(),
         Err(error) => apply_failure(&error),
     }
 }
