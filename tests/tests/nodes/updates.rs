@@ -66,8 +66,12 @@ async fn a_new_version_proves_itself_node_by_node_or_the_mesh_goes_back() {
     c.verb([OsStr::new("apply"), next.as_os_str(), OsStr::new("--pause")]).await.ok();
     let paused = &c.api("/v1/apps").await["apps"][0]["update"];
     assert_eq!((&paused["state"], &paused["proven"]), (&"paused".into(), &1.into()), "{paused}");
-    let why = c.verb(["why", "counter/counter"]).await.ok();
-    assert!(why.contains("paused") && why.matches("runs the version before").count() == 2, "{why}");
+    // What a node runs is gossiped apart from its verdict, and may come later.
+    eventually("two nodes are said to run the version before", PATIENCE, async || {
+        let why = c.verb(["why", "counter/counter"]).await.ok();
+        holds(why.contains("paused") && why.matches("runs the version before").count() == 2, why)
+    })
+    .await;
     c.apply(&next).await.ok();
     assert_eq!(state(&c).await, "done");
 
