@@ -26,6 +26,7 @@ mod mesh;
 mod messages;
 mod metrics;
 mod peers;
+mod quic;
 mod rate_limiter;
 mod records;
 mod refusals;
@@ -35,7 +36,6 @@ mod service;
 mod statement;
 mod streams;
 mod transport;
-mod udp_buffers;
 mod versions;
 mod view;
 

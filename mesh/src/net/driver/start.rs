@@ -44,8 +44,8 @@ use crate::net::refusals::Refusals;
 use crate::net::relay::Relays;
 use crate::net::service::{RecordStore, Service};
 use crate::net::statement::AboutStatement;
+use crate::net::transport;
 use crate::net::view::View;
-use crate::net::{transport, udp_buffers};
 
 /// Messages of gossip that wait to be read.
 const GOSSIP_QUEUE: usize = 256;
@@ -254,7 +254,7 @@ fn swarm(
         refusals: refusals.clone(),
         logged: Mutex::default(),
     };
-    let transport = transport::build(&keypair, &config.timing, Arc::new(admission));
+    let transport = transport::build(&keypair, &config.timing, Arc::new(admission))?;
     let behaviour = Behaviour::new(&keypair, config, metrics);
     let settings = SwarmConfig::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT);
     let peer = keypair.public().to_peer_id();
@@ -317,7 +317,6 @@ impl Driver {
         };
         // An interface may have no address yet.
         let _ = tokio::time::timeout(LISTEN_TIMEOUT, all_said).await;
-        udp_buffers::enlarge(self.swarm.listeners());
         Ok(())
     }
 

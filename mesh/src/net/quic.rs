@@ -1,0 +1,13 @@
+//! libp2p's QUIC, as a transport of our own over quinn (docs/decisions/0002).
+//!
+//! On the wire it is what `libp2p-quic` speaks. That crate decides on the cipher, the size of datagrams and the buffers of
+//! its sockets, and lets nobody have a say.
+
+mod connection;
+mod listener;
+mod settings;
+mod socket;
+mod tls;
+mod transport;
+
+pub(super) use transport::QuicTransport;

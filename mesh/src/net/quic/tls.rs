@@ -1,0 +1,275 @@
+//! TLS as libp2p specifies it: both sides show one certificate, in which their key vouches for that of the handshake.
+//!
+//! libp2p makes and checks the certificates. Whether their owner may stay is for admission to say.
+
+use std::io;
+use std::sync::Arc;
+
+use libp2p::PeerId;
+use libp2p::identity::Keypair;
+use libp2p::tls::certificate;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::TLS13;
+use rustls::{
+    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, ServerConfig,
+    SignatureScheme,
+};
+
+const ALPN: &[u8] = b"libp2p";
+
+/// The cipher that a machine is faster with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cipher {
+    Aes,
+    ChaCha,
+}
+
+impl Cipher {
+    /// Without instructions for it, AES is slow, and it is hard to keep its time from telling of the key.
+    pub(super) fn of_this_machine() -> Self {
+        #[cfg(target_arch = "x86_64")]
+        let has_aes = is_x86_feature_detected!("aes") && is_x86_feature_detected!("pclmulqdq");
+        #[cfg(target_arch = "aarch64")]
+        let has_aes = std::arch::is_aarch64_feature_detected!("aes");
+        #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+        let has_aes = false;
+        if has_aes { Self::Aes } else { Self::ChaCha }
+    }
+
+    fn provider(self) -> Arc<CryptoProvider> {
+        let aes = cipher_suite::TLS13_AES_256_GCM_SHA384;
+        let chacha = cipher_suite::TLS13_CHACHA20_POLY1305_SHA256;
+        let mut cipher_suites = match self {
+            Self::Aes => vec![aes, chacha],
+            Self::ChaCha => vec![chacha, aes],
+        };
+        // QUIC begins each handshake with it (RFC 9001, section 5.2).
+        cipher_suites.push(cipher_suite::TLS13_AES_128_GCM_SHA256);
+        Arc::new(CryptoProvider { cipher_suites, ..default_provider() })
+    }
+}
+
+/// For the node with this key, where it dials and where it listens. AES is taken if both ends prefer it.
+pub(super) fn configs(
+    keypair: &Keypair,
+    preferred: Cipher,
+) -> io::Result<(ClientConfig, ServerConfig)> {
+    let provider = preferred.provider();
+    let (certificate, key) = certificate::generate(keypair).map_err(io::Error::other)?;
+    let key = provider.key_provider.load_private_key(key).map_err(io::Error::other)?;
+    let own = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key)));
+
+    let mut client = ClientConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&[&TLS13])
+        .map_err(io::Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier))
+        .with_client_cert_resolver(own.clone());
+    client.alpn_protocols = vec![ALPN.to_vec()];
+
+    let mut server = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&TLS13])
+        .map_err(io::Error::other)?
+        .with_client_cert_verifier(Arc::new(Verifier))
+        .with_cert_resolver(own);
+    server.alpn_protocols = vec![ALPN.to_vec()];
+    server.ignore_client_order = preferred == Cipher::ChaCha;
+    Ok((client, server))
+}
+
+/// Whose key has vouched for this certificate.
+pub(super) fn owner(shown: &CertificateDer<'_>) -> Result<PeerId, Error> {
+    Ok(certificate::parse(shown)?.peer_id())
+}
+
+/// Asks the same of both sides.
+#[derive(Debug)]
+struct Verifier;
+
+fn check_chain(own: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Result<(), Error> {
+    match issuers {
+        [] => owner(own).map(drop),
+        _ => Err(Error::General("a node shows one certificate, and no chain".into())),
+    }
+}
+
+/// Whether the other side has the key of the certificate that it shows.
+fn check_signature(
+    message: &[u8],
+    shown: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    certificate::parse(shown)?.verify_signature(signed.scheme, message, signed.signature())?;
+    Ok(HandshakeSignatureValid::assertion())
+}
+
+/// What libp2p makes certificates with, and what it may.
+const SCHEMES: [SignatureScheme; 3] = [
+    SignatureScheme::ECDSA_NISTP256_SHA256,
+    SignatureScheme::ECDSA_NISTP384_SHA384,
+    SignatureScheme::ED25519,
+];
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        check_chain(own, issuers).map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(PeerIncompatible::Tls13RequiredForQuic.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        check_signature(message, shown, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        SCHEMES.to_vec()
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        check_chain(own, issuers).map(|()| ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(PeerIncompatible::Tls13RequiredForQuic.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        check_signature(message, shown, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        SCHEMES.to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{CipherSuite, ClientConnection, Connection, ServerConnection};
+
+    use super::*;
+
+    /// Both ends after a handshake in memory.
+    fn shake(client: ClientConfig, server: ServerConfig) -> Result<[Connection; 2], Error> {
+        let client = ClientConnection::new(Arc::new(client), "l".try_into().unwrap())?;
+        let mut ends = [client.into(), ServerConnection::new(Arc::new(server))?.into()];
+        for _ in 0..4 {
+            let [from, to]: &mut [Connection; 2] = &mut ends;
+            let mut said = Vec::new();
+            while from.wants_write() {
+                from.write_tls(&mut said).unwrap();
+            }
+            let mut said = said.as_slice();
+            while !said.is_empty() {
+                to.read_tls(&mut said).unwrap();
+                to.process_new_packets()?;
+            }
+            ends.reverse();
+        }
+        assert!(ends.iter().all(|end| !end.is_handshaking()));
+        Ok(ends)
+    }
+
+    fn node(preferred: Cipher) -> (ClientConfig, ServerConfig) {
+        configs(&Keypair::generate_ed25519(), preferred).unwrap()
+    }
+
+    fn suite(client: ClientConfig, server: ServerConfig) -> CipherSuite {
+        shake(client, server).unwrap()[0].negotiated_cipher_suite().unwrap().suite()
+    }
+
+    #[test]
+    fn aes_is_taken_only_where_both_ends_prefer_it() {
+        use Cipher::{Aes, ChaCha};
+        assert_eq!(suite(node(Aes).0, node(Aes).1), CipherSuite::TLS13_AES_256_GCM_SHA384);
+        for (dials, listens) in [(Aes, ChaCha), (ChaCha, Aes), (ChaCha, ChaCha)] {
+            let taken = suite(node(dials).0, node(listens).1);
+            assert_eq!(taken, CipherSuite::TLS13_CHACHA20_POLY1305_SHA256);
+        }
+    }
+
+    #[test]
+    fn libp2p_is_understood_both_ways_and_each_end_learns_who_the_other_is() {
+        let [ours, theirs] = [(); 2].map(|()| Keypair::generate_ed25519());
+        let (client, server) = configs(&ours, Cipher::Aes).unwrap();
+        let other = |end: &Connection| owner(&end.peer_certificates().unwrap()[0]).unwrap();
+        let ids = [&theirs, &ours].map(|key| key.public().to_peer_id());
+
+        let [we, they] = shake(client, libp2p::tls::make_server_config(&theirs).unwrap()).unwrap();
+        assert_eq!([other(&we), other(&they)], ids);
+        let client = libp2p::tls::make_client_config(&theirs, None).unwrap();
+        let [they, we] = shake(client, server).unwrap();
+        assert_eq!([other(&we), other(&they)], ids);
+    }
+
+    #[test]
+    fn the_certificate_of_another_or_a_chain_is_refused_by_both_sides() {
+        let made = || certificate::generate(&Keypair::generate_ed25519()).unwrap();
+        let ((own, key), (other, _)) = (made(), made());
+        let key = default_provider().key_provider.load_private_key(key).unwrap();
+        for shown in [vec![other.clone()], vec![own, other]] {
+            let shown = Arc::new(SingleCertAndKey::from(CertifiedKey::new(shown, key.clone())));
+            let (mut client, mut server) = node(Cipher::Aes);
+            client.client_auth_cert_resolver = shown.clone();
+            server.cert_resolver = shown;
+            assert!(shake(client, node(Cipher::Aes).1).is_err());
+            assert!(shake(node(Cipher::Aes).0, server).is_err());
+        }
+    }
+
+    #[test]
+    fn who_dials_without_a_certificate_is_refused() {
+        let mut client = ClientConfig::builder_with_provider(Cipher::Aes.provider())
+            .with_protocol_versions(&[&TLS13])
+            .unwrap()
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Verifier))
+            .with_no_client_auth();
+        client.alpn_protocols = vec![ALPN.to_vec()];
+        assert_eq!(shake(client, node(Cipher::Aes).1).err(), Some(Error::NoCertificatesPresented));
+    }
+}
