@@ -151,7 +151,7 @@ impl Mesh {
             let time_left = header.time_left;
             let payload = payload(false).map_err(unwritable)?;
             let work = self.inner.service.call(to, header, payload, body);
-            return tokio::time::timeout(time_left, work).await.unwrap_or_else(|_| {
+            return Box::pin(tokio::time::timeout(time_left, work)).await.unwrap_or_else(|_| {
                 let text = format!("it was not done within {time_left:?}");
                 Err(CallError::new(ErrorKind::Deadline, text))
             });

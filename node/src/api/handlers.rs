@@ -238,7 +238,7 @@ async fn call(
     let context = CallContext { trace, ..context };
     let called = target.clone();
     let call = async move { node.wave(context, &called, &function, &arguments, signed).await };
-    let called = shared.node.call_executor().run(&target, call).await;
+    let called = shared.node.call_executor().run_in_task(&target, call).await;
     end_span(span, &called);
     match called {
         Ok(result) => Json(CallReply { result }).into_response(),

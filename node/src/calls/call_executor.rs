@@ -15,6 +15,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
@@ -52,17 +53,26 @@ impl CallExecutor {
         target: &ComponentId,
         call: impl Future<Output = Result<T, CallError>> + Send + 'static,
     ) -> Result<T, CallError> {
-        let latency = self.of(target);
-        let slow = latency.slow.load(Ordering::Relaxed);
-        let mut call = Timed { call: Box::pin(call), latency, spent: Duration::ZERO, turns: 0 };
-        if !slow && let Some(outcome) = poll_fn(|cx| call.poll_while_quick(cx)).await {
-            return outcome;
+        let mut call = Timed::new(call, self.of(target));
+        match call.while_quick().await {
+            Some(outcome) => outcome,
+            None => joined(target, self.work.spawn(call)).await?,
         }
-        let task = AbortOnDropHandle::new(self.work.spawn(call));
-        task.await.unwrap_or_else(|error| {
-            let message = format!("the call of `{target}` broke off: {error}");
-            Err(CallError::new(ErrorKind::Internal, message))
-        })
+    }
+
+    /// The same for a caller that is costly to poll, as a request to the API is: it is not woken each time that the
+    /// component is.
+    pub(crate) async fn run_in_task<T: Send + 'static>(
+        &self,
+        target: &ComponentId,
+        call: impl Future<Output = Result<T, CallError>> + Send + 'static,
+    ) -> Result<T, CallError> {
+        let mut call = Timed::new(call, self.of(target));
+        let quick = tokio::spawn(async move { call.while_quick().await.ok_or(call) });
+        match joined(target, quick).await? {
+            Ok(outcome) => outcome,
+            Err(call) => joined(target, self.work.spawn(call)).await?,
+        }
     }
 
     /// Forgets what is not here any more.
@@ -78,6 +88,13 @@ impl CallExecutor {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(known.entry(target.clone()).or_default())
     }
+}
+
+/// What a task for a call of `target` gives. It ends when this is dropped.
+async fn joined<T>(target: &ComponentId, task: JoinHandle<T>) -> Result<T, CallError> {
+    AbortOnDropHandle::new(task).await.map_err(|error| {
+        CallError::new(ErrorKind::Internal, format!("the call of `{target}` broke off: {error}"))
+    })
 }
 
 /// How long the calls of one component hold their thread at a time.
@@ -113,6 +130,18 @@ struct Timed<F> {
 }
 
 impl<F: Future> Timed<F> {
+    fn new(call: F, latency: Arc<CallLatency>) -> Self {
+        Self { call: Box::pin(call), latency, spent: Duration::ZERO, turns: 0 }
+    }
+
+    /// Its outcome; `None` as soon as it is better made on the threads for work.
+    async fn while_quick(&mut self) -> Option<F::Output> {
+        match self.latency.slow.load(Ordering::Relaxed) {
+            true => None,
+            false => poll_fn(|cx| self.poll_while_quick(cx)).await,
+        }
+    }
+
     /// Like `poll`; ready with `None` when it has just held its thread for too long.
     fn poll_while_quick(&mut self, cx: &mut Context<'_>) -> Poll<Option<F::Output>> {
         let before = self.spent;

@@ -28,7 +28,7 @@ use crate::net::service::{Reply, Service};
 
 /// So many frames are worth a write of their own: the peer works on them while this node makes
 /// the next ones. Were they all left to the writing task, both nodes would work in turns.
-const FRAMES_PER_WRITE: usize = 16;
+pub(super) const FRAMES_PER_WRITE: usize = 16;
 
 /// What a link needs besides its stream.
 #[derive(Clone)]

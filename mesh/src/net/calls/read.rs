@@ -2,15 +2,18 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Waker};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::wire::{Frame, FrameDecoder, FrameHead, Side, WireError};
 
 use super::inbox::Inbox;
-use super::link::{Arriving, InCall, Link};
+use super::link::{Arriving, FRAMES_PER_WRITE, InCall, Link};
 use super::serve::{Job, serve};
 use super::signal::Signal;
 use crate::core::mux::{Event, Violation};
@@ -48,7 +51,7 @@ impl Ended {
 pub(super) async fn run(link: &Arc<Link>) -> Ended {
     let mut decoder = FrameDecoder::default();
     let mut scratch = vec![0; READ_BYTES];
-    let mut turn = 0;
+    let (mut jobs, mut turn) = (Vec::new(), 0);
     loop {
         let read = match poll_fn(|cx| link.stream.poll_read(cx, &mut scratch)).await {
             Ok(read) => read,
@@ -61,8 +64,15 @@ pub(super) async fn run(link: &Arc<Link>) -> Ended {
             };
         }
         decoder.buffer().extend_from_slice(scratch.get(..read).unwrap_or_default());
-        if let Err(ended) = take_all(link, &mut decoder) {
+        if let Err(ended) = take_all(link, &mut decoder, &mut jobs) {
             return ended;
+        }
+        for (begun, job) in jobs.drain(..).enumerate() {
+            // QUIC's task sends the answers so far, and the peer goes on with them meanwhile.
+            if begun > 0 && begun % FRAMES_PER_WRITE == 0 {
+                tokio::task::yield_now().await;
+            }
+            begin(job);
         }
         turn += 1;
         if turn % READS_PER_TURN == 0 {
@@ -71,11 +81,23 @@ pub(super) async fn run(link: &Arc<Link>) -> Ended {
     }
 }
 
-fn take_all(link: &Arc<Link>, decoder: &mut FrameDecoder) -> Result<(), Ended> {
+/// Serves a call until it has to wait, which a short one never does. Only then it gets a task.
+fn begin(job: Job) {
+    // A panic ends this call, whose answer says so, and not the stream.
+    let mut serving = Box::pin(AssertUnwindSafe(serve(job)).catch_unwind());
+    if serving.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+        tokio::spawn(serving);
+    }
+}
+
+/// Takes in the frames that are whole, and adds the calls among them to `jobs`.
+fn take_all(
+    link: &Arc<Link>,
+    decoder: &mut FrameDecoder,
+    jobs: &mut Vec<Job>,
+) -> Result<(), Ended> {
     while let Some(frame) = decoder.next_frame()? {
-        if let Some(job) = take(link, frame)? {
-            tokio::spawn(serve(job));
-        }
+        jobs.extend(take(link, frame)?);
     }
     // Refusals are queued without anybody who would write them.
     if link.mux().has_outgoing() {

@@ -43,7 +43,7 @@ pub(super) async fn serve(job: Job) {
     }
     if let Some(relay) = header.relay.as_deref() {
         let asked = Instant::now();
-        if let Err(why) = check_path(&link, relay, header.time_left).await {
+        if let Err(why) = Box::pin(check_path(&link, relay, header.time_left)).await {
             let text = format!("the call came over {why} (rule: speaker)");
             return answer.fail(CallError::new(ErrorKind::NotAllowed, text));
         }
@@ -113,7 +113,8 @@ impl Answer {
                 self.release();
                 match body.filter(|_| streams) {
                     None => self.outcome = Some(Ok(())),
-                    Some(body) => self.send_body(body, server).await,
+                    // In a box, like all that few calls need: the future is moved for each.
+                    Some(body) => Box::pin(self.send_body(body, server)).await,
                 }
             }
         }
