@@ -204,7 +204,7 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
     output::start_log(&verb);
     let threads = Threads::start(matches!(&verb, Verb::Up(up) if up.is_node()))?;
     let done = |outcome: Result<()>| outcome.map(|()| ExitCode::SUCCESS);
-    threads.network.block_on(async {
+    threads.block_on(async {
         match verb {
             Verb::New(verb) => done(verb.run()),
             Verb::Build(verb) => done(verb.run()),

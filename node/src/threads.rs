@@ -6,32 +6,89 @@
 //! cores, so that the one stays free for the mesh.
 
 use std::io;
+use std::thread::{self, JoinHandle};
 
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio_util::sync::CancellationToken;
 
 /// The threads of a process.
 pub(crate) struct Threads {
-    pub(crate) network: Runtime,
-    /// None where the process is not a node.
-    work: Option<Runtime>,
+    /// None where the process is not a node. It ends first.
+    network: Option<NetworkThread>,
+    work: Runtime,
+}
+
+/// A thread that runs its tasks in the order in which they were woken. A worker of tokio's other scheduler runs the one that
+/// was woken last: the writer of a socket, once for each call, where it could write those of all calls together.
+struct NetworkThread {
+    handle: Handle,
+    stop: CancellationToken,
+    thread: Option<JoinHandle<()>>,
 }
 
 impl Threads {
     /// Those of a node, or of a command that asks one.
     pub(crate) fn start(node: bool) -> io::Result<Self> {
-        let work = || Builder::new_multi_thread().enable_all().thread_name("work").build();
+        let mut work = Builder::new_multi_thread();
+        if !node {
+            work.worker_threads(1);
+        }
         Ok(Self {
-            network: Builder::new_multi_thread()
-                .worker_threads(1)
-                .thread_name("network")
-                .enable_all()
-                .build()?,
-            work: node.then(work).transpose()?,
+            network: node.then(NetworkThread::start).transpose()?,
+            work: work.enable_all().thread_name("work").build()?,
         })
+    }
+
+    /// Runs `main` on this thread. What it spawns goes to the thread of the mesh, if there is one.
+    pub(crate) fn block_on<F: Future>(&self, main: F) -> F::Output {
+        self.network.as_ref().map_or(self.work.handle(), |network| &network.handle).block_on(main)
     }
 
     /// Where work goes that takes long.
     pub(crate) fn work(&self) -> Handle {
-        self.work.as_ref().unwrap_or(&self.network).handle().clone()
+        self.work.handle().clone()
+    }
+}
+
+impl NetworkThread {
+    fn start() -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().thread_name("blocking").build()?;
+        let (handle, stop) = (runtime.handle().clone(), CancellationToken::new());
+        let stopped = stop.clone().cancelled_owned();
+        let thread = thread::Builder::new().name("network".into());
+        let thread = thread.spawn(move || runtime.block_on(stopped))?;
+        Ok(Self { handle, stop, thread: Some(thread) })
+    }
+}
+
+impl Drop for NetworkThread {
+    /// Waits until its tasks are dropped: they close files and end processes.
+    fn drop(&mut self) {
+        self.stop.cancel();
+        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+            tracing::error!("the thread of the mesh panicked");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn what_a_node_spawns_runs_on_the_thread_of_the_mesh_and_ends_with_it() {
+        let (threads, held) = (Threads::start(true).unwrap(), Arc::new(()));
+        let holder = Arc::clone(&held);
+        let name = threads.block_on(async {
+            tokio::spawn(async move { (std::future::pending::<()>().await, holder) });
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            tokio::spawn(async { thread::current().name().map(String::from) }).await.unwrap()
+        });
+        assert_eq!(name.as_deref(), Some("network"));
+        drop(threads);
+        assert_eq!(Arc::strong_count(&held), 1);
     }
 }
