@@ -26,7 +26,7 @@ use std::path::PathBuf;
 
 pub use model::ModelFolder;
 pub use position::{ManifestError, Text};
-pub use process::Process;
+pub use process::{Process, ProcessContract};
 pub use write::{quoted, quoted_pairs};
 pub use written::{as_toml, decode, with_hint};
 

@@ -10,6 +10,8 @@ use crate::record::{Backend, LimitSpec};
 /// What a node has to know of such a provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
+    /// What it serves.
+    pub contract: ProcessContract,
     /// The program: a file relative to the manifest's folder, or the digest of the signed file once that was sent.
     pub program: String,
     /// What it is called with.
@@ -20,6 +22,38 @@ pub struct Process {
     pub time: Duration,
 }
 
+/// The contracts that processes can serve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProcessContract {
+    /// `wasi:keyvalue`.
+    KeyValue,
+    /// `wattle:sql`.
+    Sql,
+    /// `wasi:blobstore`.
+    Blobs,
+    /// `wattle:inference`.
+    Inference,
+}
+
+impl ProcessContract {
+    const ALL: [Self; 4] = [Self::KeyValue, Self::Sql, Self::Blobs, Self::Inference];
+
+    /// As a manifest names it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::KeyValue => "wasi:keyvalue",
+            Self::Sql => "wattle:sql",
+            Self::Blobs => "wasi:blobstore",
+            Self::Inference => "wattle:inference",
+        }
+    }
+
+    /// The one that a manifest names so.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|contract| contract.name() == name)
+    }
+}
+
 impl Process {
     /// The name of the back end.
     pub const BACKEND: &str = "process";
@@ -28,8 +62,6 @@ impl Process {
     /// The settings that are the node's.
     pub const SETTINGS: [&str; 4] = [Self::PROGRAM, "arguments", "memory", "time"];
 
-    /// The contract that processes can serve.
-    const CONTRACT: &str = "wasi:keyvalue";
     const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
     const DEFAULT_TIME: Duration = Duration::from_secs(10);
 
@@ -39,10 +71,10 @@ impl Process {
     }
 
     fn read(backend: &Backend) -> Result<Self, String> {
-        if backend.contract != Self::CONTRACT {
-            let (expected, contract) = (Self::CONTRACT, &backend.contract);
-            return Err(format!("a process can serve `{expected}`, and not `{contract}`"));
-        }
+        let contract = ProcessContract::named(&backend.contract).ok_or_else(|| {
+            let expected = ProcessContract::ALL.map(ProcessContract::name).join("`, `");
+            format!("a process can serve `{expected}`, and not `{}`", backend.contract)
+        })?;
         let said = |name: &str| backend.settings.get(name).map(String::as_str);
         let program = said(Self::PROGRAM).filter(|program| !program.is_empty());
         let program = program.ok_or("expected its program: process = \"provider.py\"")?;
@@ -55,6 +87,7 @@ impl Process {
             time.ok_or("the setting `time`: expected a time such as \"500ms\" or \"10s\"")
         });
         Ok(Self {
+            contract,
             program: program.to_owned(),
             arguments: said("arguments")
                 .map(|text| text.split_whitespace().map(str::to_owned).collect())
@@ -118,7 +151,11 @@ mod tests {
                 "4:11",
                 "`time`: expected a time",
             ),
-            ("contract = \"wattle:sql\"\nprocess = \"a\"".into(), "4:11", "not `wattle:sql`"),
+            (
+                "contract = \"wattle:messaging\"\nprocess = \"a\"".into(),
+                "4:11",
+                "not `wattle:messaging`",
+            ),
         ] {
             let error = parse(&rest).unwrap_err();
             assert!(

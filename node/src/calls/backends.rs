@@ -13,7 +13,7 @@ use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::{App, Backend, ProviderKind, ProviderSpec, Version};
 use wattle_mesh::core::links::Target as Link;
-use wattle_mesh::net::Reply;
+use wattle_mesh::net::{Records, Reply};
 
 use super::backend_health::in_time;
 use super::node::Node;
@@ -69,6 +69,17 @@ impl Node {
         if let Some(open) = self.backends().unchanged(provider, backend, &records) {
             return Ok(open);
         }
+        // In a box: each operation's future would have room for it.
+        Box::pin(self.open_changed_backend(provider, backend, records)).await
+    }
+
+    /// The same, where `records` are others than the last time.
+    async fn open_changed_backend(
+        &self,
+        provider: &ComponentId,
+        backend: &Backend,
+        records: Arc<Records>,
+    ) -> Result<Service, String> {
         let is_process = backend.name == Process::BACKEND;
         let secrets: BTreeMap<String, Version> = match is_process {
             true => self.secret_versions(provider),
@@ -110,16 +121,11 @@ impl Node {
             settings.insert(name.clone(), value.trim_end_matches(['\r', '\n']).to_owned());
         }
         if let Some(digest) = ModelFolder::digest(backend) {
-            // In a box, as below.
-            let file = Box::pin(self.model_file(provider, backend, digest)).await?;
+            let file = self.model_file(provider, backend, digest).await?;
             settings.insert(ModelFolder::MODEL.to_owned(), file.display().to_string());
         }
         let service = match is_process {
-            // In a box: other back ends' futures would have room for it.
-            true => {
-                let opened = Box::pin(self.open_process(provider, backend, settings)).await?;
-                Service::KeyValue(opened)
-            }
+            true => self.open_process(provider, backend, settings).await?,
             false => {
                 let files = self.provider_files().of(provider);
                 Kind::of(backend)?.open(provider, &files, &settings)?

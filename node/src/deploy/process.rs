@@ -12,7 +12,7 @@ use super::artifact_fetch::{FailedSources, fetch};
 use super::models;
 use crate::apps::DesiredState;
 use crate::calls::Node;
-use crate::providers::backends::{Kind, Settings, Store};
+use crate::providers::backends::{Kind, Service, Settings};
 use crate::providers::processes::{Log, Program};
 
 /// Whether `backend`, of the provider `id`, can be declared: there is such a back end; and the program of a process
@@ -44,13 +44,13 @@ pub(super) fn file_of(node: &Node, backend: &Backend) -> Option<(Digest, Vec<Pub
 }
 
 impl Node {
-    /// The store of a provider that is a process: its program is started here, if this node's settings let it.
+    /// The service of a provider that is a process: its program is started here, if this node's settings let it.
     pub(crate) async fn open_process(
         &self,
         provider: &ComponentId,
         backend: &Backend,
         settings: Settings,
-    ) -> Result<Arc<dyn Store>, String> {
+    ) -> Result<Service, String> {
         let process = Process::of(backend).ok_or("it is no process")??;
         let digest = digest_of(&process)?;
         let publishers = self.processes().publishers().to_vec();

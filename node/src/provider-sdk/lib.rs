@@ -21,11 +21,18 @@
 //! }
 //! ```
 //!
+//! The other contracts have [`serve_databases`], [`serve_containers`] and [`serve_models`].
+//!
 //! The node speaks the same [`protocol`], which needs no more than JSON and a socket: a program in any language can.
 
+pub mod blobs;
+mod error;
+pub mod inference;
 pub mod protocol;
 mod serve;
+pub mod sql;
 mod store;
 
-pub use serve::serve;
+pub use error::Error;
+pub use serve::{serve, serve_containers, serve_databases, serve_models};
 pub use store::{KeyValue, KeysOfAll, Page};

@@ -9,6 +9,8 @@ use std::io::{self, ErrorKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::{blobs, inference, sql};
+
 /// The version that is described here. A node says the one that it speaks first.
 pub const VERSION: u32 = 1;
 
@@ -26,7 +28,7 @@ pub const PREFIX: usize = 8;
 pub struct Welcome {
     /// [`VERSION`].
     pub protocol: u32,
-    /// The contract that it is asked for: `wasi:keyvalue`.
+    /// The contract that it is asked for, such as `wasi:keyvalue`.
     pub contract: String,
     /// The provider's name in the mesh: `shop/carts`.
     pub provider: String,
@@ -54,7 +56,7 @@ fn one() -> u32 {
 }
 
 /// A request of the node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Call {
     /// The answer has the same number.
     pub id: u64,
@@ -63,8 +65,8 @@ pub struct Call {
     pub request: Request,
 }
 
-/// What to do. The semantics are those of `wasi:keyvalue`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// What to do. A provider gets the requests of its contract, which are those of `wasi:keyvalue` unless it is said.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
 pub enum Request {
     /// Answered with the size of the value, and the value as data.
@@ -143,37 +145,61 @@ pub enum Request {
     Health,
     /// The last request: it is answered after all others, and the program ends.
     Drain,
+    /// Of `wattle:sql`.
+    #[serde(untagged)]
+    Sql(sql::Request),
+    /// Of `wasi:blobstore`.
+    #[serde(untagged)]
+    Blobs(blobs::Request),
+    /// Of `wattle:inference`.
+    #[serde(untagged)]
+    Inference(inference::Request),
 }
 
 /// An answer. What does not belong to the request is left out.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Answer {
     /// That of the request.
     pub id: u64,
     /// Why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Of which [kind](crate::Error::kind) that is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
     /// Of each value in the data, in bytes; `null` where there is none under a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sizes: Option<Vec<Option<usize>>>,
     /// Whether a key is there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exists: Option<bool>,
-    /// Keys of a bucket.
+    /// Keys of a bucket, or objects of a container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<String>>,
     /// Where the next keys begin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<u64>,
-    /// After an increment.
+    /// After an increment; or of the rows that a statement has changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
     /// Buckets with keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pairs: Option<Vec<(String, String)>>,
-    /// Where the next pairs begin, in words of the provider's own.
+    /// Where the next pairs or objects begin, in words of the provider's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// What a query has found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows: Option<sql::Rows>,
+    /// When a container was made, if it is there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created: Option<u64>,
+    /// About an object, if it is there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<blobs::Object>,
+    /// What a model has come to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inferred: Option<inference::Inferred>,
 }
 
 /// A frame with this head, and with `data` as its data.

@@ -7,14 +7,55 @@ use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
 
 use crate::protocol::{self, Answer, Call, Greeting, Request, Welcome};
-use crate::store::KeyValue;
+use crate::store::{self, KeyValue};
+use crate::{Error, blobs, inference, sql};
 
 /// How many requests are answered at once.
 const THREADS: u32 = 8;
 
-/// Serves the node that has started this program, until that has no more requests. `open` gets what is set of the
-/// provider.
+/// An answer without its number, and the values that go with it.
+pub(crate) type Answered = (Answer, Vec<Option<Vec<u8>>>);
+
+/// What answers the requests of one contract.
+pub(crate) trait Service: Sync {
+    fn perform(&self, request: Request, data: &[u8]) -> Result<Answered, Error>;
+
+    fn health(&self) -> Result<(), String>;
+}
+
+/// The request is one of another contract.
+pub(crate) fn unknown() -> Error {
+    "this provider serves another contract than its manifest says".to_owned().into()
+}
+
+/// Serves `wasi:keyvalue` for the node that has started this program, until that has no more requests. `open` gets what is
+/// set of the provider.
 pub fn serve<S: KeyValue>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Result<()> {
+    run(|welcome| open(welcome).map(store::Served))
+}
+
+/// As [`serve`], for `wattle:sql`.
+pub fn serve_databases<D: sql::Databases>(
+    open: impl FnOnce(&Welcome) -> Result<D, String>,
+) -> io::Result<()> {
+    run(|welcome| open(welcome).map(sql::Served::new))
+}
+
+/// As [`serve`], for `wasi:blobstore`.
+pub fn serve_containers<C: blobs::Containers>(
+    open: impl FnOnce(&Welcome) -> Result<C, String>,
+) -> io::Result<()> {
+    run(|welcome| open(welcome).map(blobs::Served::new))
+}
+
+/// As [`serve`], for `wattle:inference`.
+pub fn serve_models<M: inference::Models>(
+    open: impl FnOnce(&Welcome) -> Result<M, String>,
+) -> io::Result<()> {
+    run(|welcome| open(welcome).map(inference::Served))
+}
+
+fn run<S: Service>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Result<()> {
     // The node's socket is in the place of standard input.
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut reader = BufReader::new(socket.try_clone()?);
@@ -25,7 +66,7 @@ pub fn serve<S: KeyValue>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> i
     let protocol = welcome.protocol.min(protocol::VERSION);
     let greeting = Greeting { protocol, requests: THREADS, error };
     write(&writer, &greeting, &[])?;
-    let store = opened.map_err(io::Error::other)?;
+    let service = opened.map_err(io::Error::other)?;
     // The node sends no more than that at once, so the reader never waits for a place.
     let (jobs, waiting) = mpsc::sync_channel::<(Call, Vec<u8>)>(THREADS as usize);
     let waiting = Mutex::new(waiting);
@@ -33,7 +74,7 @@ pub fn serve<S: KeyValue>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> i
         loop {
             let next = waiting.lock().unwrap_or_else(PoisonError::into_inner).recv();
             let Ok((call, data)) = next else { return Ok(()) };
-            answer(&store, &writer, call, &data)?;
+            answer(&service, &writer, call, &data)?;
         }
     };
     let last = thread::scope(|scope| {
@@ -47,7 +88,11 @@ pub fn serve<S: KeyValue>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> i
                 return Ok(Some(call.id));
             }
             if call.request == Request::Health {
-                answer(&store, &writer, call, &data)?;
+                answer(&service, &writer, call, &data)?;
+            } else if matches!(call.request, Request::Sql(_)) {
+                // All other threads may wait for the transaction that this one ends.
+                let (service, writer) = (&service, &writer);
+                scope.spawn(move || answer(service, writer, call, &data));
             } else if queue.send((call, data)).is_err() {
                 break;
             }
@@ -61,71 +106,33 @@ pub fn serve<S: KeyValue>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> i
 }
 
 fn answer(
-    store: &impl KeyValue,
+    service: &impl Service,
     writer: &Mutex<UnixStream>,
     call: Call,
     data: &[u8],
 ) -> io::Result<()> {
-    let (answer, values) = match perform(store, call.request, data) {
-        Ok(answered) => answered,
-        Err(why) => (Answer { error: Some(why), ..Answer::default() }, Vec::new()),
-    };
-    let values: Vec<&[u8]> = values.iter().flatten().map(Vec::as_slice).collect();
-    let answer = Answer { id: call.id, ..answer };
-    match protocol::frame(&answer, &values) {
-        Ok(frame) => send(writer, &frame),
-        // What is too long for one answer is an error of this request, and not of the connection.
-        Err(error) => {
-            let error = Some(error.to_string());
-            write(writer, &Answer { id: call.id, error, ..Answer::default() }, &[])
-        }
-    }
+    send(writer, &answered(service, call, data)?)
 }
 
-/// An answer without its number, and the values that go with it.
-type Answered = (Answer, Vec<Option<Vec<u8>>>);
-
-fn perform(store: &impl KeyValue, request: Request, data: &[u8]) -> Result<Answered, String> {
-    let done = |()| (Answer::default(), Vec::new());
-    let with = |answer: Answer| (answer, Vec::new());
-    let with_values = |values: Vec<Option<Vec<u8>>>| {
-        let sizes = values.iter().map(|value| value.as_ref().map(Vec::len)).collect();
-        (Answer { sizes: Some(sizes), ..Answer::default() }, values)
+/// The frame that answers `call`.
+fn answered(
+    service: &impl Service,
+    Call { id, request }: Call,
+    data: &[u8],
+) -> io::Result<Vec<u8>> {
+    let performed = match request {
+        Request::Health => service.health().map(|()| Answered::default()).map_err(Error::from),
+        request => service.perform(request, data),
     };
-    match request {
-        Request::Get { bucket, key } => {
-            store.get(&bucket, &key).map(|value| with_values(vec![value]))
-        }
-        Request::Set { bucket, key } => store.set(&bucket, &key, data).map(done),
-        Request::Delete { bucket, key } => store.delete(&bucket, &key).map(done),
-        Request::Exists { bucket, key } => {
-            let exists = Some(store.exists(&bucket, &key)?);
-            Ok(with(Answer { exists, ..Answer::default() }))
-        }
-        Request::ListKeys { bucket, cursor } => {
-            let page = store.list_keys(&bucket, cursor)?;
-            let (keys, cursor) = (Some(page.keys), page.cursor);
-            Ok(with(Answer { keys, cursor, ..Answer::default() }))
-        }
-        Request::Increment { bucket, key, delta } => {
-            let number = Some(store.increment(&bucket, &key, delta)?);
-            Ok(with(Answer { number, ..Answer::default() }))
-        }
-        Request::GetMany { bucket, keys } => store.get_many(&bucket, &keys).map(with_values),
-        Request::SetMany { bucket, keys, sizes } => {
-            let sizes: Vec<Option<usize>> = sizes.into_iter().map(Some).collect();
-            let values = protocol::values(data, &sizes).map_err(|error| error.to_string())?;
-            let pairs: Vec<_> = keys.into_iter().zip(values.into_iter().flatten()).collect();
-            store.set_many(&bucket, &pairs).map(done)
-        }
-        Request::DeleteMany { bucket, keys } => store.delete_many(&bucket, &keys).map(done),
-        Request::AllKeys { from } => {
-            let page = store.all_keys(from.as_deref())?;
-            let (pairs, next) = (Some(page.keys), page.next);
-            Ok(with(Answer { pairs, next, ..Answer::default() }))
-        }
-        Request::Health | Request::Drain => store.health().map(done),
-    }
+    // What is too long for one answer is an error of this request, and not of the connection.
+    let frame = performed.and_then(|(answer, values)| {
+        let values: Vec<&[u8]> = values.iter().flatten().map(Vec::as_slice).collect();
+        let frame = protocol::frame(&Answer { id, ..answer }, &values);
+        frame.map_err(|error| Error::new("too-large", error.to_string()))
+    });
+    frame.or_else(|Error { why, kind }| {
+        protocol::frame(&Answer { id, error: Some(why), kind, ..Answer::default() }, &[])
+    })
 }
 
 /// The next frame; `None` where the node has ended the connection.
@@ -154,4 +161,18 @@ fn write<T: serde::Serialize>(
 
 fn send(writer: &Mutex<UnixStream>, frame: &[u8]) -> io::Result<()> {
     writer.lock().unwrap_or_else(PoisonError::into_inner).write_all(frame)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// The head and the data of the answer to a request with these fields.
+    pub(crate) fn ask(service: &impl Service, fields: &str, data: &[u8]) -> (String, Vec<u8>) {
+        let call = protocol::head(format!(r#"{{"id":1,{fields}}}"#).as_bytes()).unwrap();
+        let frame = answered(service, call, data).unwrap();
+        let (prefix, rest) = frame.split_first_chunk().unwrap();
+        let (head, data) = rest.split_at(protocol::lengths(*prefix).unwrap().0);
+        (String::from_utf8(head.to_vec()).unwrap(), data.to_vec())
+    }
 }

@@ -1,5 +1,9 @@
 //! What a key-value store does.
 
+use crate::Error;
+use crate::protocol::{self, Answer, Request};
+use crate::serve::{Answered, Service, unknown};
+
 /// Some keys of a bucket, and where the next ones begin.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Page {
@@ -62,5 +66,60 @@ pub trait KeyValue: Send + Sync {
     /// Whether it can serve now; why not, for an operator. Asked every few seconds, and to be answered at once.
     fn health(&self) -> Result<(), String> {
         Ok(())
+    }
+}
+
+pub(crate) struct Served<S>(pub(crate) S);
+
+impl<S: KeyValue> Service for Served<S> {
+    fn perform(&self, request: Request, data: &[u8]) -> Result<Answered, Error> {
+        Ok(perform(&self.0, request, data)?)
+    }
+
+    fn health(&self) -> Result<(), String> {
+        self.0.health()
+    }
+}
+
+fn perform(store: &impl KeyValue, request: Request, data: &[u8]) -> Result<Answered, String> {
+    let done = |()| (Answer::default(), Vec::new());
+    let with = |answer: Answer| (answer, Vec::new());
+    let with_values = |values: Vec<Option<Vec<u8>>>| {
+        let sizes = values.iter().map(|value| value.as_ref().map(Vec::len)).collect();
+        (Answer { sizes: Some(sizes), ..Answer::default() }, values)
+    };
+    match request {
+        Request::Get { bucket, key } => {
+            store.get(&bucket, &key).map(|value| with_values(vec![value]))
+        }
+        Request::Set { bucket, key } => store.set(&bucket, &key, data).map(done),
+        Request::Delete { bucket, key } => store.delete(&bucket, &key).map(done),
+        Request::Exists { bucket, key } => {
+            let exists = Some(store.exists(&bucket, &key)?);
+            Ok(with(Answer { exists, ..Answer::default() }))
+        }
+        Request::ListKeys { bucket, cursor } => {
+            let page = store.list_keys(&bucket, cursor)?;
+            let (keys, cursor) = (Some(page.keys), page.cursor);
+            Ok(with(Answer { keys, cursor, ..Answer::default() }))
+        }
+        Request::Increment { bucket, key, delta } => {
+            let number = Some(store.increment(&bucket, &key, delta)?);
+            Ok(with(Answer { number, ..Answer::default() }))
+        }
+        Request::GetMany { bucket, keys } => store.get_many(&bucket, &keys).map(with_values),
+        Request::SetMany { bucket, keys, sizes } => {
+            let sizes: Vec<Option<usize>> = sizes.into_iter().map(Some).collect();
+            let values = protocol::values(data, &sizes).map_err(|error| error.to_string())?;
+            let pairs: Vec<_> = keys.into_iter().zip(values.into_iter().flatten()).collect();
+            store.set_many(&bucket, &pairs).map(done)
+        }
+        Request::DeleteMany { bucket, keys } => store.delete_many(&bucket, &keys).map(done),
+        Request::AllKeys { from } => {
+            let page = store.all_keys(from.as_deref())?;
+            let (pairs, next) = (Some(page.keys), page.next);
+            Ok(with(Answer { pairs, next, ..Answer::default() }))
+        }
+        _ => Err(unknown().why),
     }
 }

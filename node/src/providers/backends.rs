@@ -32,7 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use futures::future::BoxFuture;
 use wattle_contracts::id::{ComponentId, Digest};
-use wattle_contracts::manifest::Process;
+use wattle_contracts::manifest::{Process, ProcessContract};
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::{Backend, Version};
 use wattle_mesh::net::Records;
@@ -74,7 +74,7 @@ const ALL: &[Kind] = &[
 /// The contract of key-value stores.
 const KEY_VALUE: &str = "wasi:keyvalue";
 /// The contract of models.
-#[cfg(any(feature = "onnx", feature = "openai"))]
+#[cfg(any(test, feature = "onnx", feature = "openai"))]
 const INFERENCE: &str = "wattle:inference";
 /// The contract of messages.
 #[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
@@ -162,7 +162,7 @@ impl Kind {
         let kind = serving().find(|kind| kind.name == backend.name).ok_or_else(|| {
             // Not every build of a node has those that it has in itself beside its own database.
             let own = (backend.contract == KEY_VALUE).then_some(Backend::EMBEDDED);
-            let process = (backend.contract == KEY_VALUE).then_some(Process::BACKEND);
+            let process = ProcessContract::named(&backend.contract).map(|_| Process::BACKEND);
             let names = serving().map(|kind| kind.name).chain(own).chain(process);
             let (name, contract) = (&backend.name, &backend.contract);
             format!("`{contract}` has no back end `{name}` here; it has {}", listed(names))
@@ -305,7 +305,6 @@ pub(crate) fn copy_files(from: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 #[cfg(test)]
-#[cfg(any(feature = "files", feature = "s3"))]
 mod blob_conformance;
 #[cfg(test)]
 #[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
@@ -322,10 +321,8 @@ mod conformance;
 #[cfg(test)]
 mod conformance_table;
 #[cfg(test)]
-#[cfg(any(feature = "onnx", feature = "openai"))]
 mod inference_conformance;
 #[cfg(test)]
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod sql_conformance;
 #[cfg(test)]
 #[cfg(any(feature = "openai", feature = "s3"))]

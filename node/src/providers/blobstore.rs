@@ -12,7 +12,6 @@ use wattle_mesh::net::BodyStream;
 use wattle_runtime::{BlobAnswer, BlobData};
 
 /// How many names are in one page of a list. So many of the longest ones fit into one message.
-#[cfg(any(feature = "files", feature = "s3"))]
 pub(crate) const PAGE: usize = 1_000;
 
 /// Some of a container's objects, and where the next page begins, in words of the back end's own.
@@ -90,7 +89,6 @@ pub(crate) fn no_object(container: &str, object: &str) -> String {
     format!("the container `{container}` has no object `{object}`")
 }
 
-#[cfg(any(feature = "files", feature = "s3"))]
 pub(crate) fn no_bytes(object: &str, size: u64, start: u64) -> String {
     format!("`{object}` has {size} bytes: there are none from {start}")
 }

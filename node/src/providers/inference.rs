@@ -50,7 +50,6 @@ pub(crate) fn named<'m>(models: &'m [String], name: &str) -> Result<&'m str, Inf
 }
 
 /// Gives a vector the length 1, so that vectors can be compared by their products alone.
-#[cfg(any(feature = "onnx", feature = "openai"))]
 pub(crate) fn normalize(vector: &mut [f32]) {
     let length = vector.iter().map(|part| part * part).sum::<f32>().sqrt();
     if length > 0.0 {

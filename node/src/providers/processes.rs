@@ -2,9 +2,13 @@
 //! running until nobody declares them, or the node stops.
 
 mod backoff;
+mod client;
 mod connection;
+mod containers;
+mod databases;
 mod files;
 mod launch;
+mod models;
 mod output;
 mod store;
 mod supervisor;
@@ -18,10 +22,11 @@ use rustix::process::geteuid;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio_util::task::TaskTracker;
 use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
-use wattle_contracts::manifest::Process;
+use wattle_contracts::manifest::{Process, ProcessContract};
 
-use self::store::ProcessStore;
-use super::backends::{Settings, Store};
+use self::client::Client;
+use self::containers::ProcessContainers;
+use super::backends::{Service, Settings};
 
 /// Takes a line for the provider's log: its level, its context, and the line.
 pub(crate) type Log = Arc<dyn Fn(&str, &str, &str) + Send + Sync>;
@@ -83,20 +88,27 @@ impl Processes {
         opening.lock_owned().await
     }
 
-    /// Starts a program as soon as no other one of the same provider runs. It ends when the store is dropped.
-    pub(crate) fn start(&self, program: Program) -> Arc<dyn Store> {
+    /// Starts a program as soon as no other one of the same provider runs. It ends when its service is dropped.
+    pub(crate) fn start(&self, program: Program) -> Service {
         let turn = {
             let mut known = self.known();
             let known = known.entry(program.provider.clone()).or_default();
             known.signed = Some((program.digest, program.publisher));
             Arc::clone(&known.turn)
         };
-        let (store, supervisor) = ProcessStore::new(program, self.root.clone());
+        let contract = program.process.contract;
+        let (client, supervisor) = Client::new(program, self.root.clone());
         self.tasks.spawn(async move {
             let _turn = turn.lock_owned().await;
             supervisor.run().await;
         });
-        Arc::new(store)
+        let client = Arc::new(client);
+        match contract {
+            ProcessContract::KeyValue => Service::KeyValue(client),
+            ProcessContract::Sql => Service::Sql(client),
+            ProcessContract::Blobs => Service::Blobs(Arc::new(ProcessContainers(client))),
+            ProcessContract::Inference => Service::Inference(client),
+        }
     }
 
     /// The program that `provider` was last started with here, and who has signed it.
@@ -104,7 +116,7 @@ impl Processes {
         self.known().get(provider)?.signed
     }
 
-    /// Waits until all have ended whose stores are dropped, `patience` at most.
+    /// Waits until all have ended whose services are dropped, `patience` at most.
     pub(crate) async fn ended(&self, patience: Duration) {
         self.tasks.close();
         if tokio::time::timeout(patience, self.tasks.wait()).await.is_err() {

@@ -10,20 +10,32 @@ A key-value store has the methods of `KeyValue`, and its program calls `serve`:
 
     serve(lambda welcome: Memory())
 
+The other contracts have `Databases`, `Containers` and `Models`.
+
 Python 3.8 or later, and nothing else.
 """
 
+import base64
 import json
 import socket
 import struct
 import sys
+import threading
 
 PROTOCOL = 1
 MAX_HEAD = 32 << 20
 MAX_DATA = 16 << 20
 
-# Requests are answered one after the other. So many may wait in the socket meanwhile.
+# Requests are answered one after the other, but for those to databases. So many may wait in the socket meanwhile.
 REQUESTS = 16
+
+
+class Error(Exception):
+    """An error of a kind that the contract has, as WIT names it: `Error("constraint", "the key is there")`."""
+
+    def __init__(self, kind: str, why: str):
+        super().__init__(why)
+        self.kind = kind
 
 
 class KeyValue:
@@ -74,6 +86,99 @@ class KeyValue:
         """Raises an error when it can't serve. Asked every few seconds."""
 
 
+class Databases:
+    """SQL databases with the semantics of `wattle:sql`. Values are None, bool, int, float, str and bytes.
+
+    Each request has a thread of its own: a statement may wait for a transaction that another request ends.
+    """
+
+    def begin(self, database: str) -> "Transaction":
+        """Begins a transaction. A statement by itself gets one of its own."""
+        raise NotImplementedError
+
+    def health(self) -> None:
+        """Raises an error when it can't serve. Asked every few seconds."""
+
+
+class Transaction:
+    """An open transaction. One thread at a time uses it. A statement that raises an error ends it."""
+
+    def query(self, statement: str, parameters: list) -> tuple:
+        """The names of the columns, and the rows. Parameters are `$1`, `$2` and so on."""
+        raise NotImplementedError
+
+    def execute(self, statement: str, parameters: list) -> int:
+        """How many rows it has inserted, changed or deleted."""
+        raise NotImplementedError
+
+    def commit(self) -> None:
+        raise NotImplementedError
+
+    def roll_back(self) -> None:
+        raise NotImplementedError
+
+
+class Containers:
+    """Containers with the semantics of `wasi:blobstore`. The node asks whether one is there before it asks for objects."""
+
+    def create(self, container: str) -> None:
+        """Makes it, unless it is there."""
+        raise NotImplementedError
+
+    def created(self, container: str):
+        """When it was made, in whole seconds since the Unix epoch (0 where nobody knows); None if it is not there."""
+        raise NotImplementedError
+
+    def remove(self, container: str) -> None:
+        """Deletes it with its objects. That it is not there is no error."""
+        raise NotImplementedError
+
+    def list(self, container: str, start) -> tuple:
+        """At most 1,000 names behind `start` (None at first), and the next start, text or None."""
+        raise NotImplementedError
+
+    def info(self, container: str, name: str):
+        """A dict of `size`, `created` and `version`, a text that changes with the object; None if it is not there."""
+        raise NotImplementedError
+
+    def read(self, container: str, name: str, version: str, start: int, length: int) -> bytes:
+        """So many bytes, which the object has. Raises an error if it is no more in this version."""
+        raise NotImplementedError
+
+    def delete(self, container: str, name: str) -> None:
+        """An object that is not there is no error."""
+        raise NotImplementedError
+
+    def upload(self, container: str, name: str):
+        """What has `append(bytes)`, and then `finish()` or `cancel()`. Nobody sees the object before it is finished."""
+        raise NotImplementedError
+
+    def health(self) -> None:
+        """Raises an error when it can't serve. Asked every few seconds."""
+
+
+class Models:
+    """Models with the semantics of `wattle:inference`; `default` is the one for who wants none in particular.
+
+    Each method returns a dict with the `model`'s name, the number of tokens that it has `read`, and what is said there.
+    """
+
+    def embed(self, model: str, texts: list) -> dict:
+        """`vectors`: a list of numbers for each text."""
+        raise Error("unsupported", "the models of this provider can't `embed`")
+
+    def classify(self, model: str, texts: list) -> dict:
+        """`labels`: for each text, pairs of a label and its score from 0 to 1."""
+        raise Error("unsupported", "the models of this provider can't `classify`")
+
+    def generate(self, model: str, messages: list, max_tokens, temperature) -> dict:
+        """`text`, the tokens `written`, and its `finish`: `stop` or `length`. Messages are dicts of `role` and `text`."""
+        raise Error("unsupported", "the models of this provider can't `generate`")
+
+    def health(self) -> None:
+        """Raises an error when it can't serve. Asked every few seconds."""
+
+
 def serve(open_store, connection=None):
     """Serves the node that has started this program, until that has no more requests.
 
@@ -89,27 +194,149 @@ def serve(open_store, connection=None):
     try:
         store = open_store(first[0])
     except Exception as error:
-        _write(connection, dict(greeting, error=_text(error)))
+        connection.sendall(_frame(dict(greeting, error=_text(error))))
         raise
-    _write(connection, greeting)
+    connection.sendall(_frame(greeting))
+    perform = _performer(store)
+    writing, threads = threading.Lock(), []
+
+    def answer(head, data):
+        frame = _answered(store, perform, head, data)
+        with writing:
+            connection.sendall(frame)
+
     while True:
         request = _read(reader)
         if request is None:
             return
-        head, data = request
-        try:
-            answer, values = _perform(store, head, data)
-            if sum(map(len, values)) > MAX_DATA:
-                raise ValueError("the values have more than %d bytes together" % MAX_DATA)
-        except Exception as error:
-            answer, values = {"error": _text(error)}, []
-        _write(connection, dict(answer, id=head["id"]), values)
-        if head["do"] == "drain":
-            return
+        if request[0]["do"] == "drain":
+            for thread in threads:
+                thread.join()
+            return answer(*request)
+        if isinstance(store, Databases):
+            threads = [thread for thread in threads if thread.is_alive()]
+            threads.append(threading.Thread(target=answer, args=request, daemon=True))
+            threads[-1].start()
+        else:
+            answer(*request)
+
+
+def _answered(store, perform, head, data):
+    """The frame that answers a request."""
+    try:
+        if head["do"] == "health":
+            store.health()
+        answer, values = ({}, []) if head["do"] in ("health", "drain") else perform(head, data)
+        return _frame(dict(answer, id=head["id"]), values)
+    except Exception as error:
+        kind = {"kind": error.kind} if isinstance(error, Error) else {}
+        return _frame(dict(kind, error=_text(error), id=head["id"]))
+
+
+def _performer(store):
+    """What does the requests of its contract."""
+    # Transactions or uploads by their numbers, while no request is about them.
+    begun = {}
+    if isinstance(store, Databases):
+        return lambda head, data: (_perform_sql(store, begun, head), [])
+    if isinstance(store, Containers):
+        return lambda head, data: _perform_blobs(store, begun, head, data)
+    if isinstance(store, Models):
+        return lambda head, data: ({"inferred": _infer(store, head)}, [])
+    return lambda head, data: _perform(store, head, data)
+
+
+def _perform_sql(databases, begun, head):
+    what, number = head["do"], head.get("transaction")
+    if what == "begin":
+        begun[number] = databases.begin(head["database"])
+        return {}
+    if what not in ("query", "execute", "commit", "roll-back"):
+        raise _unknown(what)
+    transaction = databases.begin(head["database"]) if number is None else begun.pop(number, None)
+    if what == "roll-back":
+        if transaction is not None:
+            transaction.roll_back()
+        return {}
+    if transaction is None:
+        raise Error("rolled-back", "the transaction is over")
+    try:
+        answer = {} if what == "commit" else _run(transaction, head)
+        if what == "commit" or number is None:
+            transaction.commit()
+        else:
+            begun[number] = transaction
+        return answer
+    except Exception:
+        transaction.roll_back()
+        raise
+
+
+def _run(transaction, head):
+    parameters = [base64.b64decode(one["blob"]) if isinstance(one, dict) else one for one in head["parameters"]]
+    if head["do"] == "execute":
+        return {"number": transaction.execute(head["statement"], parameters)}
+    columns, rows = transaction.query(head["statement"], parameters)
+    return {"rows": {"columns": list(columns), "values": [[_sql_value(one) for one in row] for row in rows]}}
+
+
+def _sql_value(value):
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return {"blob": base64.b64encode(value).decode()}
+    # Decimals, dates and whatever else has no kind of its own is text.
+    return value if value is None or isinstance(value, (int, float)) else str(value)
+
+
+def _perform_blobs(containers, begun, head, data):
+    what, container, name, number = head["do"], head.get("container"), head.get("object"), head.get("upload")
+    if what == "create-container":
+        containers.create(container)
+    elif what == "container-info":
+        return {"created": containers.created(container)}, []
+    elif what == "delete-container":
+        containers.remove(container)
+    elif what == "list-objects":
+        names, start = containers.list(container, head.get("from"))
+        return {"keys": names, "next": start}, []
+    elif what == "object-info":
+        return {"object": containers.info(container, name)}, []
+    elif what == "read":
+        return {}, [containers.read(container, name, head["version"], head["start"], head["length"])]
+    elif what == "delete-objects":
+        for name in head["objects"]:
+            containers.delete(container, name)
+    elif what == "begin-upload":
+        begun[number] = containers.upload(container, name)
+    elif what == "append":
+        begun[number].append(data)
+    elif what == "finish-upload":
+        begun[number].finish()
+        del begun[number]
+    elif what == "cancel-upload":
+        if number in begun:
+            begun.pop(number).cancel()
+    else:
+        raise _unknown(what)
+    return {}, []
+
+
+def _infer(models, head):
+    what, model = head["do"], head.get("model")
+    if what == "embed":
+        return models.embed(model, head["texts"])
+    if what == "classify":
+        return models.classify(model, head["texts"])
+    if what == "generate":
+        return models.generate(model, head["messages"], head.get("max_tokens"), head.get("temperature"))
+    raise _unknown(what)
+
+
+def _unknown(what):
+    return ValueError("this provider does not know the request `%s`" % what)
 
 
 def _perform(store, head, data):
-    """An answer, and the values that go with it."""
+    """The answer of a key-value store, and the values that go with it."""
     what, bucket, key = head["do"], head.get("bucket"), head.get("key")
     if what == "get":
         return _values([store.get(bucket, key)])
@@ -137,10 +364,8 @@ def _perform(store, head, data):
     elif what == "all-keys":
         pairs, start = store.all_keys(head.get("from"))
         return {"pairs": pairs, "next": start}, []
-    elif what == "health":
-        store.health()
-    elif what != "drain":
-        raise ValueError("this provider does not know the request `%s`" % what)
+    else:
+        raise _unknown(what)
     return {}, []
 
 
@@ -165,7 +390,9 @@ def _read(reader):
     return json.loads(head), data
 
 
-def _write(connection, head, values=()):
-    head = json.dumps(head).encode()
+def _frame(head, values=()):
+    head = json.dumps(head, allow_nan=False).encode()
     data = b"".join(values)
-    connection.sendall(struct.pack(">II", len(head), len(data)) + head + data)
+    if len(head) > MAX_HEAD or len(data) > MAX_DATA:
+        raise Error("too-large", "the answer has more than %d bytes" % MAX_DATA)
+    return struct.pack(">II", len(head), len(data)) + head + data

@@ -92,10 +92,11 @@ fn statements() -> Vec<(SqlStatement, Result<SqlReply, SqlErrorKind>)> {
         ),
         (query("SELECT id FROM goods WHERE id > $1", &[Integer(9)]), rows("", &[])),
         (
-            query("UPDATE goods SET price = 3 WHERE id = 2 RETURNING price", &[]),
-            rows("price", &[&[Real(3.0)]]),
+            query("UPDATE goods SET price = 3.5 WHERE id = 2 RETURNING price", &[]),
+            rows("price", &[&[Real(3.5)]]),
         ),
-        (execute("UPDATE goods SET price = price + 1", &[]), changed(2)),
+        (execute("UPDATE goods SET price = 3", &[]), changed(2)),
+        (query("SELECT price FROM goods WHERE id = 2", &[]), rows("price", &[&[Real(3.0)]])),
         (query("SELECT count(*) AS many FROM goods", &[]), rows("many", &[&[Integer(2)]])),
         // What is refused, and leaves everything as it was.
         (execute(add, &tea), Err(Constraint)),

@@ -14,10 +14,10 @@ use wattle_provider::protocol::{self, Greeting, Request, Welcome};
 
 use super::Program;
 use super::backoff::Backoff;
+use super::client::State;
 use super::connection::{Connection, Gone, greet, speak};
 use super::files::{Files, prepare};
 use super::launch::{Running, launch};
-use super::store::State;
 
 /// How often a process is asked for its health.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
@@ -132,7 +132,7 @@ impl Supervisor {
         let own = program.settings.iter().filter(|(name, _)| !is_of_node(name));
         Welcome {
             protocol: protocol::VERSION,
-            contract: "wasi:keyvalue".into(),
+            contract: program.process.contract.name().into(),
             provider: program.provider.to_string(),
             settings: own.map(|(name, value)| (name.clone(), value.clone())).collect(),
             folder: folder.to_string_lossy().into_owned(),

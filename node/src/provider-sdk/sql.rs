@@ -1,0 +1,242 @@
+//! A provider of `wattle:sql`: what it is asked, and what it does.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::Error;
+use crate::protocol::{self, Answer};
+use crate::serve::{Answered, Service, unknown};
+
+/// What to do with a database. The node numbers transactions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "do", rename_all = "kebab-case")]
+pub enum Request {
+    /// Answered with `rows`.
+    Query(Statement),
+    /// Answered with the `number` of rows that it has inserted, changed or deleted.
+    Execute(Statement),
+    /// Begins a transaction.
+    Begin {
+        /// The database.
+        database: String,
+        /// Its number from now on.
+        transaction: u64,
+    },
+    /// Has all of a transaction done.
+    Commit {
+        /// Its number.
+        transaction: u64,
+    },
+    /// Has nothing of it done. That there is none of this number is no error.
+    RollBack {
+        /// Its number.
+        transaction: u64,
+    },
+}
+
+/// One statement.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Statement {
+    /// The database.
+    pub database: String,
+    /// The transaction that it is in; without one it is done by itself.
+    pub transaction: Option<u64>,
+    /// Its text, with `$1`, `$2` and so on.
+    pub statement: String,
+    /// In their order.
+    pub parameters: Vec<Value>,
+}
+
+/// A parameter, or a part of a row.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Value {
+    /// None.
+    Null,
+    /// True or false.
+    Boolean(bool),
+    /// A whole number.
+    Integer(i64),
+    /// A finite number that is written with a fraction or an exponent.
+    Real(f64),
+    /// A text, and whatever has no kind of its own.
+    Text(String),
+    /// Bytes.
+    Blob {
+        /// In JSON they are base64 (RFC 4648, section 4).
+        #[serde(serialize_with = "to_base64", deserialize_with = "from_base64")]
+        blob: Vec<u8>,
+    },
+}
+
+fn to_base64<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(&STANDARD.encode(bytes))
+}
+
+fn from_base64<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    STANDARD.decode(String::deserialize(from)?).map_err(serde::de::Error::custom)
+}
+
+/// What a query has found.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct Rows {
+    /// The names of the columns.
+    pub columns: Vec<String>,
+    /// Their types, as the database calls them; may be left out.
+    #[serde(default)]
+    pub types: Vec<String>,
+    /// Of each row, a value for each column.
+    pub values: Vec<Vec<Value>>,
+}
+
+/// SQL databases by name. They are asked from several threads.
+pub trait Databases: Send + Sync {
+    /// Their transactions.
+    type Transaction: Transaction;
+
+    /// Begins a transaction. A statement by itself gets one of its own.
+    fn begin(&self, database: &str) -> Result<Self::Transaction, Error>;
+
+    /// Whether they can be used now; why not, for an operator. Asked every few seconds, and to be answered at once.
+    fn health(&self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// An open transaction. Dropped, it is rolled back.
+pub trait Transaction: Send {
+    /// Runs a statement, and gives its rows.
+    fn query(&mut self, statement: &str, parameters: &[Value]) -> Result<Rows, Error>;
+
+    /// Runs a statement, and says how many rows it has inserted, changed or deleted.
+    fn execute(&mut self, statement: &str, parameters: &[Value]) -> Result<u64, Error>;
+
+    /// Has all of it done.
+    fn commit(self) -> Result<(), Error>;
+}
+
+/// Databases, with the transactions in which no statement runs at the moment.
+pub(crate) struct Served<D: Databases> {
+    databases: D,
+    open: Mutex<HashMap<u64, D::Transaction>>,
+}
+
+impl<D: Databases> Served<D> {
+    pub(crate) fn new(databases: D) -> Self {
+        Self { databases, open: Mutex::default() }
+    }
+
+    fn open(&self) -> MutexGuard<'_, HashMap<u64, D::Transaction>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&self, number: u64) -> Result<D::Transaction, Error> {
+        self.open()
+            .remove(&number)
+            .ok_or_else(|| Error::new("rolled-back", "the transaction is over"))
+    }
+
+    /// An error ends the transaction that the statement is in.
+    fn run<T>(
+        &self,
+        statement: &Statement,
+        run: impl FnOnce(&mut D::Transaction, &str, &[Value]) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut transaction = match statement.transaction {
+            Some(number) => self.take(number)?,
+            None => self.databases.begin(&statement.database)?,
+        };
+        let result = run(&mut transaction, &statement.statement, &statement.parameters)?;
+        match statement.transaction {
+            Some(number) => drop(self.open().insert(number, transaction)),
+            None => transaction.commit()?,
+        }
+        Ok(result)
+    }
+}
+
+impl<D: Databases> Service for Served<D> {
+    fn perform(&self, request: protocol::Request, _: &[u8]) -> Result<Answered, Error> {
+        let protocol::Request::Sql(request) = request else { return Err(unknown()) };
+        let mut answer = Answer::default();
+        match request {
+            Request::Query(one) => answer.rows = Some(self.run(&one, Transaction::query)?),
+            Request::Execute(one) => answer.number = Some(self.run(&one, Transaction::execute)?),
+            Request::Begin { database, transaction } => {
+                let begun = self.databases.begin(&database)?;
+                self.open().insert(transaction, begun);
+            }
+            Request::Commit { transaction } => self.take(transaction)?.commit()?,
+            Request::RollBack { transaction } => drop(self.take(transaction)),
+        }
+        Ok((answer, Vec::new()))
+    }
+
+    fn health(&self) -> Result<(), String> {
+        self.databases.health()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serve::tests::ask;
+
+    /// Keeps the statements that were committed.
+    struct Log<'a>(&'a Mutex<Vec<String>>, Vec<String>);
+
+    impl Databases for Log<'_> {
+        type Transaction = Self;
+
+        fn begin(&self, _: &str) -> Result<Self, Error> {
+            Ok(Log(self.0, Vec::new()))
+        }
+    }
+
+    impl Transaction for Log<'_> {
+        fn query(&mut self, _: &str, parameters: &[Value]) -> Result<Rows, Error> {
+            Ok(Rows { values: vec![parameters.to_vec()], ..Rows::default() })
+        }
+
+        fn execute(&mut self, statement: &str, _: &[Value]) -> Result<u64, Error> {
+            self.1.push(statement.into());
+            if statement == "wrong" { Err(Error::new("syntax", "what?")) } else { Ok(1) }
+        }
+
+        fn commit(self) -> Result<(), Error> {
+            self.0.lock().unwrap().extend(self.1);
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn values_keep_their_kinds_and_only_what_is_committed_is_done() {
+        let done = Mutex::default();
+        let served = Served::new(Log(&done, Vec::new()));
+        let values = r#"[null,true,3,3.0,"3",{"blob":"AP8="}]"#;
+        let query = format!(r#""do":"query","database":"d","statement":"","parameters":{values}"#);
+        assert!(ask(&served, &query, b"").0.contains(&format!(r#""values":[{values}]"#)));
+
+        let execute = |statement: &str, transaction: &str| {
+            let rest = format!(r#""statement":"{statement}","transaction":{transaction}"#);
+            ask(&served, &format!(r#""do":"execute","database":"d","parameters":[],{rest}"#), b"").0
+        };
+        let step = |what: &str, number: u64| {
+            ask(&served, &format!(r#""do":"{what}","database":"d","transaction":{number}"#), b"").0
+        };
+        assert_eq!(execute("alone", "null"), r#"{"id":1,"number":1}"#);
+        for (number, end) in [(1, "commit"), (2, "roll-back")] {
+            step("begin", number);
+            execute(end, &number.to_string());
+            assert_eq!(step(end, number), r#"{"id":1}"#);
+        }
+        step("begin", 3);
+        assert_eq!(execute("wrong", "3"), r#"{"id":1,"error":"what?","kind":"syntax"}"#);
+        assert!(step("commit", 3).contains("rolled-back"));
+        assert_eq!(*done.lock().unwrap(), ["alone", "commit"]);
+    }
+}
