@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use body::{HttpBodyDecoder, HttpBodyEnd, HttpBodyError, HttpBodyPart, encode_data};
+pub use body::{
+    HttpBodyDecoder, HttpBodyEnd, HttpBodyError, HttpBodyPart, encode_data, encode_data_in_parts,
+};
 
 use crate::provider::{HttpRequestHead, HttpResponseHead};
 use crate::wire::{self, WireError};

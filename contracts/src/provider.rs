@@ -92,15 +92,18 @@ impl KeyValueRequest {
         if longest > Self::MAX_KEY {
             return Err(format!("a key has more than {} bytes", Self::MAX_KEY));
         }
-        let values = match operation {
-            Op::Set(_, value) => vec![value.len()],
-            Op::SetMany(pairs) => pairs.iter().map(|(_, value)| value.len()).collect(),
-            _ => Vec::new(),
+        let (largest, together) = match operation {
+            Op::Set(_, value) => (value.len(), value.len()),
+            Op::SetMany(pairs) => {
+                let sizes = pairs.iter().map(|(_, value)| value.len());
+                (sizes.clone().max().unwrap_or(0), sizes.sum())
+            }
+            _ => (0, 0),
         };
-        if values.iter().any(|size| *size > Self::MAX_VALUE) {
+        if largest > Self::MAX_VALUE {
             return Err(format!("a value has more than {} bytes", Self::MAX_VALUE));
         }
-        Self::check_values(values.iter().sum())
+        Self::check_values(together)
     }
 
     /// Whether so many bytes of values may go in one operation.

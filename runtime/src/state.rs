@@ -45,7 +45,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    pub(crate) fn new(actor: Arc<Shared>, context: CallContext) -> Self {
+    pub(crate) fn new(actor: Arc<Shared>, context: CallContext, begun: Instant) -> Self {
         let CallContext { deadline, trace, hops, depth, .. } = context;
         Self {
             deadline: Deadline::Fixed(deadline),
@@ -53,7 +53,7 @@ impl Call {
             hops,
             depth,
             outbound_left: actor.limits.outbound,
-            begun: Instant::now(),
+            begun,
             host_calls: 0,
             outstanding: Arc::default(),
             bodies: 0,

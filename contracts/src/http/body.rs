@@ -15,6 +15,9 @@ const MAX_RECORD: usize = (1 << 24) - 1;
 /// The longest end that is read, in bytes: that is more than the trailers that a node takes in.
 const MAX_END: usize = 256 << 10;
 
+/// From so many bytes on, a copy costs more than a part of its own for the header.
+const MIN_UNCOPIED: usize = 16 << 10;
+
 /// The length and the kind of a record, in bytes.
 const HEADER: usize = 4;
 
@@ -65,6 +68,14 @@ pub fn encode_data(data: &[u8]) -> Bytes {
     records.into()
 }
 
+/// The same bytes as [`encode_data`] gives. Data that is long enough to be sent by itself is not copied.
+pub fn encode_data_in_parts(data: Bytes) -> Vec<Bytes> {
+    match (MIN_UNCOPIED..=MAX_RECORD).contains(&data.len()) {
+        true => vec![Bytes::copy_from_slice(&header(DATA, data.len())), data],
+        false => vec![encode_data(&data)],
+    }
+}
+
 impl HttpBodyEnd {
     const KNOWN: u32 = 2;
 
@@ -80,9 +91,13 @@ impl HttpBodyEnd {
 
 /// `bytes` are at most [`MAX_RECORD`].
 fn push_record(records: &mut Vec<u8>, kind: u8, bytes: &[u8]) {
-    let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-    records.extend_from_slice(&((length << 8) | u32::from(kind)).to_le_bytes());
+    records.extend_from_slice(&header(kind, bytes.len()));
     records.extend_from_slice(bytes);
+}
+
+fn header(kind: u8, length: usize) -> [u8; HEADER] {
+    let length = u32::try_from(length).unwrap_or(u32::MAX);
+    ((length << 8) | u32::from(kind)).to_le_bytes()
 }
 
 fn check_end(length: usize) -> Result<(), HttpBodyError> {
@@ -227,6 +242,14 @@ mod tests {
         assert!(encode_data(b"").is_empty());
         let end = HttpBodyEnd::Complete(vec![("a".into(), b"b".to_vec())]);
         assert_eq!(hex::encode(end.encode().unwrap()), "01060000".to_owned() + "000101610162");
+    }
+
+    #[test]
+    fn in_parts_the_bytes_are_the_same() {
+        for length in [0, MIN_UNCOPIED - 1, MIN_UNCOPIED, MAX_RECORD, MAX_RECORD + 1] {
+            let data = Bytes::from(vec![7; length]);
+            assert!(encode_data_in_parts(data.clone()).concat() == encode_data(&data), "{length}");
+        }
     }
 
     #[test]

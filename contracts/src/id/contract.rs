@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use semver::Version;
 
@@ -13,7 +14,11 @@ const MAX_CONTRACT: usize = 256;
 /// A WIT interface (`wasi:keyvalue/store@0.2.0-draft2`) or a whole package (`wasi:keyvalue`).
 /// The version may be left out where an operator names a contract; then any version is meant.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ContractId {
+pub struct ContractId(Arc<Parts>);
+
+/// Shared, since each call takes its contract along.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Parts {
     namespace: String,
     package: String,
     interface: Option<String>,
@@ -21,39 +26,53 @@ pub struct ContractId {
 }
 
 impl ContractId {
+    /// An interface, of any version, whose name stands in the code.
+    pub fn fixed(namespace: &'static str, package: &'static str, interface: &'static str) -> Self {
+        let (namespace, package) = (namespace.into(), package.into());
+        Self(Arc::new(Parts {
+            namespace,
+            package,
+            interface: Some(interface.into()),
+            version: None,
+        }))
+    }
+
     /// `wasi` of `wasi:http/types@0.2.3`.
     pub fn namespace(&self) -> &str {
-        &self.namespace
+        &self.0.namespace
     }
 
     /// `http` of `wasi:http/types@0.2.3`.
     pub fn package(&self) -> &str {
-        &self.package
+        &self.0.package
     }
 
     /// `types` of `wasi:http/types@0.2.3`; `None` where the whole package is meant.
     pub fn interface(&self) -> Option<&str> {
-        self.interface.as_deref()
+        self.0.interface.as_deref()
     }
 
     /// The version, where one is named.
     pub fn version(&self) -> Option<&Version> {
-        self.version.as_ref()
+        self.0.version.as_ref()
     }
 
     /// The same contract, any version.
     pub fn unversioned(&self) -> Self {
-        Self { version: None, ..self.clone() }
+        match self.0.version {
+            Some(_) => Self(Arc::new(Parts { version: None, ..Parts::clone(&self.0) })),
+            None => self.clone(),
+        }
     }
 
     /// Whether `self`, as written in a link or offered by a provider, covers the contract that a
     /// component asks for: the package is the same, the interface is the same unless `self` names
     /// the whole package, and the versions go together.
     pub fn covers(&self, wanted: &ContractId) -> bool {
-        self.namespace == wanted.namespace
-            && self.package == wanted.package
-            && (self.interface.is_none() || self.interface == wanted.interface)
-            && match (&self.version, &wanted.version) {
+        self.0.namespace == wanted.0.namespace
+            && self.0.package == wanted.0.package
+            && (self.0.interface.is_none() || self.0.interface == wanted.0.interface)
+            && match (&self.0.version, &wanted.0.version) {
                 (Some(offered), Some(wanted)) => satisfies(offered, wanted),
                 _ => true,
             }
@@ -111,12 +130,12 @@ impl FromStr for ContractId {
                 return Err(error("each part is a word of letters, digits and `-`"));
             }
         }
-        Ok(Self {
+        Ok(Self(Arc::new(Parts {
             namespace: namespace.into(),
             package: package.into(),
             interface: interface.map(Into::into),
             version,
-        })
+        })))
     }
 }
 
@@ -124,16 +143,16 @@ impl FromStr for ContractId {
 impl PartialEq<str> for ContractId {
     fn eq(&self, text: &str) -> bool {
         let rest = text
-            .strip_prefix(&*self.namespace)
+            .strip_prefix(&*self.0.namespace)
             .and_then(|rest| rest.strip_prefix(':'))
-            .and_then(|rest| rest.strip_prefix(&*self.package));
-        let rest = match &self.interface {
+            .and_then(|rest| rest.strip_prefix(&*self.0.package));
+        let rest = match &self.0.interface {
             Some(interface) => rest
                 .and_then(|rest| rest.strip_prefix('/'))
                 .and_then(|rest| rest.strip_prefix(&**interface)),
             None => rest,
         };
-        match &self.version {
+        match &self.0.version {
             Some(version) => rest
                 .and_then(|rest| rest.strip_prefix('@'))
                 .is_some_and(|rest| rest == version.to_string()),
@@ -144,11 +163,11 @@ impl PartialEq<str> for ContractId {
 
 impl fmt::Display for ContractId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.namespace, self.package)?;
-        if let Some(interface) = &self.interface {
+        write!(f, "{}:{}", self.0.namespace, self.0.package)?;
+        if let Some(interface) = &self.0.interface {
             write!(f, "/{interface}")?;
         }
-        if let Some(version) = &self.version {
+        if let Some(version) = &self.0.version {
             write!(f, "@{version}")?;
         }
         Ok(())

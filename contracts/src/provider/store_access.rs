@@ -1,31 +1,35 @@
 //! What an operation of `wasi:keyvalue` asks for, in the words of the links that grant it.
 
+use std::sync::LazyLock;
+
 use super::{KeyValueOperation as Op, KeyValueRequest};
-use crate::call::{CallError, ErrorKind};
 use crate::id::ContractId;
 use crate::record::AccessRequest;
 
 /// The contract of operations on one key, and of buckets.
-const STORE: &str = "wasi:keyvalue/store";
+static STORE: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "store"));
 /// The contract of operations in one step.
-const ATOMICS: &str = "wasi:keyvalue/atomics";
+static ATOMICS: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "atomics"));
 /// The contract of operations on several keys.
-const BATCH: &str = "wasi:keyvalue/batch";
+static BATCH: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "batch"));
 
 impl KeyValueRequest {
     /// What it asks for: of which contract, which function, about what, and with how many bytes.
-    pub fn access(&self) -> Result<(ContractId, &'static str, AccessRequest<'_>, u64), CallError> {
+    pub fn access(&self) -> (&'static ContractId, &'static str, AccessRequest<'_>, u64) {
         let (contract, function) = match &self.operation {
-            Op::Open => (STORE, "open"),
-            Op::Get(_) => (STORE, "get"),
-            Op::Set(..) => (STORE, "set"),
-            Op::Delete(_) => (STORE, "delete"),
-            Op::Exists(_) => (STORE, "exists"),
-            Op::ListKeys(_) => (STORE, "list-keys"),
-            Op::Increment(..) => (ATOMICS, "increment"),
-            Op::GetMany(_) => (BATCH, "get-many"),
-            Op::SetMany(_) => (BATCH, "set-many"),
-            Op::DeleteMany(_) => (BATCH, "delete-many"),
+            Op::Open => (&*STORE, "open"),
+            Op::Get(_) => (&*STORE, "get"),
+            Op::Set(..) => (&*STORE, "set"),
+            Op::Delete(_) => (&*STORE, "delete"),
+            Op::Exists(_) => (&*STORE, "exists"),
+            Op::ListKeys(_) => (&*STORE, "list-keys"),
+            Op::Increment(..) => (&*ATOMICS, "increment"),
+            Op::GetMany(_) => (&*BATCH, "get-many"),
+            Op::SetMany(_) => (&*BATCH, "set-many"),
+            Op::DeleteMany(_) => (&*BATCH, "delete-many"),
         };
         let (keys, bytes): (Vec<&str>, usize) = match &self.operation {
             Op::Open | Op::ListKeys(_) => (Vec::new(), 0),
@@ -41,9 +45,6 @@ impl KeyValueRequest {
                 pairs.iter().map(|(key, value)| key.len() + value.len()).sum(),
             ),
         };
-        let contract = contract
-            .parse()
-            .map_err(|error| CallError::new(ErrorKind::Internal, format!("{error}")))?;
-        Ok((contract, function, AccessRequest::Store { bucket: &self.bucket, keys }, bytes as u64))
+        (contract, function, AccessRequest::Store { bucket: &self.bucket, keys }, bytes as u64)
     }
 }

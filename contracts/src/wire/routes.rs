@@ -42,16 +42,23 @@ enum WireRoute {
 pub(super) struct WrittenRoutes {
     places: Vec<Arc<CallRoute>>,
     known: HashMap<Arc<CallRoute>, u16>,
+    /// The place of the last call's route. Calls come in runs, and comparing is cheaper than hashing.
+    last: u16,
     next: usize,
 }
 
 impl WrittenRoutes {
     /// The header as it is written now, and the route that takes a place by it: say
     /// [`WrittenRoutes::wrote`] once it is written, or it takes none.
-    pub(super) fn shorten(&self, header: CallHeader) -> (WireHeader, Option<Arc<CallRoute>>) {
+    pub(super) fn shorten(&mut self, header: CallHeader) -> (WireHeader, Option<Arc<CallRoute>>) {
         let CallHeader { time_left, trace, route, hops, relay } = header;
-        let (route, new) = match self.known.get(&route) {
-            Some(place) => (WireRoute::Known(*place), None),
+        let place = match self.places.get(usize::from(self.last)) == Some(&route) {
+            true => Some(self.last),
+            false => self.known.get(&route).copied(),
+        };
+        self.last = place.unwrap_or(self.last);
+        let (route, new) = match place {
+            Some(place) => (WireRoute::Known(place), None),
             None => (WireRoute::New(Box::new(CallRoute::clone(&route))), Some(route)),
         };
         (WireHeader { time_left, trace, route, hops, relay }, new)

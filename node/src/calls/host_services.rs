@@ -49,7 +49,7 @@ impl NodeHostServices {
     fn store(&self, source: &ComponentId, bucket: &str) -> Result<Arc<dyn KeyValue>, CallError> {
         let node = self.node()?;
         let desired = node.desired();
-        let contract = parsed(keyvalue::CONTRACT)?;
+        let contract = keyvalue::CONTRACT.clone();
         let import = node.import(&desired, source, &contract)?;
         // Of several stores, the bucket's name says which: a store that is another one with each
         // call would be none.
@@ -77,7 +77,7 @@ impl NodeHostServices {
     fn database(&self, source: &ComponentId, name: &str) -> Result<LinkedDatabase, CallError> {
         let node = self.node()?;
         let desired = node.desired();
-        let contract = parsed(sql::CONTRACT)?;
+        let contract = sql::CONTRACT.clone();
         let import = node.import(&desired, source, &contract)?;
         // As with stores: of several providers, the name says which.
         let Some(link) = import.named(name) else {

@@ -12,7 +12,7 @@ use wattle_contracts::record::{Denial, ProviderKind, ProviderSpec, Rule};
 use wattle_contracts::wire;
 use wattle_mesh::core::mux::MAX_PAYLOAD;
 use wattle_mesh::net::{ArtifactSource, BodyStream, Mesh, Reply, Service};
-use wattle_runtime::CallContext;
+use wattle_runtime::{Actor, CallContext};
 
 use super::commands::{self, command_here};
 use super::component_store;
@@ -114,10 +114,13 @@ impl Node {
             return Box::pin(self.serve_question(&header.route, &payload)).await;
         }
         match authorized.desired.target(&header.route.target)? {
-            Target::Provider(spec) => {
+            Target::Provider(spec) if spec.kind.is_key_value() => {
                 let caller = header.origin(from);
-                Box::pin(self.serve_provider(&authorized, spec, caller, header, payload, body))
+                Box::pin(self.serve_key_value(&authorized, spec, caller, header, payload, body))
                     .await
+            }
+            Target::Provider(spec) => {
+                Box::pin(self.serve_provider(&authorized, spec, header, payload, body)).await
             }
             Target::Component(_) if keyvalue::is_store_call(&header.route) => {
                 Box::pin(self.serve_component_store(&authorized, header, payload, body)).await
@@ -147,12 +150,26 @@ impl Node {
         let actor = actor.ok_or_else(|| {
             CallError::new(ErrorKind::Unreachable, not_running(target, self.id()))
         })?;
-        let mut context = context_of(&header);
+        let CallRoute { encoding, contract, function, .. } = &*header.route;
+        match encoding {
+            Encoding::Values => {
+                actor.call(context_of(&header), contract, function, &payload).await.map(Reply::new)
+            }
+            // In a box: calls between components would have room for all of it.
+            _ => Box::pin(self.serve_otherwise(actor, &header, payload, body)).await,
+        }
+    }
+
+    /// The same for a call that does not bring values: of an operator, to a store, or over HTTP.
+    async fn serve_otherwise(
+        &self,
+        actor: Arc<Actor>,
+        header: &CallHeader,
+        payload: Bytes,
+        body: Option<BodyStream>,
+    ) -> Result<Reply, CallError> {
+        let mut context = context_of(header);
         match header.route.encoding {
-            Encoding::Values => actor
-                .call(context, &header.route.contract, &header.route.function, &payload)
-                .await
-                .map(Reply::new),
             Encoding::Wave | Encoding::Signed => {
                 let arguments = match header.route.encoding {
                     Encoding::Signed => self.authorize_operator_call(&header.route, &payload)?,
@@ -167,11 +184,11 @@ impl Node {
                 }
                 wave_here(&actor, context, contract, function, arguments).await.map(Reply::new)
             }
-            Encoding::Message if keyvalue::is_store_call(&header.route) => {
+            _ if keyvalue::is_store_call(&header.route) => {
                 // In a box, as above.
                 Box::pin(component_store::serve_own(actor, context, payload, body)).await
             }
-            Encoding::Message => {
+            _ => {
                 let (request, answer) = http_message::request_in(&payload, body)?;
                 context.deadline = Instant::now() + answer.idle(header.time_left);
                 answer.response(actor.http(context, request).await?)
@@ -191,11 +208,11 @@ impl Node {
         view.is_ok_and(|view| view.nodes.get(&node).is_some_and(|node| node.reads > wire::VERSION))
     }
 
+    /// Answers for a provider that is no key-value store.
     async fn serve_provider(
         self: &Arc<Self>,
         authorized: &AuthorizedCall,
         spec: &ProviderSpec,
-        caller: NodeId,
         header: CallHeader,
         payload: Bytes,
         body: Option<BodyStream>,
@@ -203,9 +220,6 @@ impl Node {
         let provider = &header.route.target;
         let unreachable = |message| Err(CallError::new(ErrorKind::Unreachable, message));
         match &spec.kind {
-            kind if kind.is_key_value() => {
-                self.serve_key_value(authorized, spec, caller, header, payload, body).await
-            }
             kind if kind.is_sql() => {
                 self.serve_databases(authorized, spec, header, payload, body).await
             }

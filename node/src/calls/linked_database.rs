@@ -18,7 +18,6 @@ use wattle_contracts::record::{AccessRequest, ProviderKind};
 use wattle_contracts::wire;
 use wattle_runtime::{CallContext, SqlDatabase, SqlTransaction};
 
-use super::contract;
 use super::grants::EgressCall;
 use super::node::Node;
 use super::spans;
@@ -90,9 +89,9 @@ impl LinkedDatabase {
         at: Option<NodeId>,
     ) -> Result<SqlReply, CallError> {
         let (desired, function) = (node.desired(), request.function());
-        let (provider, sql) = (&self.provider, contract(CONTRACT)?);
+        let (provider, sql) = (&self.provider, &*CONTRACT);
         // Asked each time: a database may be open for longer than its link is there.
-        let mut links = desired.links_between(&self.source, &sql, provider).peekable();
+        let mut links = desired.links_between(&self.source, sql, provider).peekable();
         let link = match request.operation {
             // Who may begin a transaction may end it, however much has been done.
             Op::Commit(_) | Op::RollBack(_) => links.peek().map(|(_, link)| *link),
@@ -102,7 +101,7 @@ impl LinkedDatabase {
             Some(link) => link,
             None => {
                 let asked = AccessRequest::Database(&self.database);
-                let leaving = EgressCall { source: &self.source, contract: &sql, function, asked };
+                let leaving = EgressCall { source: &self.source, contract: sql, function, asked };
                 node.authorize_egress(&leaving, provider, links, request.size() as u64)?
             }
         };
@@ -127,7 +126,7 @@ impl LinkedDatabase {
             CallError::new(ErrorKind::Internal, format!("`{provider}`: {error}"))
         };
         let request = Bytes::from(wire::encode(&request).map_err(internal)?);
-        let header = node.header(context, provider, &sql, function, Encoding::Message);
+        let header = node.header(context, provider, sql, function, Encoding::Message);
         let reply = match place {
             Place::On(home) => {
                 let (payload, body) = in_parts(request);

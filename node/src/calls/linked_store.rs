@@ -80,7 +80,9 @@ impl LinkedStore {
             }
             ProviderKind::Backend(_) => {
                 let (header, payload) = call(&node, provider, context, &request)?;
-                answer(provider, node.ask_who_reaches(link, header, payload).await?).await?
+                // In a box, as are all ways to other nodes: each operation's future would have room for them.
+                answer(provider, Box::pin(node.ask_who_reaches(link, header, payload)).await?)
+                    .await?
             }
             _ => self.ask_mesh(&node, (provider, spec), context, request).await?,
         };
@@ -145,7 +147,7 @@ impl LinkedStore {
             return Err(CallError::new(ErrorKind::Overloaded, message));
         }
         let (payload, body) = in_parts(payload);
-        answer(provider, node.send_home(home, header, payload, body).await?).await
+        answer(provider, Box::pin(node.send_home(home, header, payload, body)).await?).await
     }
 }
 
@@ -157,8 +159,7 @@ pub(super) fn call(
     request: &KeyValueRequest,
 ) -> Result<(CallHeader, Bytes), CallError> {
     let payload = Bytes::from(wire::encode(request).map_err(|error| internal(store, error))?);
-    let contract = CONTRACT.parse().map_err(|error| internal(store, error))?;
-    Ok((node.header(context, store, &contract, "handle", Encoding::Message), payload))
+    Ok((node.header(context, store, &CONTRACT, "handle", Encoding::Message), payload))
 }
 
 /// What `store` on another node has answered.

@@ -2,12 +2,12 @@
 //! run on, if their link lets them, and from there to subscribers or to a broker; what they
 //! subscribe to comes from an outbox.
 
-use std::sync::Weak;
+use std::sync::{LazyLock, Weak};
 
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
-use wattle_contracts::id::{ComponentId, Subject};
+use wattle_contracts::id::{ComponentId, ContractId, Subject};
 use wattle_contracts::message::MessageId;
 use wattle_contracts::record::{AccessRequest, Denial, ProviderKind, Rule};
 use wattle_mesh::core::outbox::MessageOrigin;
@@ -21,7 +21,8 @@ use crate::apps::Target;
 use crate::telemetry::end_span;
 
 /// The contract that a publisher imports.
-pub(crate) const PRODUCER: &str = "wattle:messaging/producer";
+static PRODUCER: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wattle", "messaging", "producer"));
 /// The contract that a subscriber exports.
 pub(crate) const HANDLER: &str = "wattle:messaging/incoming-handler";
 
@@ -47,8 +48,8 @@ impl Node {
         let not_allowed = |error: CallError| PublishError::NotAllowed(error.message);
         let subject = subject(&publication)?;
         let desired = self.desired();
-        let contract = PRODUCER.parse().map_err(|error| PublishError::Other(format!("{error}")))?;
-        let import = self.import(&desired, source, &contract).map_err(not_allowed)?;
+        let contract = &*PRODUCER;
+        let import = self.import(&desired, source, contract).map_err(not_allowed)?;
         // Of several links, one that lets it is enough. Those to the mesh's own subjects all lead to
         // this node's outbox.
         let kind = |provider: &ComponentId| match desired.target(provider) {
@@ -64,7 +65,7 @@ impl Node {
         let targets: Vec<_> = import.targets().iter().filter(|link| lets(&link.to)).collect();
         let function = if publication.durable { "publish-durable" } else { "publish" };
         let asked = AccessRequest::Publish(&subject);
-        let leaving = EgressCall { source, contract: &contract, function, asked };
+        let leaving = EgressCall { source, contract, function, asked };
         let fitting = targets.iter().find(|link| leaving.fits(link).is_ok());
         let Some(chosen) = fitting.or(targets.first()) else {
             let names: Vec<String> =

@@ -88,8 +88,8 @@ impl Node {
         let provider = &route.target;
         let backend = self.served_backend(provider, spec)?;
         // By another name of it, a wider link would be found than the one for these calls.
-        if route.contract.to_string() != CONTRACT {
-            let what = format!("`{provider}` serves `{CONTRACT}`, and is called by that name");
+        if route.contract != *CONTRACT {
+            let what = format!("`{provider}` serves `{}`, and is called by that name", *CONTRACT);
             return Err(self.deny_unserved(route, &Denial::new(Rule::Contract, what)));
         }
         let place = match body.is_some() {

@@ -1,15 +1,19 @@
 //! `wasi:keyvalue` between nodes: how its operations and their replies travel, and what of a reply its caller may see.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::call::{CallError, CallRoute, Encoding};
+use wattle_contracts::id::ContractId;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::Grant;
 use wattle_mesh::core::mux::MAX_PAYLOAD;
 use wattle_mesh::net::BodyStream;
 
 /// The contract under which operations travel.
-pub(crate) const CONTRACT: &str = "wasi:keyvalue/store";
+pub(crate) static CONTRACT: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "store"));
 
 /// The most that a request or a reply has, in bytes: its values, and the names of so many keys.
 const MAX_MESSAGE: usize = KeyValueRequest::MAX_VALUES

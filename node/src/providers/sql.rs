@@ -3,14 +3,18 @@
 mod answer;
 mod transactions;
 
+use std::sync::LazyLock;
+
 use futures::future::BoxFuture;
+use wattle_contracts::id::ContractId;
 use wattle_contracts::provider::{SqlError, SqlReply, SqlStatement};
 
 pub(crate) use self::answer::Answer;
 pub(crate) use self::transactions::{Owner, Transactions};
 
 /// The contract under which operations travel.
-pub(crate) const CONTRACT: &str = "wattle:sql/database";
+pub(crate) static CONTRACT: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wattle", "sql", "database"));
 
 /// The databases of one provider. Whoever drops what they return before it is done gives the work up.
 pub(crate) trait Databases: Send + Sync {

@@ -1,6 +1,6 @@
 //! What can be called in a component, found once and looked up on each call.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use wasmtime::component::types::{ComponentFunc, ComponentItem};
@@ -15,8 +15,8 @@ use crate::value::{DecodeError, ShapeError, Signature, wave};
 
 /// The callable functions of a component.
 pub(super) struct Exports {
-    interfaces: HashMap<ContractId, HashMap<Box<str>, Export>>,
-    functions: HashMap<Box<str>, Export>,
+    interfaces: BTreeMap<ContractId, BTreeMap<Box<str>, Export>>,
+    functions: BTreeMap<Box<str>, Export>,
 }
 
 /// One function.
@@ -34,7 +34,7 @@ impl Exports {
     pub(super) fn of(component: &Component) -> Self {
         let engine = component.engine().wasmtime();
         let component = component.wasmtime();
-        let mut exports = Self { interfaces: HashMap::new(), functions: HashMap::new() };
+        let mut exports = Self { interfaces: BTreeMap::new(), functions: BTreeMap::new() };
         for (name, item) in component.component_type().exports(engine) {
             let index = component.get_export_index(None, name);
             match (item.ty, name.parse::<ContractId>()) {
@@ -86,7 +86,7 @@ impl Exports {
 /// The names, for a user who looked for another one.
 impl fmt::Display for Exports {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let interfaces = self.interfaces.values().flat_map(HashMap::values);
+        let interfaces = self.interfaces.values().flat_map(BTreeMap::values);
         let mut names: Vec<&str> =
             interfaces.chain(self.functions.values()).map(|export| &*export.name).collect();
         names.sort_unstable();

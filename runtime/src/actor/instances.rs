@@ -157,7 +157,8 @@ impl Seat {
         if let Some(instance) = self.instance {
             return Ok(instance);
         }
-        let instance = pre.instantiate_async(&mut self.store).await?;
+        // In a box: it is most of the future of a call, which is moved several times.
+        let instance = Box::pin(pre.instantiate_async(&mut self.store)).await?;
         self.store.data().actor().calls.instantiated();
         self.instance = Some(instance);
         Ok(instance)
@@ -173,7 +174,7 @@ fn begin(shared: &Arc<Shared>, mut context: CallContext) -> Result<Call, CallErr
     if let Some(latest) = now.checked_add(shared.limits.time) {
         context.deadline = context.deadline.min(latest);
     }
-    Ok(Call::new(shared.clone(), context))
+    Ok(Call::new(shared.clone(), context, now))
 }
 
 /// Lets go what rests for too long, until nothing rests.

@@ -1,5 +1,7 @@
 //! Messages into a component: `wattle:messaging/incoming-handler`.
 
+use std::sync::LazyLock;
+
 use wasmtime::PoolConcurrencyLimitError;
 use wasmtime::component::{ComponentNamedList, ComponentType, Lower};
 use wattle_contracts::call::{CallError, ErrorKind};
@@ -9,7 +11,8 @@ use super::{Actor, Export};
 use crate::host_services::{CallContext, IncomingMessage};
 
 /// The interface, in the version that is given messages.
-const HANDLER: &str = "wattle:messaging/incoming-handler@0.1.0";
+static HANDLER: LazyLock<Option<ContractId>> =
+    LazyLock::new(|| "wattle:messaging/incoming-handler@0.1.0".parse().ok());
 
 /// `types.message-id`.
 #[derive(ComponentType, Lower)]
@@ -38,10 +41,7 @@ impl Actor {
         context: CallContext,
         message: IncomingMessage,
     ) -> Result<(), CallError> {
-        let contract: ContractId = HANDLER
-            .parse()
-            .map_err(|error| CallError::new(ErrorKind::Internal, format!("{error}")))?;
-        let export = self.export(Some(&contract), "handle")?;
+        let export = self.export(HANDLER.as_ref(), "handle")?;
         let IncomingMessage { subject, body, id } = message;
         let id =
             id.map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });

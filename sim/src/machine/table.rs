@@ -155,8 +155,8 @@ impl Table {
             });
         }
         let Ok(request) = wire::decode::<KeyValueRequest>(bytes) else { return false };
-        let Ok((contract, function, asked, bytes)) = request.access() else { return false };
-        leads(&contract, &|grant| grant.allows(function, &asked, bytes).is_ok())
+        let (contract, function, asked, bytes) = request.access();
+        leads(contract, &|grant| grant.allows(function, &asked, bytes).is_ok())
     }
 
     /// The apps that have two versions, as they are declared.

@@ -74,9 +74,9 @@ impl Node {
         store: &ComponentId,
         request: &KeyValueRequest,
     ) -> Result<Option<&'t Link>, CallError> {
-        let (contract, function, asked, bytes) = request.access()?;
-        let leaving = EgressCall { source, contract: &contract, function, asked };
-        let mut links = desired.links_between(source, &contract, store).peekable();
+        let (contract, function, asked, bytes) = request.access();
+        let leaving = EgressCall { source, contract, function, asked };
+        let mut links = desired.links_between(source, contract, store).peekable();
         if links.peek().is_none() {
             return Ok(None);
         }
@@ -90,11 +90,8 @@ impl Node {
         store: &ComponentId,
         request: &KeyValueRequest,
     ) -> CallError {
-        let (contract, function, asked, _) = match request.access() {
-            Ok(asked) => asked,
-            Err(error) => return error,
-        };
-        let leaving = EgressCall { source, contract: &contract, function, asked };
+        let (contract, function, asked, _) = request.access();
+        let leaving = EgressCall { source, contract, function, asked };
         self.deny_egress(&leaving, store, &Denial::new(Rule::Contract, "no link grants it"))
     }
 }

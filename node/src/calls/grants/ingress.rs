@@ -80,10 +80,19 @@ impl Node {
         header: &mut CallHeader,
     ) -> Result<AuthorizedCall, CallError> {
         let origin = header.origin(from);
-        let route = Arc::clone(&header.route);
-        if let Some(authorized) = self.known(origin, &route) {
-            return Ok(authorized);
+        match self.known(origin, &header.route) {
+            Some(authorized) => Ok(authorized),
+            // In a box: every call's future would have room for it.
+            None => Box::pin(self.admit_anew(origin, header)).await,
         }
+    }
+
+    async fn admit_anew(
+        &self,
+        origin: NodeId,
+        header: &mut CallHeader,
+    ) -> Result<AuthorizedCall, CallError> {
+        let route = Arc::clone(&header.route);
         let mut outcome = self.decide(origin, &route);
         let (Err(denial), Some(mesh)) = (&outcome, self.mesh()) else {
             return outcome.map_err(|denial| self.denied_route(End::In, &route, &denial));
@@ -308,15 +317,17 @@ impl Node {
         request: &KeyValueRequest,
     ) -> Result<&'t Link, CallError> {
         let caller = component(&route.source)?;
-        let (contract, function, asked, bytes) = request.access()?;
+        let (contract, function, asked, bytes) = request.access();
         let desired = &authorized.desired;
-        let is_linked = desired.links_between(caller, &contract, &route.target).next().is_some();
-        let switched = if is_linked { None } else { self.switched_here(&route.target) };
-        let store = switched.as_ref().unwrap_or(&route.target);
-        let links = desired.links_between(caller, &contract, store);
+        let mut links = desired.links_between(caller, contract, &route.target).peekable();
+        if links.peek().is_none()
+            && let Some(switched) = self.switched_here(&route.target)
+        {
+            links = desired.links_between(caller, contract, &switched).peekable();
+        }
         self.spend(Some(authorized.origin), caller, links, function, &asked, bytes).map_err(
             |denial| {
-                let what = (function, &contract, &route.target);
+                let what = (function, contract, &route.target);
                 self.denied(End::In, &route.source, what, &denial)
             },
         )
@@ -391,7 +402,7 @@ impl DesiredState {
 }
 
 fn is_incoming(contract: &ContractId) -> bool {
-    contract.unversioned().to_string() == INCOMING
+    contract.unversioned() == *INCOMING
 }
 
 /// Providers are for components only.

@@ -6,6 +6,7 @@
 mod listing;
 mod replication;
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -55,8 +56,8 @@ struct Redis {
     connection: ConnectionManager,
     /// The server, for errors; without what is secret.
     server: String,
-    /// With `{bucket}` where that stands.
-    prefix: String,
+    /// Its parts, between which the bucket stands.
+    prefix: Vec<String>,
 }
 
 fn check_url(url: &str) -> Result<(), String> {
@@ -116,11 +117,11 @@ impl Redis {
         let prefix = prefix
             .replace("{app}", provider.app.as_str())
             .replace("{provider}", provider.name.as_str());
-        Ok(Self { connection, server, prefix })
+        Ok(Self { connection, server, prefix: prefix.split("{bucket}").map(Into::into).collect() })
     }
 
     fn prefix(&self, bucket: &str) -> String {
-        self.prefix.replace("{bucket}", &utf8_percent_encode(bucket, IN_BUCKET).to_string())
+        self.prefix.join(&Cow::from(utf8_percent_encode(bucket, IN_BUCKET)))
     }
 
     async fn ask<T: FromRedisValue>(&self, command: &Cmd) -> RedisResult<T> {
@@ -141,7 +142,7 @@ impl Redis {
 
     async fn run(&self, request: &KeyValueRequest) -> Result<KeyValueReply, Failure> {
         let prefix = self.prefix(&request.bucket);
-        let at = |key: &String| format!("{prefix}{key}");
+        let at = |key: &String| [prefix.as_str(), key].concat();
         let done = KeyValueReply::Done;
         match &request.operation {
             Op::Open => Ok(done),

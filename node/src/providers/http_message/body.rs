@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::http::{HttpBodyDecoder, HttpBodyEnd, HttpBodyPart, encode_data};
+use wattle_contracts::http::{HttpBodyDecoder, HttpBodyEnd, HttpBodyPart, encode_data_in_parts};
 use wattle_mesh::net::BodyStream;
 use wattle_runtime::{BodyError, HttpBody, http_heads};
 
@@ -65,7 +65,7 @@ pub(super) fn records_out(body: HttpBody, mut other: OtherBody) -> Option<BodySt
         let mut frames = frames?;
         let end = match frames.next().await {
             Some(Ok(frame)) => match frame.into_data() {
-                Ok(data) => return Some((encode_data(&data), Some(frames))),
+                Ok(data) => return Some((encode_data_in_parts(data), Some(frames))),
                 Err(frame) => {
                     let trailers = frame.into_trailers().unwrap_or_default();
                     HttpBodyEnd::Complete(http_heads::headers_out(&trailers))
@@ -78,10 +78,10 @@ pub(super) fn records_out(body: HttpBody, mut other: OtherBody) -> Option<BodySt
             HttpBodyEnd::Failed(BodyError::new(error.to_string()).0.into()).encode()
         });
         // Without it, the body is seen to be truncated.
-        Some((end.unwrap_or_default(), None))
+        Some((vec![end.unwrap_or_default()], None))
     });
     let wait = stream::once(other.done()).filter_map(async |()| None);
-    Some(BodyStream::new(records.map(Ok).chain(wait)))
+    Some(BodyStream::new(records.flat_map(stream::iter).map(Ok).chain(wait)))
 }
 
 /// The body that is read from `records`, of which its head may say that it has `length` bytes. As long as `other` is

@@ -54,7 +54,7 @@ fn call(limits: Limits) -> Call {
         Shared::new(id, std::collections::BTreeMap::new(), None, limits, Arc::new(Upstream));
     let deadline = Instant::now() + Duration::from_millis(50);
     let context = CallContext::new(Source::Gateway, deadline);
-    Call::new(Arc::new(shared), context)
+    Call::new(Arc::new(shared), context, Instant::now())
 }
 
 /// A request that `call` makes, not awaited yet.

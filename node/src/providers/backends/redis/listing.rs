@@ -64,15 +64,15 @@ impl Redis {
 
     /// What stands before a bucket's name, and the first character behind it.
     fn around_bucket(&self) -> Result<(&str, char), String> {
-        let around = self.prefix.split_once(BUCKET);
-        let around = around.and_then(|(start, end)| Some((start, end.chars().next()?)));
+        let around = self.prefix.first_chunk();
+        let around = around.and_then(|[start, end]| Some((start.as_str(), end.chars().next()?)));
         // A character that may be in a bucket's name does not end it.
-        let around = around.filter(|(_, end)| !is_in_name(*end) && *end != '{');
+        let around = around.filter(|(_, end)| !is_in_name(*end));
         around.ok_or_else(|| {
             format!(
                 "its buckets can't be told apart: the setting `{PREFIX}`, `{}`, has no `{BUCKET}` with a sign such as `/` \
                  behind it",
-                self.prefix
+                self.prefix.join(BUCKET)
             )
         })
     }
