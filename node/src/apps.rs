@@ -15,7 +15,7 @@ mod updates;
 mod versions;
 
 pub(crate) use compiling::Compiling;
-pub(crate) use desired_state::{AppUpdate, DesiredState, Target, artifacts_of};
+pub(crate) use desired_state::{AppUpdate, DesiredState, Target, app_of, artifacts_of};
 pub(crate) use node_values::{ComponentConfig, NodeValues, Readers, ValueSources, values_digest};
 pub(crate) use replicas::{Replicas, WaitingCall};
 pub(crate) use running_components::{Running, Status};

@@ -28,6 +28,7 @@ mod exporters;
 mod gateway;
 mod memory;
 mod node_process;
+mod pace;
 mod providers;
 mod rotation;
 mod scheduler;

@@ -26,6 +26,7 @@ pub(crate) use self::values::follow_values;
 use crate::apps::{ComponentConfig, DesiredState, Status};
 use crate::calls::{MAX_INSTANCES_PER_COMPONENT, Node, NodeHostServices, homes};
 use crate::deploy::{FailedSources, limits, obtain};
+use crate::pace::Pace;
 
 /// What failed for the first time is tried again after so long: an artifact may be on its way.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -49,8 +50,15 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
     measure.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut share = Share::new();
     let mut reporter = LoadReporter::default();
+    let mut pace = Pace::new();
     loop {
-        share.settle(&node, &mesh, &reporter);
+        let settle = || {
+            while let Some(started) = share.starts.try_join_next() {
+                share.started(&node, started);
+            }
+            share.settle(&node, &mesh, &reporter);
+        };
+        pace.look(settle).await;
         let scales = share.assignments.scaling().numbers().next().is_some();
         let look_at =
             share.assignments.next_update(node.now()).map(|at| node.started() + at.elapsed());
@@ -72,7 +80,6 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
                 () = &mut retry => break,
                 Some(started) = share.starts.join_next() => {
                     share.started(&node, started);
-                    node.updates().wake();
                     break;
                 }
                 _ = load.tick() => reporter.say(&node, &mesh),
@@ -314,6 +321,7 @@ impl Share {
                 self.failed.insert(id, (spec, Instant::now() + again));
             }
         }
+        node.updates().wake();
     }
 
     fn say(&mut self, mesh: &Mesh, runs: Runs) {

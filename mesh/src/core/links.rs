@@ -11,21 +11,21 @@
 //! Looked at on each call. A lookup hashes the component once and then halves a sorted list twice,
 //! so it hardly grows with the number of links, be they many components' or one's. With 10,000
 //! links of 1,000 components, `mesh/benches/links.rs` found 0.16 to 0.28 µs for a lookup, and a
-//! table of 6 MB; with as many of a single component 0.29 to 0.35 µs and 8 MB. The table is built
-//! again when a record changes, which took 7 to 16 ms there.
+//! table of 6 MB; with as many of a single component 0.29 to 0.35 µs and 8 MB. To build all of
+//! it took 7 to 16 ms there; when an app changes, the links of the others are shared with the table before.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use wattle_contracts::id::{ComponentId, ContractId, LinkName};
+use wattle_contracts::id::{AppName, ComponentId, ContractId, LinkName};
 use wattle_contracts::record::{App, Link, LinkKey, LinkOptions, LinkSpec, Version};
 
 /// Every link of a mesh.
 #[derive(Debug, Clone, Default)]
 pub struct Links {
     /// By name.
-    components: Vec<(ComponentId, Vec<Import>)>,
+    components: Vec<(ComponentId, Arc<[Import]>)>,
     /// Where in `components`. Never walked.
     places: HashMap<ComponentId, usize>,
 }
@@ -82,27 +82,28 @@ impl Links {
             let instead_of = beneath.map(|target| target.to.clone());
             targets.insert(key.clone(), Target::of_record(key, link, version, instead_of));
         }
-        let mut links = Self::default();
+        let mut components = Vec::new();
         for (LinkKey { from, contract, .. }, target) in targets {
-            links.push(from, contract, target);
+            push(&mut components, from, contract, target);
         }
-        for (place, (component, imports)) in links.components.iter_mut().enumerate() {
+        let sorted = |(component, mut imports): (_, Vec<Import>)| {
             imports.sort_by(Import::before);
-            links.places.insert(component.clone(), place);
-        }
-        links
+            (component, imports.into())
+        };
+        Self::of(components.into_iter().map(sorted).collect())
     }
 
-    /// Takes links in the order of their keys.
-    fn push(&mut self, from: ComponentId, contract: ContractId, target: Target) {
-        let imports = match self.components.last_mut() {
-            Some((last, imports)) if *last == from => imports,
-            _ => &mut self.components.push_mut((from, Vec::new())).1,
-        };
-        match imports.last_mut() {
-            Some(import) if import.contract == contract => import.targets.push(target),
-            _ => imports.push(Import { contract, targets: vec![target] }),
-        }
+    fn of(components: Vec<(ComponentId, Arc<[Import]>)>) -> Self {
+        let places = components.iter().enumerate().map(|(place, (id, _))| (id.clone(), place));
+        Self { places: places.collect(), components }
+    }
+
+    /// The same with `others` in the place of the links of `apps`.
+    pub fn with_replaced(&self, apps: &BTreeSet<AppName>, others: Self) -> Self {
+        let kept = self.components.iter().filter(|(id, _)| !apps.contains(&id.app));
+        let mut components: Vec<_> = kept.cloned().chain(others.components).collect();
+        components.sort_by(|(one, _), (other, _)| one.cmp(other));
+        Self::of(components)
     }
 
     /// Where `from`'s import of `wanted` goes; `None` where no link says so.
@@ -228,6 +229,23 @@ impl Origin {
             Origin::Manifest => "manifest",
             Origin::Record => "record",
         }
+    }
+}
+
+/// Takes links in the order of their keys.
+fn push(
+    components: &mut Vec<(ComponentId, Vec<Import>)>,
+    from: ComponentId,
+    contract: ContractId,
+    target: Target,
+) {
+    let imports = match components.last_mut() {
+        Some((last, imports)) if *last == from => imports,
+        _ => &mut components.push_mut((from, Vec::new())).1,
+    };
+    match imports.last_mut() {
+        Some(import) if import.contract == contract => import.targets.push(target),
+        _ => imports.push(Import { contract, targets: vec![target] }),
     }
 }
 

@@ -225,6 +225,7 @@ impl Driver {
             let shown = Arc::make_mut(shown);
             shown.held_back = held_back;
             for key in changed {
+                shown.note_change(key.clone());
                 let lost: Vec<_> = set.lost_of(&key).cloned().collect();
                 match lost.is_empty() {
                     true => shown.lost.remove(&key),
@@ -277,7 +278,7 @@ impl Driver {
             lost.entry(record.key.clone()).or_default().push(record.clone());
         }
         let by_key = set.iter().map(|record| (record.key.clone(), record.clone())).collect();
-        self.shown.send_replace(Arc::new(Records { by_key, lost, held_back: Vec::new() }));
+        self.shown.send_modify(|shown| *shown = Arc::new(shown.replaced(by_key, lost)));
         if let Some(rights) = set.rights() {
             self.registry.publish(Arc::new(rights.clone()));
         }

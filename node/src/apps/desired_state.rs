@@ -1,5 +1,4 @@
-//! What is declared, as this node sees it now: looked at on each call, replaced as a whole when a
-//! record changes.
+//! What is declared, as this node sees it now: looked at on each call, and replaced when a record changes.
 
 mod replaced_links;
 mod settings;
@@ -8,7 +7,9 @@ mod updates;
 pub(crate) use settings::Settings;
 pub(crate) use updates::AppUpdate;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind};
@@ -31,13 +32,13 @@ use updates::OtherVersion;
 pub(crate) struct DesiredState {
     /// Each with the version of its record. Its components have the configuration that counts,
     /// that of the records of their own included.
-    apps: BTreeMap<AppName, (App, Version)>,
+    apps: BTreeMap<AppName, (Arc<App>, Version)>,
     links: Links,
     settings: Settings,
     publishers: Publishers,
     routes: Routes,
     /// The apps that have a version before the one that their record declares.
-    updates: BTreeMap<AppName, AppUpdate>,
+    updates: BTreeMap<AppName, Arc<AppUpdate>>,
     /// Both versions of those of which some nodes run one and some the other.
     other_versions: Vec<OtherVersion>,
     replaced: ReplacedLinks,
@@ -72,7 +73,7 @@ impl DesiredState {
                 let app = match in_force(app) {
                     Some(in_force) => {
                         let (update, in_force) = AppUpdate::new(app, in_force);
-                        updates.insert(app.name.clone(), update);
+                        updates.insert(app.name.clone(), Arc::new(update));
                         in_force
                     }
                     None => app.clone(),
@@ -106,17 +107,49 @@ impl DesiredState {
         let publishers = Publishers::new(publishers);
         let versions = updates.iter().filter_map(|(name, update)| {
             let (_, version) = apps.get(name)?;
-            Some((update, *version))
+            Some((&**update, *version))
         });
         let other_versions = updates::other_versions(versions, &overrides);
         let replaced = ReplacedLinks::default();
+        let shared = |(name, (app, version))| (name, (Arc::new(app), version));
+        let apps = apps.into_iter().map(shared).collect();
         Self { apps, links, settings, publishers, routes, updates, other_versions, replaced }
     }
 
     /// The same in the place of `before`, along whose links calls may be under way.
     pub(crate) fn after(mut self, before: &Self) -> Self {
-        self.replaced = before.replaced.next(&before.links, &self.links, Instant::now());
+        self.replaced =
+            before.replaced.next((&before.links, &self.links), |_| true, Instant::now());
         self
+    }
+
+    /// What takes its place where `records` differ only in what they say of the apps in `changed`. The others are not read
+    /// again: a change costs about as much in a mesh with many as in one with few.
+    pub(crate) fn with_changed<'a>(
+        &self,
+        mut changed: BTreeSet<AppName>,
+        records: impl IntoIterator<Item = &'a Record>,
+        in_force: impl Fn(&App) -> Option<InForce>,
+    ) -> Self {
+        // Those with two versions have tables in common.
+        let mixed = self.updates.iter().filter(|(_, update)| update.outcome.is_mixed());
+        changed.extend(mixed.map(|(name, _)| name.clone()));
+        let is_read =
+            |record: &&Record| app_of(&record.key).is_none_or(|app| changed.contains(app));
+        let read = Self::with_updates(records.into_iter().filter(is_read), in_force);
+
+        let apps = with_replaced(&self.apps, |name| changed.contains(name), read.apps);
+        let links = self.links.with_replaced(&changed, read.links);
+        let is_changed = |id: &ComponentId| changed.contains(&id.app);
+        Self {
+            routes: Routes::new(apps.values().map(|(app, version)| (&**app, *version))),
+            replaced: self.replaced.next((&self.links, &links), is_changed, Instant::now()),
+            settings: self.settings.with_replaced(&changed, read.settings),
+            updates: with_replaced(&self.updates, |name| changed.contains(name), read.updates),
+            apps,
+            links,
+            ..read
+        }
     }
 
     /// Until when calls may come to `target` along links that lead elsewhere by now.
@@ -130,11 +163,11 @@ impl DesiredState {
     }
 
     pub(crate) fn apps(&self) -> impl Iterator<Item = &App> {
-        self.apps.values().map(|(app, _)| app)
+        self.apps.values().map(|(app, _)| &**app)
     }
 
     pub(crate) fn app(&self, name: &AppName) -> Option<&App> {
-        self.apps.get(name).map(|(app, _)| app)
+        self.apps.get(name).map(|(app, _)| &**app)
     }
 
     /// The artifacts of its components, with those of their adapters, and the programs and models of its providers.
@@ -146,14 +179,15 @@ impl DesiredState {
     /// The artifacts that this table needs and the `next` one does not, because a newer record of their app says
     /// so: an app that is only not there, perhaps as its record can't be read, still needs its own.
     pub(crate) fn artifacts_replaced_by(&self, next: &Self, records: &Records) -> Vec<Digest> {
-        let is_replaced = |(name, (_, version)): &(&AppName, &(App, Version))| {
-            let record = records.get(&RecordKey::App((*name).clone()));
-            record.is_some_and(|record| record.version > *version)
+        let is_replaced = |(name, (_, version)): &(&AppName, &(Arc<App>, Version))| {
+            let record = || records.get(&RecordKey::App((*name).clone()));
+            next.version(name) != Some(*version)
+                && record().is_some_and(|record| record.version > *version)
         };
         let replaced = self.apps.iter().filter(is_replaced);
         let before = replaced
             .flat_map(|(name, (app, _))| artifacts_of(app).chain(self.artifacts_of_both(name)));
-        let needed = next.artifacts();
+        let needed = LazyCell::new(|| next.artifacts());
         before.filter(|digest| !needed.contains(digest)).collect()
     }
 
@@ -218,12 +252,12 @@ impl DesiredState {
 
     /// The links by which `source` may call `contract` of `target`, each with its contract as it is
     /// written.
-    pub(crate) fn links_between<'t>(
+    pub(crate) fn links_between<'t, 'a>(
         &'t self,
-        source: &ComponentId,
-        contract: &ContractId,
+        source: &'a ComponentId,
+        contract: &'a ContractId,
         target: &ComponentId,
-    ) -> impl Iterator<Item = (&'t ContractId, &'t Link)> {
+    ) -> impl Iterator<Item = (&'t ContractId, &'t Link)> + use<'t, 'a> {
         let others = self.other_versions.iter().map(|one| &one.links);
         let imports = [&self.links].into_iter().chain(others);
         let imports = imports.filter_map(move |links| links.get(source, contract));
@@ -243,6 +277,28 @@ impl DesiredState {
     pub(crate) fn route(&self, host: &str, path: &str) -> Option<&ComponentId> {
         self.routes.find(host, path)
     }
+}
+
+/// The app that records of this key are a part of.
+pub(crate) fn app_of(key: &RecordKey) -> Option<&AppName> {
+    match key {
+        RecordKey::App(name) => Some(name),
+        RecordKey::Link(key) => Some(&key.from.app),
+        RecordKey::Config(key) => Some(&key.component.app),
+        _ => None,
+    }
+}
+
+/// `all`, with `others` in the place of those that are replaced.
+fn with_replaced<K: Ord + Clone, V: Clone>(
+    all: &BTreeMap<K, V>,
+    is_replaced: impl Fn(&K) -> bool,
+    others: BTreeMap<K, V>,
+) -> BTreeMap<K, V> {
+    let mut all = all.clone();
+    all.retain(|key, _| !is_replaced(key));
+    all.extend(others);
+    all
 }
 
 /// The artifacts of an app's components, with those of their adapters, and the programs and models of its providers.

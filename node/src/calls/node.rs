@@ -1,7 +1,9 @@
 //! The parts of a running node, as all of it sees them.
 
+mod refresh;
+
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, RwLock, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -13,9 +15,8 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::{Digest, Labels, NodeId, PublisherKey};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::App;
 use wattle_mesh::core::routing::carries;
-use wattle_mesh::net::{Mesh, Messenger, Records};
+use wattle_mesh::net::{Mesh, Messenger};
 use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
 use super::backend_health::BackendHealth;
@@ -82,8 +83,7 @@ pub(crate) struct Node {
     grants: Grants,
     updates: Updates,
     desired: RwLock<Arc<DesiredState>>,
-    /// What the table was made of. Weak, so that the records need not be copied to be changed.
-    known: Mutex<Weak<Records>>,
+    known: Mutex<refresh::Known>,
     /// Set once, right after the node is made: the mesh needs the node to answer calls.
     mesh: OnceLock<Mesh>,
     /// Set once, right after the mesh.
@@ -387,48 +387,6 @@ impl Node {
 
     pub(crate) fn grants(&self) -> &Grants {
         &self.grants
-    }
-
-    /// The declared apps as they are now.
-    pub(crate) fn desired(&self) -> Arc<DesiredState> {
-        Arc::clone(&self.desired.read().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Takes over what is declared now. Read under the lock of what is known, so that an older
-    /// table never replaces a newer one; calls go on by the older one meanwhile.
-    pub(crate) fn refresh_desired_state(&self, mesh: &Mesh) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let records = mesh.records();
-        if Weak::ptr_eq(&known, &Arc::downgrade(&records)) {
-            return;
-        }
-        self.updates.read(&records);
-        let in_force = |app: &App| self.updates.in_force(app);
-        let desired = DesiredState::with_updates(records.iter(), in_force);
-        let desired = Arc::new(desired.after(&self.desired()));
-        for digest in self.desired().artifacts_replaced_by(&desired, &records) {
-            self.artifacts.set_aside(digest);
-        }
-        self.homes.note(&desired);
-        self.leave_backends(&desired);
-        *self.desired.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&desired);
-        self.stop_what_may_not_run(&desired);
-        *known = Arc::downgrade(&records);
-        self.updates.wake();
-    }
-
-    /// The same, where not a record has changed but which version of an app runs here.
-    pub(crate) fn reconsider_desired_state(&self, mesh: &Mesh) {
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Weak::new();
-        self.refresh_desired_state(mesh);
-    }
-
-    /// What is declared, with all that this node has been told.
-    pub(crate) fn fresh_desired_state(&self) -> Arc<DesiredState> {
-        if let Some(mesh) = self.mesh() {
-            self.refresh_desired_state(mesh);
-        }
-        self.desired()
     }
 
     /// How this node takes part in updates of apps.

@@ -15,6 +15,7 @@ use super::artifact_fetch::{FailedSources, fetch};
 use super::{models, process};
 use crate::apps::DesiredState;
 use crate::calls::{Node, homes};
+use crate::pace::Pace;
 
 /// How many nodes hold a component's files beside those that run it.
 const SPARE_COPIES: usize = 2;
@@ -38,10 +39,11 @@ pub(crate) async fn prefetch(node: Arc<Node>, mesh: Mesh, stop: CancellationToke
     let (mut records, failed_sources) = (mesh.watch_records(), FailedSources::default());
     // What could not be fetched is logged once, however often it is tried.
     let mut logged = BTreeSet::new();
+    let mut pace = Pace::new();
     loop {
         records.mark_unchanged();
         let mut pause = CHECK_INTERVAL;
-        let missing = missing(&node, &mesh);
+        let missing = pace.look(|| missing(&node, &mesh)).await;
         logged.retain(|digest| missing.iter().any(|wanted| wanted.digest == *digest));
         for Wanted { id, digest, publishers } in missing {
             let fetched = fetch(&node, &mesh, &failed_sources, &id, digest, &publishers);
@@ -90,10 +92,13 @@ fn spares(node: &Node, mesh: &Mesh, desired: &DesiredState) -> Vec<Wanted> {
     let view = mesh.view();
     let candidates = homes(&view);
     let mut wanted = Vec::new();
+    // Many components have the same files, and the disk is asked once for each.
+    let held: BTreeSet<Digest> =
+        desired.artifacts().into_iter().filter(|digest| node.artifacts().holds(*digest)).collect();
     for app in desired.apps() {
         for (name, spec) in &app.components {
             // Most are here already, which is told faster than who comes next.
-            if spec.artifacts().all(|(digest, _)| node.artifacts().holds(digest)) {
+            if spec.artifacts().all(|(digest, _)| held.contains(&digest)) {
                 continue;
             }
             let id = ComponentId::new(app.name.clone(), name.clone());

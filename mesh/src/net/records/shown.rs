@@ -1,9 +1,12 @@
 //! The records as the rest of the node sees them: a copy that is replaced, never waited for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use wattle_contracts::record::{Record, RecordKey};
+
+/// Of so many changes the keys are remembered.
+const REMEMBERED_CHANGES: usize = 256;
 
 /// Every record that a node holds, the newest of each key.
 #[derive(Debug, Clone, Default)]
@@ -11,9 +14,41 @@ pub struct Records {
     pub(super) by_key: BTreeMap<RecordKey, Arc<Record>>,
     pub(super) lost: BTreeMap<RecordKey, Vec<Arc<Record>>>,
     pub(super) held_back: Vec<Arc<Record>>,
+    changes: u64,
+    /// The keys of the last of them, the oldest first.
+    changed: VecDeque<RecordKey>,
 }
 
 impl Records {
+    /// Others in the place of these, of which nobody can tell what has changed.
+    pub(super) fn replaced(
+        &self,
+        by_key: BTreeMap<RecordKey, Arc<Record>>,
+        lost: BTreeMap<RecordKey, Vec<Arc<Record>>>,
+    ) -> Self {
+        Self { by_key, lost, changes: self.changes + 1, ..Self::default() }
+    }
+
+    /// Counts a change of `key`.
+    pub(super) fn note_change(&mut self, key: RecordKey) {
+        if self.changed.len() == REMEMBERED_CHANGES {
+            self.changed.pop_front();
+        }
+        self.changed.push_back(key);
+        self.changes += 1;
+    }
+
+    /// How often they have changed.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// The keys that have changed since [`Records::changes`] said `then`; `None` where that is too long ago.
+    pub fn changed_since(&self, then: u64) -> Option<impl Iterator<Item = &RecordKey>> {
+        let since = usize::try_from(self.changes.checked_sub(then)?).ok()?;
+        Some(self.changed.range(self.changed.len().checked_sub(since)?..))
+    }
+
     /// The record of `key`; perhaps a tombstone.
     pub fn get(&self, key: &RecordKey) -> Option<&Record> {
         self.by_key.get(key).map(Arc::as_ref)
@@ -47,5 +82,26 @@ impl Records {
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_has_changed_is_known_for_a_while_and_never_in_part() {
+        let key = |number: usize| RecordKey::App(format!("app-{number}").parse().unwrap());
+        let since = |records: &Records, then| {
+            records.changed_since(then).map(|keys| keys.cloned().collect::<Vec<_>>())
+        };
+        let mut records = Records::default();
+        (0..REMEMBERED_CHANGES + 2).for_each(|number| records.note_change(key(number)));
+        let now = records.changes();
+        assert_eq!(since(&records, now), Some(Vec::new()));
+        assert_eq!(since(&records, now - 1), Some(vec![key(REMEMBERED_CHANGES + 1)]));
+        assert_eq!(since(&records, 2).unwrap()[0], key(2));
+        assert_eq!(since(&records, 1), None);
+        assert_eq!(since(&records.replaced(BTreeMap::new(), BTreeMap::new()), now), None);
     }
 }

@@ -1,18 +1,21 @@
 //! Configuration values that are records of their own, laid over those of the apps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use wattle_contracts::id::{ComponentId, ConfigName, Digest};
+use wattle_contracts::id::{AppName, ComponentId, ConfigName, Digest};
 use wattle_contracts::record::{App, Config, ConfigKey, Version};
+
+use super::with_replaced;
 
 /// Every such value.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
-    components: BTreeMap<ComponentId, Values>,
+    components: BTreeMap<ComponentId, Arc<Values>>,
 }
 
 /// Those of one component.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 struct Values {
     by_name: BTreeMap<ConfigName, Setting>,
     /// Over the names and versions; 0 as long as nothing declares the component.
@@ -20,7 +23,7 @@ struct Values {
 }
 
 /// A value that is a record of its own.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Setting {
     pub(crate) value: String,
     pub(crate) version: Version,
@@ -32,7 +35,13 @@ impl Settings {
     pub(super) fn insert(&mut self, key: &ConfigKey, config: &Config, version: Version) {
         let setting = Setting { value: config.value.clone(), version, instead_of: None };
         let values = self.components.entry(key.component.clone()).or_default();
-        values.by_name.insert(key.name.clone(), setting);
+        Arc::make_mut(values).by_name.insert(key.name.clone(), setting);
+    }
+
+    /// The same with `others` in the place of the values of `apps`.
+    pub(super) fn with_replaced(&self, apps: &BTreeSet<AppName>, others: Self) -> Self {
+        let is_replaced = |id: &ComponentId| apps.contains(&id.app);
+        Self { components: with_replaced(&self.components, is_replaced, others.components) }
     }
 
     /// Gives the components of `app` the values that count.
@@ -40,7 +49,7 @@ impl Settings {
         let name = app.name.clone();
         for (local, spec) in &mut app.components {
             let id = ComponentId::new(name.clone(), local.clone());
-            let Some(values) = self.components.get_mut(&id) else { continue };
+            let Some(values) = self.components.get_mut(&id).map(Arc::make_mut) else { continue };
             for (name, setting) in &mut values.by_name {
                 let said = spec.config.insert(name.to_string(), setting.value.clone());
                 let of_node = spec.from_node.config.remove(name);

@@ -1,5 +1,6 @@
+use proptest::prelude::*;
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Config, Hlc, HttpRoute, LinkOptions, LinkSpec};
+use wattle_contracts::record::{Config, Hlc, HttpRoute, LinkKey, LinkOptions, LinkSpec};
 
 use super::*;
 use crate::apps::fixture;
@@ -127,4 +128,55 @@ async fn a_link_that_leads_elsewhere_counts_for_a_moment_and_one_that_was_remove
     assert!(to_pricing(&third) == 1 && third.is_called_until(&pricing).is_some());
     tokio::time::advance(std::time::Duration::from_secs(6)).await;
     assert_eq!((to_pricing(&third), third.is_called_until(&pricing)), (0, None));
+}
+
+/// The record that a change of some kind makes, about one of three apps.
+fn change(millis: u64, (app, kind, is_removed): (u8, u8, bool)) -> Record {
+    let name: AppName = format!("app-{app}").parse().unwrap();
+    let (key, body) = match kind {
+        0 => (RecordKey::App(name.clone()), RecordBody::App(Box::new(App { name, ..shop() }))),
+        1 => {
+            let (from, contract) =
+                (id(&format!("{name}/basket")), shop().links[0].contract.clone());
+            let key = LinkKey { from, contract, name: Default::default() };
+            let to = id(&format!("app-{}/pricing", millis % 3));
+            let link = wattle_contracts::record::Link { to, options: LinkOptions::default() };
+            (RecordKey::Link(Box::new(key)), RecordBody::Link(Box::new(link)))
+        }
+        _ => {
+            let key = format!("{name}/basket/currency").parse().unwrap();
+            (RecordKey::Config(key), RecordBody::Config(Config { value: millis.to_string() }))
+        }
+    };
+    record(key, millis, if is_removed { RecordBody::Tombstone } else { body })
+}
+
+/// All that it says.
+fn shown(desired: &DesiredState) -> String {
+    let DesiredState { apps, links, settings, routes, updates, .. } = desired;
+    let called =
+        (0..3).map(|app| desired.is_called_until(&id(&format!("app-{app}/pricing"))).is_some());
+    let (links, called): (Vec<_>, Vec<_>) = (links.iter().collect(), called.collect());
+    assert!(links.iter().all(|(from, contract, _)| desired.import(from, contract).is_ok()));
+    format!("{apps:?} {links:?} {settings:?} {routes:?} {updates:?} {called:?}")
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn to_read_only_what_has_changed_comes_to_the_same(
+        changes in prop::collection::vec((0..3u8, 0..3u8, prop::bool::weighted(0.25)), 1..16),
+    ) {
+        let mut records = BTreeMap::new();
+        let (mut whole, mut by_and_by) = (DesiredState::default(), DesiredState::default());
+        for (millis, one) in (1..).zip(changes) {
+            let record = change(millis, one);
+            let changed = app_of(&record.key).cloned().into_iter().collect();
+            records.insert(record.key.clone(), record);
+            whole = DesiredState::new(records.values()).after(&whole);
+            by_and_by = by_and_by.with_changed(changed, records.values(), |_| None);
+            prop_assert_eq!(shown(&by_and_by), shown(&whole));
+        }
+    }
 }

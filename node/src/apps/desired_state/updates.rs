@@ -2,6 +2,7 @@
 //! taken from and sent to nodes that run the other one.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName};
 use wattle_contracts::record::{App, Link, LinkKey, Update, Version};
@@ -81,12 +82,12 @@ pub(super) fn other_versions<'a>(
 impl DesiredState {
     /// The update of an app, if it has two versions.
     pub(crate) fn update(&self, app: &AppName) -> Option<&AppUpdate> {
-        self.updates.get(app)
+        self.updates.get(app).map(Arc::as_ref)
     }
 
     /// The apps that have two versions.
     pub(crate) fn updates(&self) -> impl Iterator<Item = &AppUpdate> {
-        self.updates.values()
+        self.updates.values().map(Arc::as_ref)
     }
 
     /// The declaration by which nodes say that they run `id` in the version that is to run everywhere.

@@ -18,6 +18,7 @@ use wattle_mesh::net::{Mesh, Messenger, WallClock};
 use super::intake::Intake;
 use super::turns;
 use crate::calls::node::Node;
+use crate::pace::Pace;
 use crate::providers::backends::Service;
 use crate::providers::messaging::{Broker, MAX_INCOMING, Session};
 
@@ -57,9 +58,10 @@ pub(crate) async fn run(
     let mut records = mesh.watch_records();
     let keeper = Keeper { node, mesh, messenger };
     let mut sessions: BTreeMap<ComponentId, (Purpose, AbortOnDropHandle<()>)> = BTreeMap::new();
+    let mut pace = Pace::new();
     loop {
         records.mark_unchanged();
-        let wanted = keeper.wanted();
+        let wanted = pace.look(|| keeper.wanted()).await;
         let is_over = |provider: &ComponentId, (purpose, _): &mut (Purpose, _)| {
             wanted.get(provider) != Some(&*purpose)
         };

@@ -1,0 +1,44 @@
+//! Keeps what looks at all apps after each change from doing so hundreds of times where hundreds of changes come in a row.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+/// A look is followed by a rest that is so many times as long, within a bound.
+const REST_FACTOR: u32 = 30;
+const MAX_REST: Duration = Duration::from_millis(100);
+
+/// The looks of one task. They hold the thread of the mesh.
+pub(crate) struct Pace {
+    rests_until: Instant,
+}
+
+impl Pace {
+    pub(crate) fn new() -> Self {
+        Self { rests_until: Instant::now() }
+    }
+
+    /// Looks, once the rest after the last look is over.
+    pub(crate) async fn look<T>(&mut self, look: impl FnOnce() -> T) -> T {
+        if Instant::now() < self.rests_until {
+            sleep_until(self.rests_until).await;
+        }
+        let begun = std::time::Instant::now();
+        let seen = look();
+        self.rests_until = Instant::now() + (begun.elapsed() * REST_FACTOR).min(MAX_REST);
+        seen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_look_is_at_once_and_a_long_one_is_followed_by_the_longest_rest() {
+        let (mut pace, begun) = (Pace::new(), Instant::now());
+        pace.look(|| std::thread::sleep(2 * MAX_REST / REST_FACTOR)).await;
+        assert_eq!(begun.elapsed(), Duration::ZERO);
+        assert_eq!(pace.look(|| begun.elapsed()).await, MAX_REST);
+    }
+}
