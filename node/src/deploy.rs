@@ -14,6 +14,7 @@ mod process;
 mod publishers;
 mod update;
 mod versions;
+mod write;
 
 pub(crate) use app_files::AppFiles;
 pub(crate) use apply::{ApplyError, ApplyRequest};

@@ -248,14 +248,8 @@ impl Client {
             records.push(Wired::of(&record).map_err(ClientError::broken)?);
         }
         if is_batch {
-            let mut records = records.into_iter().peekable();
-            while records.peek().is_some() {
-                let (mut batch, mut size) = (Vec::new(), 0);
-                while let Some(record) = records.next_if(|_| size < BATCH_SIZE) {
-                    size += record.size();
-                    batch.push(record);
-                }
-                self.submit("/v1/records/batch", &BatchRequest { records: batch }).await?;
+            for records in in_batches(records, Wired::size) {
+                self.submit("/v1/records/batch", &BatchRequest { records }).await?;
             }
         } else {
             for record in records {
@@ -300,5 +294,32 @@ impl Client {
             Ok(error) => ClientError::Refused(error),
             Err(_) => ClientError::Broken(String::from_utf8_lossy(&bytes).into_owned()),
         })
+    }
+}
+
+/// All of them in their order. A batch ends with the one by which it reaches [`BATCH_SIZE`].
+fn in_batches<T>(all: Vec<T>, size_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let (mut all, mut batches) = (all.into_iter().peekable(), Vec::new());
+    while all.peek().is_some() {
+        let (mut batch, mut size) = (Vec::new(), 0);
+        while let Some(one) = all.next_if(|_| size < BATCH_SIZE) {
+            size += size_of(&one);
+            batch.push(one);
+        }
+        batches.push(batch);
+    }
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_go_in_as_few_batches_as_their_size_lets_them() {
+        let half = BATCH_SIZE / 2;
+        let batches = in_batches(vec![half, half, 1, 2 * BATCH_SIZE, 2], |size| *size);
+        assert_eq!(batches, [vec![half, half], vec![1, 2 * BATCH_SIZE], vec![2]]);
+        assert!(in_batches(Vec::new(), |size| *size).is_empty());
     }
 }

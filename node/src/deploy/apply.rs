@@ -1,31 +1,25 @@
-//! Declaring an app: checking that it can work, choosing what must be chosen once, and writing
-//! the record.
+//! Declaring an app: checking that it can work, and choosing what must be chosen once.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, ComponentId, ContractId, LocalName, NodeId};
 use wattle_contracts::manifest::{Manifest, ManifestComponent, ManifestError};
 use wattle_contracts::record::{
-    App, Hlc, HttpRoute, ImportSpec, ProviderKind, Record, RecordBody, RecordKey, Version,
+    App, Hlc, HttpRoute, ImportSpec, ProviderKind, RecordBody, RecordKey, Version,
 };
 use wattle_mesh::core::links::Links;
 use wattle_runtime::{Actor, ActorConfig, Component};
 
 use super::AppFiles;
 use super::component_loader::{Adapters, limits, load};
-use super::drafts::{self, Draft};
 use super::from_manifest::{self, Found};
 use super::{link_check, process};
 use crate::apps::DesiredState;
 use crate::calls::{Node, NodeHostServices};
 use crate::providers::http_message;
-
-/// So many records are written at once.
-const RECORDS_PER_WRITE: usize = 64;
 
 /// A manifest, and the artifacts that belong to it; those are at the node already.
 #[derive(Debug, Serialize, Deserialize)]
@@ -228,76 +222,6 @@ impl Node {
         let _one_by_one = self.declaring().lock().await;
         self.keep_version(name, None).await;
         self.put(RecordKey::App(name.clone()), RecordBody::Tombstone).await
-    }
-
-    /// Writes a record. When this returns it is durable, and this node goes by it.
-    pub(super) async fn put(&self, key: RecordKey, body: RecordBody) -> Result<(), ApplyError> {
-        let starting = || ApplyError::Node("this node is still starting".into());
-        let mesh = self.mesh().ok_or_else(starting)?;
-        if drafts::is_drafting() {
-            let causal_context = mesh.causal_context(key.clone()).await;
-            let causal_context =
-                causal_context.map_err(|error| ApplyError::Node(error.to_string()))?;
-            drafts::note(Draft { key, causal_context, body });
-            return Ok(());
-        }
-        mesh.put_record(key, body).await.map_err(|error| ApplyError::Node(error.to_string()))?;
-        // The next caller of this node sees what it was just told.
-        self.refresh_desired_state(mesh);
-        self.wake_scheduler();
-        Ok(())
-    }
-
-    /// Writes several records, as many at once as share a write to the disk. This node goes by them once all are there:
-    /// what it makes of the records takes longer the more there are.
-    pub(super) async fn put_all(
-        &self,
-        changes: Vec<(RecordKey, RecordBody)>,
-    ) -> Result<(), ApplyError> {
-        let Some(mesh) = self.mesh().filter(|_| !drafts::is_drafting()) else {
-            for (key, body) in changes {
-                self.put(key, body).await?;
-            }
-            return Ok(());
-        };
-        let puts = changes.into_iter().map(|(key, body)| mesh.put_record(key, body));
-        let put: Result<Vec<_>, _> =
-            stream::iter(puts).buffered(RECORDS_PER_WRITE).try_collect().await;
-        self.refresh_desired_state(mesh);
-        self.wake_scheduler();
-        put.map(drop).map_err(|error| ApplyError::Node(error.to_string()))
-    }
-
-    /// As [`Self::put_all`], for records that an operator has signed.
-    pub(crate) async fn take_all(&self, records: Vec<Record>) -> Result<(), ApplyError> {
-        let starting = || ApplyError::Node("this node is still starting".into());
-        let mesh = self.mesh().ok_or_else(starting)?;
-        let takes: Vec<_> = records.into_iter().map(|record| mesh.take_record(record)).collect();
-        let taken: Result<Vec<_>, _> =
-            stream::iter(takes).buffered(RECORDS_PER_WRITE).try_collect().await;
-        self.refresh_desired_state(mesh);
-        self.wake_scheduler();
-        taken.map(drop).map_err(|error| ApplyError::Node(error.to_string()))
-    }
-
-    /// Takes a record that an operator, or the mesh's authority, has signed.
-    pub(crate) async fn take(&self, record: Record) -> Result<(), ApplyError> {
-        let starting = || ApplyError::Node("this node is still starting".into());
-        let mesh = self.mesh().ok_or_else(starting)?;
-        let one_by_one = match &record.key {
-            RecordKey::App(name) => {
-                let held = self.declaring().lock().await;
-                // The command line of version 0.1 signs no earlier versions.
-                self.keep_version(name, record.app()).await;
-                Some(held)
-            }
-            _ => None,
-        };
-        mesh.take_record(record).await.map_err(|error| ApplyError::Node(error.to_string()))?;
-        drop(one_by_one);
-        self.refresh_desired_state(mesh);
-        self.wake_scheduler();
-        Ok(())
     }
 
     /// Whether every import of a component is served: by the node itself, or through a link to
