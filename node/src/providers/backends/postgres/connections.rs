@@ -1,12 +1,12 @@
 //! Connections to PostgreSQL, for one statement or transaction at a time each.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use deadpool_postgres::{
-    Connect, Manager, ManagerConfig, Object, Pool, PoolError, QueueMode, Runtime, TimeoutType,
-    Timeouts,
+    ClientWrapper, Connect, Manager, ManagerConfig, Object, Pool, PoolError, QueueMode, Runtime,
+    TimeoutType, Timeouts,
 };
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -26,6 +26,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// After so long without a request a connection is not used again: a firewall may have forgotten it, and would say
 /// nothing.
 const MAX_IDLE: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What goes beside a statement.
 pub(super) enum Argument<'a> {
@@ -39,6 +40,8 @@ pub(super) struct Connections {
     tls: Tls,
     servers: Arc<Servers>,
     most: usize,
+    /// When idle connections were last looked for.
+    swept: Mutex<Instant>,
 }
 
 /// The servers, of which one at a time is connected to.
@@ -68,7 +71,7 @@ impl Connections {
             .runtime(Runtime::Tokio1)
             .build()
             .map_err(|error| error.to_string())?;
-        Ok(Self { pool, tls, servers, most })
+        Ok(Self { pool, tls, servers, most, swept: Mutex::new(Instant::now()) })
     }
 
     /// Runs one statement. All goes in one message and without a name, so each may reach the server on another
@@ -107,10 +110,19 @@ impl Connections {
         self.renew();
     }
 
+    /// Not for each request: it looks at all of them.
+    fn close_idle(&self) {
+        let mut swept = self.swept.lock().unwrap_or_else(PoisonError::into_inner);
+        if swept.elapsed() >= SWEEP_INTERVAL {
+            *swept = Instant::now();
+            self.pool.retain(|connection, metrics| {
+                !connection.is_closed() && metrics.last_used() < MAX_IDLE
+            });
+        }
+    }
+
     async fn connect(&self) -> Result<Object, Failure> {
-        self.pool.retain(|connection, metrics| {
-            !connection.is_closed() && metrics.last_used() < MAX_IDLE
-        });
+        self.close_idle();
         let mut failures = Vec::new();
         for _ in &self.servers.all {
             let turn = self.servers.turn.load(Ordering::Relaxed);
@@ -156,8 +168,13 @@ pub(super) struct InUse {
 
 impl InUse {
     pub(super) fn client(&self) -> Result<&Client, Failure> {
+        self.pooled().map(|pooled| &**pooled)
+    }
+
+    /// With the statements that it keeps prepared.
+    pub(super) fn pooled(&self) -> Result<&ClientWrapper, Failure> {
         let gone = || Failure::Unreachable("the connection was given back".into());
-        self.connection.as_ref().map(|connection| &***connection).ok_or_else(gone)
+        self.connection.as_deref().ok_or_else(gone)
     }
 
     /// It has answered, and nothing is left open on it: so it may be used again.

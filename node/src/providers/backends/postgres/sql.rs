@@ -1,8 +1,10 @@
 //! `wattle:sql` on PostgreSQL.
 //!
 //! Each statement is in a transaction of its own, so that a connection which breaks before that is committed has done
-//! nothing, and the statement can be repeated. What a statement has set for its connection ends with it.
+//! nothing, and the statement can be repeated. What a statement has set for its connection ends with it. A plain query needs
+//! neither.
 
+mod plain_query;
 mod statement;
 mod value;
 
@@ -17,22 +19,38 @@ use tokio_postgres::{Client, Error};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 
-use self::statement::{explain, run};
+use self::plain_query::is_plain_query;
+use self::statement::{explain, run, run_prepared};
 use super::connections::{Connections, InUse};
-use super::endpoint::{CONNECTIONS_SETTING, Endpoint, PASSWORD_SETTING, URL_SETTING};
+use super::endpoint::{CONNECTIONS_SETTING, Endpoint, PASSWORD_SETTING, URL_SETTING, wrong};
 use super::failure::{Failure, Remedy};
 use super::{Kind, MAX_REPEATS, Settings};
-use crate::providers::backends::Service;
+use crate::providers::backends::{Service, Setting};
 use crate::providers::sql::{Databases, Transaction};
 
 pub(in crate::providers::backends) const SQL: Kind = Kind {
     name: "postgres",
     contract: "wattle:sql",
-    settings: &[URL_SETTING, PASSWORD_SETTING, CONNECTIONS_SETTING],
+    settings: &[
+        URL_SETTING,
+        PASSWORD_SETTING,
+        CONNECTIONS_SETTING,
+        Setting { name: PREPARED, check: |number| prepared(number).map(drop) },
+    ],
     open: |provider, _, settings| {
         Ok(Service::Sql(Arc::new(PostgresDatabases::open(provider, settings)?)))
     },
 };
+
+/// How many plain queries each connection keeps prepared. None unless it is said: a pooler may give a name that one node has
+/// prepared to another one.
+const PREPARED: &str = "prepared_statements";
+const MAX_PREPARED: usize = 10_000;
+
+fn prepared(number: &str) -> Result<usize, String> {
+    let number = number.parse().ok().filter(|number| *number <= MAX_PREPARED);
+    number.ok_or_else(|| format!("expected a number from 0 to {MAX_PREPARED}"))
+}
 
 /// To so many databases of a provider there are connections at a time.
 const MAX_DATABASES: usize = 16;
@@ -52,13 +70,17 @@ struct PostgresDatabases {
     open: Mutex<HashMap<String, Arc<Connections>>>,
     /// The servers, for errors; without what is secret.
     servers: Arc<str>,
+    /// The setting [`PREPARED`].
+    prepared: usize,
 }
 
 impl PostgresDatabases {
     fn open(provider: &ComponentId, settings: &Settings) -> Result<Self, String> {
         let endpoint = Endpoint::new(provider, settings)?;
         let servers = endpoint.names().into();
-        Ok(Self { endpoint, open: Mutex::default(), servers })
+        let most = settings.get(PREPARED).map_or(Ok(0), |number| prepared(number));
+        let prepared = most.map_err(|why| wrong(PREPARED, provider, why))?;
+        Ok(Self { endpoint, open: Mutex::default(), servers, prepared })
     }
 
     fn connections(&self, database: &str) -> Result<Arc<Connections>, SqlError> {
@@ -87,15 +109,42 @@ impl PostgresDatabases {
         statement: &SqlStatement,
     ) -> Result<SqlReply, SqlError> {
         let connections = self.connections(database)?;
+        let is_plain = is_plain_query(&statement.text);
         let mut repeats = 0..MAX_REPEATS;
         loop {
-            match run_once(&connections, statement).await {
+            let ran = match is_plain {
+                true => query_once(&connections, statement, self.prepared).await,
+                false => run_once(&connections, statement).await,
+            };
+            match ran {
                 Ok(reply) => return Ok(reply),
                 Err(failure) if helps(&connections, &failure) && repeats.next().is_some() => {}
                 Err(failure) => return Err(explain(&self.servers, failure)),
             }
         }
     }
+}
+
+/// A plain query, in one round trip; so many of them may be kept `prepared`.
+async fn query_once(
+    connections: &Connections,
+    statement: &SqlStatement,
+    prepared: usize,
+) -> Result<SqlReply, Failure> {
+    let connection = connections.take().await?;
+    let ran = match prepared {
+        0 => run(connection.client()?, statement).await,
+        most => run_prepared(connection.pooled()?, statement, most).await,
+    };
+    if ran.as_ref().err().is_none_or(is_answered) {
+        connection.give_back();
+    }
+    ran
+}
+
+/// Whether it is the server that says so, which is done with the statement then.
+fn is_answered(failure: &Failure) -> bool {
+    matches!(failure, Failure::Statement(error) if error.code().is_some())
 }
 
 /// A statement in a transaction of its own.
@@ -140,7 +189,7 @@ async fn finish<T>(connection: InUse, ran: Result<T, Failure>) -> Result<T, Fail
     match &ran {
         Ok(_) => end(connection, true).await?,
         // The server has answered. Else the connection is closed, which rolls back, too.
-        Err(Failure::Statement(error)) if error.code().is_some() => {
+        Err(failure) if is_answered(failure) => {
             end(connection, false).await.unwrap_or_default();
         }
         Err(_) => {}

@@ -2,9 +2,10 @@
 
 use std::pin::pin;
 
+use deadpool_postgres::ClientWrapper;
 use futures::StreamExt as _;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Error, Row};
+use tokio_postgres::{Client, Error, Row, RowStream};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 
 use super::value::{Column, Parameter, type_name};
@@ -16,7 +17,42 @@ pub(super) async fn run(client: &Client, statement: &SqlStatement) -> Result<Sql
     let parameters =
         statement.parameters.iter().map(|value| (Parameter(value), Parameter::hint(value)));
     let parameters: Vec<_> = parameters.collect();
-    let mut rows = pin!(client.query_typed_raw(&statement.text, parameters).await?);
+    read(client.query_typed_raw(&statement.text, parameters).await?, statement).await
+}
+
+/// Runs a query outside of a transaction, as one of the `most` that the connection keeps prepared.
+pub(super) async fn run_prepared(
+    client: &ClientWrapper,
+    statement: &SqlStatement,
+    most: usize,
+) -> Result<SqlReply, Failure> {
+    let types: Vec<_> = statement.parameters.iter().map(Parameter::hint).collect();
+    let prepared = client.prepare_typed_cached(&statement.text, &types).await?;
+    if client.statement_cache.size() > most {
+        // Those that are in use come back at once.
+        client.statement_cache.clear();
+    }
+    if prepared.params().len() == types.len() {
+        match client.query_raw(&prepared, statement.parameters.iter().map(Parameter)).await {
+            Ok(rows) => return read(rows, statement).await,
+            // Its tables may have changed: other columns, or other types for its parameters.
+            Err(error) if may_be_outdated(&error) => {
+                client.statement_cache.remove(&statement.text, &types);
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    // If it is wrong in itself, the server says so in the same words as of any statement.
+    run(client, statement).await
+}
+
+fn may_be_outdated(error: &Error) -> bool {
+    let class = error.code().and_then(|code| code.code().get(..2));
+    matches!(class, Some("0A" | "22" | "26" | "42"))
+}
+
+async fn read(rows: RowStream, statement: &SqlStatement) -> Result<SqlReply, Failure> {
+    let mut rows = pin!(rows);
     let mut answer = Answer::default();
     while let Some(row) = rows.next().await {
         let row = row?;

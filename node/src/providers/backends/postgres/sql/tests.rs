@@ -24,6 +24,7 @@ async fn postgresql_answers_as_every_sql_database_does() {
     databases.check().await.unwrap();
     conforms(&*databases, "`postgres`").await;
     values(&*databases).await;
+    prepared_queries(&*server.databases(&[("connections", "1"), (PREPARED, "3")])).await;
     connections(&*databases).await;
 
     // Another name is another database of the server, which has to be there.
@@ -75,9 +76,40 @@ async fn values(databases: &dyn Databases) {
     assert_eq!(found.types, ["int2", "int4", "int8", "text"]);
 }
 
+/// They are kept up to the limit, and answer as others do: also after their table has changed.
+async fn prepared_queries(databases: &dyn Databases) {
+    let run = async |text: &str| databases.run(DEFAULT, execute(text, &[])).await.unwrap();
+    let kept =
+        async || first(databases, query("SELECT count(*) FROM pg_prepared_statements", &[])).await;
+    run("CREATE TABLE shelves AS SELECT 1 AS id").await;
+    let find = |id| query("SELECT * FROM shelves WHERE id = $1", &[id]);
+    for _ in 0..3 {
+        assert_eq!(first(databases, find(SqlValue::Integer(1))).await, [SqlValue::Integer(1)]);
+    }
+    assert_eq!(kept().await, [SqlValue::Integer(2)]);
+    run("ALTER TABLE shelves ADD name text DEFAULT 'top'").await;
+    assert_eq!(first(databases, find(text("1"))).await, [SqlValue::Integer(1), text("top")]);
+    first(databases, find(text("1"))).await;
+    run("ALTER TABLE shelves ALTER id TYPE text USING 'one'").await;
+    assert_eq!(first(databases, find(text("one"))).await, [text("one"), text("top")]);
+
+    let error = databases.run(DEFAULT, query("SELECT * FROM shelves WHERE id = $1", &[])).await;
+    assert_eq!(error.unwrap_err().kind, SqlErrorKind::Syntax);
+    for number in 0..20 {
+        first(databases, query(&format!("SELECT {number}"), &[])).await;
+    }
+    assert!(matches!(kept().await[..], [SqlValue::Integer(1..=4)]));
+}
+
 /// Whatever a statement does to its connection, the next one does not notice.
 async fn connections(databases: &dyn Databases) {
-    for statement in ["SET search_path = nowhere", "BEGIN", "CREATE TEMP TABLE goods (a integer)"] {
+    for statement in [
+        "SET search_path = nowhere",
+        "SELECT set_config('search_path', 'nowhere', false)",
+        "BEGIN",
+        "CREATE TEMP TABLE goods (a integer)",
+        "SELECT 1 AS a INTO TEMP goods",
+    ] {
         databases.run(DEFAULT, execute(statement, &[])).await.unwrap();
         let found = first(databases, query("SELECT count(id) FROM goods", &[])).await;
         assert_eq!(found, [SqlValue::Integer(3)], "after {statement}");

@@ -1,0 +1,129 @@
+//! Queries of which their text shows that they change nothing, neither data nor their connection.
+//!
+//! Such a one needs no transaction around it and no reset after it. The text is not parsed: what is in quotes counts as if
+//! it were not, and in doubt a statement is no plain query, which costs it nothing but time.
+
+/// What may stand before a `(`: key words, and functions of PostgreSQL's own that only compute.
+const HARMLESS: &[&str] = &[
+    "abs",
+    "all",
+    "and",
+    "any",
+    "array",
+    "as",
+    "avg",
+    "between",
+    "by",
+    "cast",
+    "ceil",
+    "coalesce",
+    "concat",
+    "count",
+    "date_trunc",
+    "distinct",
+    "else",
+    "except",
+    "exists",
+    "extract",
+    "filter",
+    "floor",
+    "from",
+    "greatest",
+    "having",
+    "in",
+    "intersect",
+    "join",
+    "least",
+    "length",
+    "like",
+    "lower",
+    "max",
+    "min",
+    "not",
+    "now",
+    "nullif",
+    "on",
+    "or",
+    "over",
+    "round",
+    "row_number",
+    "select",
+    "substring",
+    "sum",
+    "then",
+    "trim",
+    "union",
+    "upper",
+    "using",
+    "when",
+    "where",
+];
+
+/// Whether `text` is a `SELECT` that makes no table and calls no function but harmless ones.
+pub(super) fn is_plain_query(text: &str) -> bool {
+    let mut words = text.split(|c| !is_in_word(c)).filter(|word| !word.is_empty());
+    let mut before_brackets = text.rsplit('(').skip(1);
+    // A comment could stand between a function and its bracket.
+    !text.contains("--")
+        && !text.contains("/*")
+        && words.next().is_some_and(|first| first.eq_ignore_ascii_case("select"))
+        && words.all(|word| !word.eq_ignore_ascii_case("into"))
+        && before_brackets.all(ends_harmlessly)
+}
+
+fn ends_harmlessly(before_bracket: &str) -> bool {
+    let text = before_bracket.trim_end();
+    let (rest, word) = text.split_at(text.trim_end_matches(is_in_word).len());
+    match word {
+        // Behind a name in quotes, which may have its escapes explained in other quotes.
+        "" => !rest.ends_with(['"', '\'']),
+        // With a schema, it is somebody else's function.
+        _ => {
+            !rest.trim_end().ends_with('.')
+                && HARMLESS.iter().any(|harmless| word.eq_ignore_ascii_case(harmless))
+        }
+    }
+}
+
+fn is_in_word(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '_' | '$') || !c.is_ascii()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usual_queries_are_plain() {
+        for text in [
+            "SELECT value FROM bench WHERE id = $1",
+            " select count(*), max (price) from goods where id in (1, 2) and (a + (b * 2)) > 3;",
+            "SELECT \"näme\" FROM a JOIN b USING (id) WHERE NOT EXISTS (SELECT 1 FROM c)",
+            "SELECT into_cart FROM goods",
+        ] {
+            assert!(is_plain_query(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn whatever_may_change_something_is_not() {
+        for text in [
+            "",
+            "INSERT INTO goods VALUES (1) RETURNING id",
+            "WITH gone AS (DELETE FROM goods RETURNING id) SELECT * FROM gone",
+            "SET search_path = other",
+            "SELECT * INTO TEMP copy FROM goods",
+            "SELECT nextval('ids')",
+            "SELECT count(pg_advisory_lock (1))",
+            "SELECT set_config\n('search_path', 'other', false)",
+            "SELECT \"set_config\"('search_path', 'other', false)",
+            "SELECT U&\"set_config\" UESCAPE '!' ('search_path', 'other', false)",
+            "SELECT set_config/* */('search_path', 'other', false)",
+            "SELECT set_config -- and\n('search_path', 'other', false)",
+            "SELECT shop . count(1)",
+            "SELECT écount(1)",
+        ] {
+            assert!(!is_plain_query(text), "{text}");
+        }
+    }
+}
