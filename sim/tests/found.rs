@@ -48,6 +48,12 @@ fn a_node_with_its_clock_set_back_takes_changes_after_a_restart_too() {
     holds("clock-off.toml", 108_013, &[1]);
 }
 
+/// The node that can't start a version is down until the others have taken it. They keep it.
+#[test]
+fn a_node_that_has_missed_an_update_does_not_take_it_back() {
+    holds("updates.toml", 20, &[4]);
+}
+
 /// A machine without a battery for its clock comes up with an earlier time than it went down with.
 /// What its node then said of itself was numbered lower than before, and nobody took it: for the
 /// others it ran nothing, until its clock was where it had been.

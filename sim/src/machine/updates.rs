@@ -52,6 +52,16 @@ impl Machine {
         Some(in_force)
     }
 
+    /// Whether a component can't be started here in a version that has proven itself without this node. That is this
+    /// node's failure alone (docs/decisions/0031).
+    pub(crate) fn is_left_behind(&self, id: &ComponentId) -> bool {
+        self.table.updated().filter(|app| app.name == id.app).any(|app| {
+            let outcome = |update| self.updates.rollouts.outcome(&app.name, update);
+            app.update.as_deref().map(outcome) == Some(Outcome::Done)
+                && app.components.get(&id.name).is_some_and(|spec| self.refuses(&spec.digest))
+        })
+    }
+
     /// Whether a component of the new version runs here.
     fn runs_new(&self, app: &App) -> bool {
         let mut on_trial = app.update.iter().flat_map(|update| on_trial(app, update));

@@ -40,7 +40,9 @@ impl Oracle for OneVersion {
             for name in declared.app.components.keys() {
                 let id = ComponentId::new(declared.app.name.clone(), name.clone());
                 let version = |node: &usize| Some((*node, scene.mesh.version_of(*node, &id)?));
-                let versions: Vec<(usize, Digest)> = nodes.iter().filter_map(version).collect();
+                let takes_part = |node: &&usize| !scene.mesh.is_left_behind(**node, &id);
+                let versions: Vec<(usize, Digest)> =
+                    nodes.iter().filter(takes_part).filter_map(version).collect();
                 let Some((one, first)) = versions.first() else { continue };
                 self.findings.checked();
                 if let Some((other, _)) = versions.iter().find(|(_, version)| version != first) {

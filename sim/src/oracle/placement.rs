@@ -50,9 +50,11 @@ impl Oracle for Placement {
                     scene.mesh.labels_of(**number).is_some_and(|l| carries(l, &spec.on))
                 };
                 let may = up.iter().filter(carry).count();
+                let is_behind = |number: &&usize| scene.mesh.is_left_behind(**number, &id);
+                let can = may - up.iter().filter(carry).filter(is_behind).count();
                 // Where the number follows the load, it is one of these.
                 let (least, most) =
-                    (may.min(spec.replicas as usize), may.min(spec.max_replicas() as usize));
+                    (can.min(spec.replicas as usize), may.min(spec.max_replicas() as usize));
                 let on = running.get(&id).map(Vec::as_slice).unwrap_or_default();
                 let astray = on.iter().find(|number| !carry(number));
                 self.findings.checked();

@@ -139,6 +139,11 @@ impl SimulatedMesh {
         self.machine(number)?.version_of(component)
     }
 
+    /// Whether a node can't start the version of a component that the others have gone on to while it was away.
+    pub fn is_left_behind(&self, number: usize, component: &ComponentId) -> bool {
+        self.machine(number).is_some_and(|machine| machine.is_left_behind(component))
+    }
+
     /// How many messages wait in the outbox of a node.
     pub fn waiting_messages(&self, number: usize) -> usize {
         self.machine(number).map_or(0, Machine::waiting_messages)
