@@ -350,7 +350,7 @@ impl Rollouts {
     }
 
     /// Whether a component has proven itself on a node, by what that says.
-    fn is_proven(&self, node: NodeId, app: &AppName, id: &str, name: &LocalName) -> bool {
+    pub fn is_proven(&self, node: NodeId, app: &AppName, id: &str, name: &LocalName) -> bool {
         let verdict = self.verdicts.get(&node).and_then(|report| report.apps.get(app));
         verdict.is_some_and(|verdict| verdict.update == id && verdict.healthy.contains(name))
     }

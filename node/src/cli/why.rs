@@ -9,7 +9,6 @@ use super::NodeArgs;
 use super::output::{labels, print, print_json, shown};
 use crate::api::{
     AppsReply, CompilingInfo, ComponentInfo, Names, NodeInfo, NodesReply, ProviderInfo, RangeInfo,
-    UpdateInfo,
 };
 
 #[derive(Args)]
@@ -69,7 +68,7 @@ impl Why {
             .map(|(app, component)| {
                 let mut explained = explain(component, &nodes.nodes, &apps.compiling);
                 if let Some(update) = app.update.as_ref().filter(|update| !update.is_done()) {
-                    explained.during(update, &nodes.nodes);
+                    explained.summary.push_str(&format!("; {}", shown(&update.text)));
                 }
                 explained
             })
@@ -84,22 +83,6 @@ impl Why {
         }
         let parts: Vec<String> = explained.iter().map(|one| text(one, &names)).collect();
         print(&parts.join("\n"))
-    }
-}
-
-impl Explained {
-    /// Says which nodes serve with the version before, as `update` has not come to them.
-    fn during(&mut self, update: &UpdateInfo, nodes: &[NodeInfo]) {
-        self.summary.push_str(&format!("; {}", shown(&update.text)));
-        if update.went_back() {
-            return;
-        }
-        let starting = self.nodes.iter_mut().filter(|reason| reason.state == State::Starts);
-        for reason in starting {
-            if nodes.iter().any(|node| node.id == reason.node && node.runs.contains(&self.id)) {
-                (reason.state, reason.why) = (State::Runs, "runs the version before".into());
-            }
-        }
     }
 }
 
@@ -169,6 +152,9 @@ fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State,
         let why = if is_placed { "runs it" } else { "runs it until the nodes that take over do" };
         return (State::Runs, why.into());
     }
+    if component.former.contains(&node.id) {
+        return (State::Runs, "runs the version before".into());
+    }
     if let Some(why) = component.failing.get(&node.id) {
         return (State::Fails, format!("can't run it: {}", shown(why)));
     }
@@ -181,6 +167,9 @@ fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State,
         return (State::Excluded, format!("does not carry {}", shown(&labels(&missing))));
     }
     match (is_placed, compiles) {
+        (true, _) if node.runs.contains(&component.id) => {
+            (State::Starts, "changes to this version, and serves meanwhile".into())
+        }
         (true, true) => (State::Starts, "compiles it".into()),
         (true, false) => (State::Starts, "is about to run it".into()),
         (false, _) if component.replicas == 0 => {
@@ -269,6 +258,7 @@ mod tests {
     ) -> ComponentInfo {
         let ids = |numbers: &[u8]| numbers.iter().map(|number| id(*number)).collect();
         ComponentInfo {
+            former: Vec::new(),
             id: "shop/basket".parse().unwrap(),
             digest: wattle_contracts::id::Digest::of(b""),
             publisher: wattle_contracts::id::PublisherKey::from_bytes([0; 32]),

@@ -145,10 +145,11 @@ pub(super) fn apps(node: &Node, caller: &Caller) -> AppsReply {
 }
 
 /// The other nodes that compile a component. They don't say so: it is where a node should run it,
-/// has fetched it, and neither runs it nor says why not.
+/// has fetched it, and neither runs it, nor says why not, nor waits for its turn in an update.
 fn compiling_elsewhere(component: &ComponentInfo, view: &View) -> Vec<CompilingInfo> {
     let compiles = |node: &&NodeId| {
         !component.running.contains(node)
+            && !component.former.contains(node)
             && !component.failing.contains_key(node)
             && view.node(**node).is_some_and(|node| {
                 !node.is_self && node.runs.artifacts.contains(&component.digest)
@@ -176,6 +177,7 @@ fn describe_app(node: &Node, desired: &DesiredState, app: &App, view: &View) -> 
             on: spec.on.clone(),
             placed: placed.nodes,
             running: up_to_date(view, desired, &id),
+            former: former(node, view, desired, &id),
             shortfall: placed.reason.map(|reason| reason.to_string()),
             failing: failing(view, desired, &id),
             here: statuses.get(&id).cloned(),
@@ -294,6 +296,17 @@ fn up_to_date(view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<Node
         .filter(|node| wanted.is_some() && node.runs.components.get(id) == wanted.as_ref())
         .map(|node| node.id)
         .collect()
+}
+
+/// Those that serve it in the version before. That a node has proven the new one may be known before it says what it runs.
+fn former(node: &Node, view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
+    let update = desired.update(&id.app).filter(|_| desired.is_on_trial(id));
+    let Some(update) = update.and_then(AppUpdate::update) else { return Vec::new() };
+    let waits = |other: &&NodeView| {
+        other.runs.components.get(id).is_some_and(|said| said.app == update.since)
+            && !node.updates().with(|all| all.is_proven(other.id, &id.app, &update.id, &id.name))
+    };
+    view.alive().filter(waits).map(|other| other.id).collect()
 }
 
 /// The nodes that are alive and say that they can't run `id` as it is declared now, and why. What

@@ -110,6 +110,9 @@ pub(crate) struct ComponentInfo {
     pub(crate) placed: Vec<NodeId>,
     /// Where it runs, by what the nodes say.
     pub(crate) running: Vec<NodeId>,
+    /// Where it runs in the version before, since an update has not come there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) former: Vec<NodeId>,
     /// Why it does not run as often as it should.
     pub(crate) shortfall: Option<String>,
     /// The nodes that should run it and can't, and why.
