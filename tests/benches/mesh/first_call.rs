@@ -9,7 +9,7 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_runtime::value::{Shape, Signature};
 use wattle_runtime::{
-    CacheConfig, CallContext, Component, Destination, Engine, EngineConfig, Remote, Val,
+    CacheConfig, CallContext, Component, Destination, Engine, EngineConfig, Limits, Remote, Val,
 };
 
 use crate::commands::Options;
@@ -70,7 +70,7 @@ async fn first(engine: &Engine, bytes: &[u8]) -> Result<Times> {
     let far = Arc::new(Far { echo: Signature::new([Shape::Bytes], [Shape::Bytes]) });
     let asked = Arc::new(Mutex::new(None));
     let begun = Instant::now();
-    let actor = bind(&component, {
+    let actor = bind(&component, Limits::default(), {
         let asked = asked.clone();
         move || {
             // The component is there, and makes its first call.

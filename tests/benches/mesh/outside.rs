@@ -16,21 +16,26 @@ use wattle_runtime::{
 use crate::places;
 
 /// A guest as an actor whose calls all go where `resolve` says.
-pub(crate) fn actor<F>(engine: &Engine, guest: &str, resolve: F) -> Result<Arc<Actor>>
+pub(crate) fn actor<F>(
+    engine: &Engine,
+    guest: &str,
+    limits: Limits,
+    resolve: F,
+) -> Result<Arc<Actor>>
 where
     F: Fn() -> Result<Destination, CallError> + Send + Sync + 'static,
 {
     let bytes = places::guest(guest)?;
-    bind(&Component::load(engine, &Digest::of(&bytes), &bytes)?, resolve)
+    bind(&Component::load(engine, &Digest::of(&bytes), &bytes)?, limits, resolve)
 }
 
 /// A loaded component as such an actor.
-pub(crate) fn bind<F>(component: &Component, resolve: F) -> Result<Arc<Actor>>
+pub(crate) fn bind<F>(component: &Component, limits: Limits, resolve: F) -> Result<Arc<Actor>>
 where
     F: Fn() -> Result<Destination, CallError> + Send + Sync + 'static,
 {
     let id = "bench/guest".parse()?;
-    let config = ActorConfig { id, config: Default::default(), limits: Limits::default() };
+    let config = ActorConfig { id, config: Default::default(), limits };
     Ok(Actor::new(component, config, Arc::new(Links(Arc::new(resolve))))?)
 }
 

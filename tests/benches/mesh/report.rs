@@ -21,7 +21,8 @@ pub(crate) struct Comparison {
     pub(crate) ours: String,
     /// Nothing where the other is not there to be measured: the text says why.
     pub(crate) theirs: String,
-    /// Ours through theirs; for [`Target::MoreAtMost`], how many microseconds ours takes more.
+    /// Ours through theirs; for [`Target::MoreAtMost`], how many microseconds ours takes more; for
+    /// [`Target::Within`], how many it takes.
     pub(crate) found: Option<f64>,
     pub(crate) target: Target,
 }
@@ -40,6 +41,8 @@ pub(crate) enum Target {
     AtLeast(f64),
     /// In microseconds.
     MoreAtMost(f64),
+    /// Ours alone, in microseconds.
+    Within(f64),
 }
 
 impl Target {
@@ -48,6 +51,7 @@ impl Target {
             Self::AtMost(limit) => format!("at most {limit}x"),
             Self::AtLeast(limit) => format!("at least {limit}x"),
             Self::MoreAtMost(limit) => format!("at most {limit} µs more"),
+            Self::Within(limit) => format!("at most {limit} µs"),
         }
     }
 
@@ -55,13 +59,16 @@ impl Target {
         match self {
             Self::AtMost(_) | Self::AtLeast(_) => format!("{found:.2}x"),
             Self::MoreAtMost(_) => format!("{found:+.1} µs"),
+            Self::Within(_) => format!("{found:.1} µs"),
         }
     }
 
     fn verdict(self, found: Option<f64>) -> &'static str {
         let reached = match (self, found) {
             (_, None) => return "not measured",
-            (Self::AtMost(limit) | Self::MoreAtMost(limit), Some(found)) => found <= limit,
+            (Self::AtMost(limit) | Self::MoreAtMost(limit) | Self::Within(limit), Some(found)) => {
+                found <= limit
+            }
             (Self::AtLeast(limit), Some(found)) => found >= limit,
         };
         if reached { "yes" } else { "**no**" }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
-use wattle_runtime::{Actor, Destination, Engine, EngineConfig, Val};
+use wattle_runtime::{Actor, Destination, Engine, EngineConfig, Limits, Val};
 
 use crate::commands::Options;
 use crate::composed::Composed;
@@ -23,13 +23,16 @@ const INNER: u32 = 5_000;
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
     eprintln!("component to component, same node");
     let (rounds, calls) = options.pick((20, 5_000), (3, 200));
-    let (ours, theirs) = (Arc::new(Pair::new()?), Arc::new(Composed::new()?));
-    let [mut our_outer, mut their_outer, mut our_inner, mut their_inner] =
-        [const { Vec::new() }; 4];
+    let (ours, theirs) = (Arc::new(Pair::new(1)?), Arc::new(Composed::new()?));
+    let reusing = Arc::new(Pair::new(1_000)?);
+    let [mut our_outer, mut their_outer, mut our_inner, mut their_inner, mut reused] =
+        [const { Vec::new() }; 5];
     for round in 0..=rounds {
         let our_round = tokio::spawn(round_of(ours.clone(), calls)).await??;
         let their_round = tokio::spawn(round_of(theirs.clone(), calls)).await??;
+        let (_, reusing_inner) = tokio::spawn(round_of(reusing.clone(), 1)).await??;
         if round > 0 {
+            reused.push(reusing_inner);
             our_outer.push(our_round.0);
             our_inner.push(our_round.1);
             their_outer.push(their_round.0);
@@ -44,8 +47,18 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         found: Some(our_time / their_time),
         target: Target::AtMost(2.0),
     });
-    report.print("same node, calls after the first, Wattle", micros(median(&our_inner)));
-    report.print("same node, calls after the first, composed", micros(median(&their_inner)));
+    for (what, ours) in [
+        ("same node, each call after the first, `reuse = 1000` (composed)", median(&reused)),
+        ("the same, an instance for each call (composed)", median(&our_inner)),
+    ] {
+        report.compare(Comparison {
+            what,
+            ours: micros(ours),
+            theirs: micros(median(&their_inner)),
+            found: Some(ours / 1e3),
+            target: Target::Within(2.0),
+        });
+    }
     Ok(())
 }
 
@@ -82,11 +95,14 @@ struct Pair {
 }
 
 impl Pair {
-    fn new() -> Result<Self> {
+    /// An instance of `echo` serves `reuse` calls.
+    fn new(reuse: u32) -> Result<Self> {
         let engine = Engine::new(EngineConfig::default())?;
         let nothing = || Err(CallError::new(ErrorKind::NotLinked, "nothing is linked here"));
-        let echo = actor(&engine, "echo", nothing)?;
-        let relay = actor(&engine, "relay", move || Ok(Destination::Local(echo.clone())))?;
+        let echo = actor(&engine, "echo", Limits { reuse, ..Limits::default() }, nothing)?;
+        let relay = actor(&engine, "relay", Limits::default(), move || {
+            Ok(Destination::Local(echo.clone()))
+        })?;
         let payload = Val::List(vec![Val::U8(7); PAYLOAD]);
         Ok(Self { relay, contract: "wattle:bench/relay@0.1.0".parse()?, payload })
     }

@@ -6,7 +6,7 @@ use wattle_tests::servers::Postgres;
 use crate::commands::Options;
 use crate::guest_client::{self, GUEST, GuestClient};
 use crate::job::Job;
-use crate::node::{Site, wait};
+use crate::node::{Node, Site, wait};
 use crate::postgres_client::{self, POINT_QUERY, ROW};
 use crate::report::{Comparison, Report, Target};
 use crate::timed::{Timed, compared, in_turns};
@@ -18,17 +18,38 @@ contract = "wasi:keyvalue"
 
 const MISSING: &str = "not there: `cargo xtask setup` installs PostgreSQL";
 
-/// What is compared, how many at once, and how often each does it in a round.
-const ROWS: [(&str, u32, u32, Target); 2] = [
-    ("point query, p50 (`tokio-postgres`)", 1, 1_000, Target::AtMost(1.2)),
-    ("point queries per second, 64 at once (`tokio-postgres`)", 64, 100, Target::AtLeast(0.8)),
+/// Queries that are compared.
+struct Row {
+    what: &'static str,
+    /// On both sides.
+    is_prepared: bool,
+    /// So many at once.
+    tasks: u32,
+    /// Each so often in a round.
+    times: u32,
+    target: Target,
+}
+
+const fn time(what: &'static str, is_prepared: bool) -> Row {
+    Row { what, is_prepared, tasks: 1, times: 1_000, target: Target::AtMost(1.2) }
+}
+
+const fn rate(what: &'static str, is_prepared: bool) -> Row {
+    Row { what, is_prepared, tasks: 64, times: 100, target: Target::AtLeast(0.8) }
+}
+
+const ROWS: [Row; 4] = [
+    time("point query, p50 (`tokio-postgres`)", false),
+    rate("point queries per second, 64 at once (`tokio-postgres`)", false),
+    time("point query, prepared, p50 (`tokio-postgres`)", true),
+    rate("point queries per second, prepared, 64 at once (`tokio-postgres`)", true),
 ];
 
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
     eprintln!("SQL on PostgreSQL");
     let folder = tempfile::Builder::new().prefix("wattle-bench-postgres-").tempdir()?;
     let Some(server) = Postgres::start(folder.path()) else {
-        for (what, _, _, target) in ROWS {
+        for Row { what, target, .. } in ROWS {
             report.compare(Comparison::missing(what, target, MISSING));
         }
         return Ok(());
@@ -37,35 +58,38 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     let with_password = url.replace("wattle@", &format!("wattle:{password}@"));
     wait("PostgreSQL", async || postgres_client::fill(&with_password).await).await?;
 
-    let site = Site::new()?;
+    let (prepared_site, plain_site) = (Site::new()?, Site::new()?);
+    let (prepared, plain) =
+        (asker(&prepared_site, &url, 100).await?, asker(&plain_site, &url, 0).await?);
+
+    let rounds = options.pick(8, 2);
+    for Row { what, is_prepared, tasks, times, target } in ROWS {
+        let times = options.pick(times, times / 10);
+        let (node, operation) =
+            if is_prepared { (&prepared, "prepared") } else { (&plain, "unprepared") };
+        let ours =
+            async || Timed::calls(node, "bench/asker", "query", tasks, |_| arguments(times)).await;
+        let job = Job { server: &with_password, operation, tasks, times };
+        let theirs = async || job.give(postgres_client::CLIENT).map(Some);
+        report.compare(compared(what, &in_turns(rounds, ours, theirs).await?, target, MISSING));
+    }
+    Ok(())
+}
+
+/// A node with a component that asks the server, over connections that keep so many statements `prepared`.
+async fn asker(site: &Site, url: &str, prepared: u32) -> Result<Node> {
     let node = site.start("a", false).await?;
     let database = format!(
         "\n[provider.database]\ncontract = \"wattle:sql\"\nbackend = \"postgres\"\n\
-         settings = {{ url = \"{url}\" }}\n"
+         settings = {{ url = \"{url}\", prepared_statements = {prepared} }}\n"
     );
     let client = GuestClient { name: "asker", role: "a", store: "store" };
     site.apply(&node, &guest_client::app(&[client], &format!("{STORE}{database}")), &[GUEST])?;
-    site.put_password(&node, "bench/database", password)?;
-    let arguments = |times: u32| format!("\"{POINT_QUERY}\", {ROW}, {times}");
+    site.put_password(&node, "bench/database", Postgres::PASSWORD)?;
     node.call_when_ready("bench/asker", "query", &arguments(1)).await?;
+    Ok(node)
+}
 
-    let rounds = options.pick(8, 2);
-    let direct = |operation, tasks, times| {
-        let job = Job { server: &with_password, operation, tasks, times };
-        job.give(postgres_client::CLIENT).map(Some)
-    };
-    for (what, tasks, times, target) in ROWS {
-        let times = options.pick(times, times / 10);
-        let ours =
-            async || Timed::calls(&node, "bench/asker", "query", tasks, |_| arguments(times)).await;
-        let prepared = async || direct("prepared", tasks, times);
-        report.compare(compared(what, &in_turns(rounds, &ours, prepared).await?, target, MISSING));
-        if tasks == 1 {
-            // As nodes ask, so that a pooler can be between.
-            let unprepared = async || direct("unprepared", tasks, times);
-            let [_, theirs] = in_turns(rounds, &ours, unprepared).await?;
-            report.print("point query, `tokio-postgres`, not prepared", theirs.times().text());
-        }
-    }
-    Ok(())
+fn arguments(times: u32) -> String {
+    format!("\"{POINT_QUERY}\", {ROW}, {times}")
 }

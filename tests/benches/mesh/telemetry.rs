@@ -21,21 +21,23 @@ use crate::node::Site;
 use crate::report::{Comparison, Report, Target};
 use crate::statistics::{grouped, median};
 
+const TURN: Duration = Duration::from_millis(100);
+
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
     eprintln!("telemetry");
     let collector = format!("http://{}", collector().await?);
-    let (one, other) = (Site::new()?, Site::new()?);
-    let flags = ["--http", "127.0.0.1:0", "--otlp", &collector, "--trace-sample", "1%"];
-    let (traced, plain) = (one.start_with("a", &flags).await?, other.start("a", true).await?);
-    let (traced, plain) =
-        (hello::served(&one, &traced).await?, hello::served(&other, &plain).await?);
-    // Many short rounds: the difference is smaller than what a machine does by itself within seconds.
-    let (rounds, time) =
-        options.pick((60, Duration::from_millis(300)), (2, Duration::from_millis(100)));
+    let flags = ["--otlp", &collector, "--trace-sample", "1%"];
+    // Two equal processes differ by more than is looked for, and a machine does from second to second: so many pairs of
+    // them, each in short turns.
+    let (pairs, turns) = options.pick((24, 12), (1, 2));
     let [mut ours, mut theirs, mut ratios] = [const { Vec::new() }; 3];
-    for _ in 0..rounds {
-        let on = load::put(traced, CONNECTIONS, time).await?.rate;
-        let off = load::put(plain, CONNECTIONS, time).await?.rate;
+    for pair in 0..pairs {
+        // Neither is always the one that starts first.
+        let (on, off) = if pair % 2 == 0 {
+            rates([&flags, &[]], turns).await.map(|[on, off]| (on, off))?
+        } else {
+            rates([&[], &flags], turns).await.map(|[off, on]| (on, off))?
+        };
         ours.push(on);
         theirs.push(off);
         ratios.push(on / off);
@@ -47,7 +49,31 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         found: Some(median(&ratios)),
         target: Target::AtLeast(0.98),
     });
+    ratios.sort_by(f64::total_cmp);
+    if let (Some(low), Some(high)) = (ratios.get(pairs / 4), ratios.get(pairs * 3 / 4)) {
+        report.print(
+            "1 % traced, the middle half of the pairs of nodes",
+            format!("{low:.3}x to {high:.3}x"),
+        );
+    }
     Ok(())
+}
+
+/// Requests per second of two new nodes with these flags.
+async fn rates(flags: [&[&str]; 2], turns: u32) -> Result<[f64; 2]> {
+    let mut sides = Vec::new();
+    for flags in flags {
+        let site = Site::new()?;
+        let node = site.start_with("a", &[&["--http", "127.0.0.1:0"], flags].concat()).await?;
+        sides.push((hello::served(&site, &node).await?, node, site));
+    }
+    let mut rates = [Vec::new(), Vec::new()];
+    for _ in 0..turns {
+        for ((server, ..), rates) in sides.iter().zip(&mut rates) {
+            rates.push(load::put(*server, CONNECTIONS, TURN).await?.rate);
+        }
+    }
+    Ok(rates.map(|rates| median(&rates)))
 }
 
 /// One that takes everything, and keeps nothing.
