@@ -161,3 +161,32 @@ async fn a_provider_in_python_is_started_again_with_its_data() {
     assert_ne!(process(&store).await, first);
     all_are_there(http, 1 + visitor.leave().await).await;
 }
+
+#[tokio::test]
+async fn a_component_has_its_transactions_in_a_process_on_another_node() {
+    if !programs("a_component_has_its_transactions_in_a_process_on_another_node", &["python3"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    fs::set_permissions(mesh.folder(), Permissions::from_mode(0o711)).unwrap();
+    let publisher = mesh.publisher().public().to_owned();
+    let store = mesh.node("store").args(["--allow-processes", &publisher]);
+    let [front, store] = Up::start_all([mesh.node("front"), store]).await;
+    meet(&[&front, &store], PATIENCE).await;
+    let example = paths::in_repository("node/src/provider-sdk/python/databases.py");
+    let program = mesh.write("databases.py", fs::read(example).unwrap());
+    let key = mesh.folder().join("publisher.key");
+    wattle(["sign".as_ref(), program.as_os_str(), "--key".as_ref(), key.as_os_str()]).await.ok();
+    let sql = "contract = \"wattle:sql\"";
+    let manifest = ManifestText::of_example("guestbook")
+        .on("component.guestbook", "front")
+        .on("provider.guests", "store")
+        .with(sql, &format!("{sql}\nprocess = \"databases.py\""));
+    front.apply(&manifest.write(&mesh, "guestbook.toml").await).await.ok();
+
+    let call = ["call", "guestbook/guestbook"];
+    let signed = front.verb(call.into_iter().chain(["sign-all", r#"["ben", "cleo"]"#])).await.ok();
+    assert_eq!(signed.trim(), "ok");
+    let guests = front.verb(call.into_iter().chain(["guests"])).await.ok();
+    assert_eq!(guests.trim(), r#"ok([("ben", 1), ("cleo", 1)])"#);
+}
