@@ -8,6 +8,7 @@ use wattle_runtime::value::inference::{InferenceError, InferenceReply, Inference
 pub(crate) const CONTRACT: &str = "wattle:inference/models";
 
 /// The model that is meant where a component names none in particular.
+#[cfg(any(feature = "onnx", feature = "openai"))]
 const DEFAULT: &str = "default";
 
 /// The models of one provider. Whoever drops an answer that is not there yet gives the work up.

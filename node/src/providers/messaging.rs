@@ -1,5 +1,10 @@
 //! Brokers of messages outside of the mesh, whatever protocol they speak.
 
+#![cfg_attr(
+    not(any(feature = "amqp", feature = "mqtt", feature = "nats")),
+    expect(dead_code, reason = "this build has no back end for brokers")
+)]
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;

@@ -17,6 +17,7 @@ impl Answer {
     }
 
     /// Whether it has a row.
+    #[cfg(feature = "postgres")]
     pub(crate) fn has_rows(&self) -> bool {
         !self.rows.rows.is_empty()
     }
