@@ -183,7 +183,7 @@ pub fn main() -> ExitCode {
         return verb.run();
     }
     // Keys and secrets pass through most of these: nothing of it goes to a file in a crash. A node has its own
-    // moment for that, and who only runs components opens their page map.
+    // moment for that, and who only runs components holds no key that lasts.
     if !matches!(cli.verb, Verb::Up(_) | Verb::Inspect(_) | Verb::Sim(_) | Verb::Demo(_)) {
         let _ =
             rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);

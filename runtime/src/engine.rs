@@ -423,7 +423,9 @@ fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmtime::Engine>
         .table_elements(TABLE_ELEMENTS)
         .linear_memory_keep_resident(KEEP_RESIDENT)
         .table_keep_resident(KEEP_RESIDENT)
-        .pagemap_scan(wasmtime::Enabled::Auto);
+        // It would wipe only the pages that are present, and leave to the next instance what the kernel has swapped out or
+        // is moving at that moment (docs/decisions/0001).
+        .pagemap_scan(wasmtime::Enabled::No);
     let mut config = common(config, abi);
     config.allocation_strategy(pool);
     wasmtime::Engine::new(&config)
@@ -439,6 +441,16 @@ mod tests {
             Engine::new(EngineConfig { instances: 10, ..EngineConfig::default() }).unwrap();
         assert_eq!(engine.allocator(), &Allocator::Pooling { instances: 10 });
         assert_eq!(engine.live_instances(), Some(0));
+    }
+
+    /// No test can have a page swapped out. But wasmtime keeps this file open where it would pass over such pages.
+    #[test]
+    fn memory_is_wiped_without_asking_which_pages_are_present() {
+        let _engine =
+            Engine::new(EngineConfig { instances: 1, ..EngineConfig::default() }).unwrap();
+        let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let mut open = open.filter_map(|file| std::fs::read_link(file.path()).ok());
+        assert!(!open.any(|file| file.ends_with("pagemap")));
     }
 
     #[test]

@@ -141,7 +141,7 @@ pub(crate) async fn run(work: Handle, options: UpOptions, ready: impl FnOnce()) 
     };
     let (node, records, kept) = Node::new(work.clone(), &data_dir, &key, settings, audit.clone())?;
     // Secrets are opened in memory: nothing of it goes to a file when the process crashes, and no
-    // other process of this user reads it. Only now: the engine has opened its own page map.
+    // other process of this user reads it.
     if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
         tracing::warn!(%error, "a crash of this node may write its memory to a file");
     }

@@ -28,7 +28,7 @@ pub(crate) fn make() -> Result<wasmtime::Engine> {
         .table_elements(20_000)
         .linear_memory_keep_resident(KEEP_RESIDENT)
         .table_keep_resident(KEEP_RESIDENT)
-        .pagemap_scan(Enabled::Auto);
+        .pagemap_scan(Enabled::No);
     let mut config = Config::new();
     config
         .wasm_component_model(true)
