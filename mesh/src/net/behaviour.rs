@@ -1,6 +1,6 @@
 //! What the swarm does: libp2p's own protocols, limits, and our streams.
 
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use libp2p::{identify, mdns, ping};
 
 use super::config::MeshConfig;
 use super::metrics::Metrics;
+use super::quic::route_source;
 use super::rate_limiter;
 use super::streams;
 
@@ -83,7 +84,5 @@ fn mdns(keypair: &Keypair, config: &MeshConfig, ipv6: bool) -> Option<mdns::toki
 /// Whether this machine has an IPv4 network now. Where it has, nodes find each other by that, and hearing
 /// everything twice would help nobody.
 fn has_ipv4() -> bool {
-    // Connecting a UDP socket asks for a route, and sends nothing.
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0));
-    socket.and_then(|socket| socket.connect((MDNS_GROUP, MDNS_PORT))).is_ok()
+    route_source((MDNS_GROUP, MDNS_PORT).into()).is_ok()
 }

@@ -13,6 +13,7 @@ use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use super::audit::{Audit, NoAudit};
 use super::discovery::JoinTarget;
 use super::error::MeshError;
+use super::quic::multiaddr;
 use super::statement::About;
 
 /// Everything that [`Mesh::start`](super::Mesh::start) needs to know.
@@ -91,12 +92,8 @@ impl MeshConfig {
 
 /// libp2p's QUIC sockets for IPv6 take no IPv4, so a node listens twice.
 fn default_listen() -> Vec<Multiaddr> {
-    use libp2p::multiaddr::Protocol;
     use std::net::{Ipv4Addr, Ipv6Addr};
-    let any = |ip: Protocol<'static>| {
-        Multiaddr::empty().with(ip).with(Protocol::Udp(0)).with(Protocol::QuicV1)
-    };
-    vec![any(Protocol::Ip4(Ipv4Addr::UNSPECIFIED)), any(Protocol::Ip6(Ipv6Addr::UNSPECIFIED))]
+    vec![multiaddr((Ipv4Addr::UNSPECIFIED, 0).into()), multiaddr((Ipv6Addr::UNSPECIFIED, 0).into())]
 }
 
 /// Where nodes on one machine find each other: mDNS skips the loopback interface.

@@ -10,4 +10,6 @@ mod socket;
 mod tls;
 mod transport;
 
+pub(super) use listener::multiaddr;
+pub(super) use socket::route_source;
 pub(super) use transport::QuicTransport;

@@ -10,6 +10,7 @@ use libp2p::{Multiaddr, PeerId};
 use wattle_contracts::id::NodeId;
 
 use super::lookup::look_up;
+use crate::net::quic::multiaddr;
 
 /// Resolving a name takes at most so long.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -155,8 +156,7 @@ fn from_multiaddr(text: &str) -> Result<(Host, u16, Option<NodeId>), String> {
 
 fn quic(socket: SocketAddr) -> Multiaddr {
     // A resolver may answer with an IPv4 address dressed as IPv6; the IPv6 socket can't send there.
-    let ip = socket.ip().to_canonical();
-    Multiaddr::from(ip).with(Protocol::Udp(socket.port())).with(Protocol::QuicV1)
+    multiaddr(SocketAddr::new(socket.ip().to_canonical(), socket.port()))
 }
 
 /// libp2p's name of a node.

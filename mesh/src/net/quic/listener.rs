@@ -110,6 +110,7 @@ impl Listener {
     }
 }
 
-fn multiaddr(address: SocketAddr) -> Multiaddr {
+/// How libp2p names QUIC at `address`.
+pub(in crate::net) fn multiaddr(address: SocketAddr) -> Multiaddr {
     Multiaddr::from(address.ip()).with(Protocol::Udp(address.port())).with(Protocol::QuicV1)
 }

@@ -41,7 +41,7 @@ pub(super) fn route_mtu(remote: SocketAddr) -> io::Result<u32> {
 }
 
 /// The address from which this machine would send to `remote`.
-pub(super) fn route_source(remote: SocketAddr) -> io::Result<IpAddr> {
+pub(in crate::net) fn route_source(remote: SocketAddr) -> io::Result<IpAddr> {
     Ok(routed(remote)?.local_addr()?.ip())
 }
 
