@@ -10,10 +10,15 @@ use crate::providers::backends::Store;
 use crate::providers::keyvalue::KeyPage;
 
 impl Client {
+    /// A change whose answer says no more than that it is made.
+    async fn done(&self, request: Request, data: &[&[u8]]) -> Result<KeyValueReply, String> {
+        self.change(request, data).await?;
+        Ok(KeyValueReply::Done)
+    }
+
     async fn operate(&self, request: KeyValueRequest) -> Result<KeyValueReply, String> {
         let KeyValueRequest { bucket, operation } = request;
         let misfit = || Failure::Misfit.to_string();
-        let done = |_: Answered| KeyValueReply::Done;
         match operation {
             Op::Open => Ok(KeyValueReply::Done),
             Op::Get(key) => {
@@ -21,16 +26,8 @@ impl Client {
                 let value = values(answered)?.into_iter().next().ok_or_else(misfit)?;
                 Ok(KeyValueReply::Value(value))
             }
-            Op::Set(key, value) => self
-                .change(Request::Set { bucket, key }, &[&value])
-                .await
-                .map(done)
-                .map_err(String::from),
-            Op::Delete(key) => self
-                .change(Request::Delete { bucket, key }, &[])
-                .await
-                .map(done)
-                .map_err(String::from),
+            Op::Set(key, value) => self.done(Request::Set { bucket, key }, &[&value]).await,
+            Op::Delete(key) => self.done(Request::Delete { bucket, key }, &[]).await,
             Op::Exists(key) => {
                 let (answer, _) = self.read(Request::Exists { bucket, key }).await?;
                 answer.exists.map(KeyValueReply::Exists).ok_or_else(misfit)
@@ -59,16 +56,9 @@ impl Client {
                 let (keys, values): (Vec<String>, Vec<Vec<u8>>) = pairs.into_iter().unzip();
                 let sizes = values.iter().map(Vec::len).collect();
                 let data: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
-                self.change(Request::SetMany { bucket, keys, sizes }, &data)
-                    .await
-                    .map(done)
-                    .map_err(String::from)
+                self.done(Request::SetMany { bucket, keys, sizes }, &data).await
             }
-            Op::DeleteMany(keys) => self
-                .change(Request::DeleteMany { bucket, keys }, &[])
-                .await
-                .map(done)
-                .map_err(String::from),
+            Op::DeleteMany(keys) => self.done(Request::DeleteMany { bucket, keys }, &[]).await,
         }
     }
 }
