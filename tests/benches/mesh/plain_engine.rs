@@ -1,4 +1,4 @@
-//! wasmtime alone, set up as `runtime/src/engine.rs` sets up a node's.
+//! wasmtime alone, set up as `runtime/src/engine/settings.rs` sets up a node's.
 
 use wasmtime::{Config, Enabled, OptLevel, PoolingAllocationConfig, Result};
 

@@ -1,0 +1,119 @@
+//! wasmtime's settings: proposals, limits, and the pool of instances.
+
+use std::sync::Arc;
+
+use wasmtime::{Config, OptLevel, PoolingAllocationConfig};
+
+use super::EngineConfig;
+use super::abi::Abi;
+use super::functions::Functions;
+
+/// The native stack of one call. Host code runs on it too, and when a component calls another one
+/// of this node the host's part of the callee runs on the caller's stack.
+const CALL_STACK_BYTES: usize = 2 << 20;
+
+/// The part of it that WebAssembly may use: a recursion deeper than this traps.
+const WASM_STACK_BYTES: usize = 512 << 10;
+
+/// Core instances in one component instance: a program, its adapters and shims; an interpreted
+/// language brings its libraries as instances of their own.
+pub(crate) const CORE_INSTANCES_PER_COMPONENT: u32 = 64;
+
+/// Elements that one table may have: the engines of JavaScript and Python have tens of thousands
+/// of functions in theirs.
+const TABLE_ELEMENTS: usize = 100_000;
+
+/// Core memories and tables in one component instance.
+pub(crate) const MEMORIES_PER_COMPONENT: u32 = 4;
+pub(crate) const TABLES_PER_COMPONENT: u32 = 8;
+
+/// How much of a freed memory or table is wiped in place rather than given back to the kernel:
+/// system calls and page faults cost more than clearing what a short call has touched.
+const KEEP_RESIDENT: usize = 256 << 10;
+
+/// What holds with and without a pool, so that compiled code serves both.
+pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
+    let memory = config.memory as u64;
+    let mut common = Config::new();
+    common
+        .wasm_component_model(true)
+        // Which proposals are on is a decision, not the default of a library's version:
+        // docs/decisions/0017.
+        .wasm_multi_value(true)
+        .wasm_bulk_memory(true)
+        .wasm_simd(true)
+        .wasm_extended_const(true)
+        .wasm_tail_call(true)
+        .wasm_multi_memory(true)
+        .wasm_relaxed_simd(false)
+        .wasm_memory64(false)
+        .wasm_custom_page_sizes(false)
+        .wasm_wide_arithmetic(false)
+        .wasm_shared_everything_threads(false)
+        .wasm_stack_switching(false)
+        .wasm_gc(false)
+        .wasm_component_model_error_context(false)
+        .wasm_component_model_gc(false)
+        .wasm_component_model_map(false)
+        .wasm_component_model_memory64(false)
+        .wasm_component_model_fixed_length_lists(false)
+        .wasm_component_model_implements(false)
+        // Calls are five times cheaper without it, and nothing in WASI 0.2 needs it.
+        .concurrency_support(abi.is_async())
+        .epoch_interruption(!config.deterministic)
+        .consume_fuel(config.deterministic)
+        .cranelift_nan_canonicalization(config.deterministic)
+        .relaxed_simd_deterministic(config.deterministic)
+        .cranelift_opt_level(OptLevel::Speed)
+        // Places in the component's bytes, which nobody asks for: a tenth of the code on disk, and of the memory that
+        // compiling takes. Functions have their names all the same.
+        .generate_address_map(false)
+        .memory_init_cow(true)
+        // Explicit bounds checks for the sake of a small reservation: 4 GiB for each instance, as
+        // needed to leave them out, don't fit into the address space of small machines.
+        .memory_reservation(memory)
+        // No guards, and no signals in their place: with explicit checks they have nothing to
+        // catch, and they cost two `mprotect` calls for each instance, a third of a short call.
+        .memory_guard_size(0)
+        .signals_based_traps(false)
+        .guard_before_linear_memory(false)
+        .max_wasm_stack(WASM_STACK_BYTES)
+        .async_stack_size(CALL_STACK_BYTES);
+    // What no toolchain for WASI 0.3 emits.
+    #[cfg(feature = "wasi-0-3")]
+    common
+        .wasm_component_model_more_async_builtins(false)
+        .wasm_component_model_async_stackful(false)
+        .wasm_component_model_threading(false);
+    if config.incremental {
+        // Without it, compiling takes longer.
+        let _ = common.enable_incremental_compilation(Arc::new(Functions::default()));
+    }
+    common
+}
+
+pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmtime::Engine> {
+    let instances = config.instances;
+    let mut pool = PoolingAllocationConfig::new();
+    pool.total_component_instances(instances)
+        // Only counted: nothing is reserved for them, and so they are nobody's to use up.
+        .total_core_instances(instances.saturating_mul(CORE_INSTANCES_PER_COMPONENT))
+        .total_memories(instances)
+        .total_tables(instances.saturating_mul(2))
+        .total_stacks(instances)
+        .max_core_instances_per_component(CORE_INSTANCES_PER_COMPONENT)
+        .max_memories_per_component(MEMORIES_PER_COMPONENT)
+        .max_tables_per_component(TABLES_PER_COMPONENT)
+        .max_memories_per_module(MEMORIES_PER_COMPONENT)
+        .max_tables_per_module(TABLES_PER_COMPONENT)
+        .max_memory_size(config.memory)
+        .table_elements(TABLE_ELEMENTS)
+        .linear_memory_keep_resident(KEEP_RESIDENT)
+        .table_keep_resident(KEEP_RESIDENT)
+        // It would wipe only the pages that are present, and leave to the next instance what the kernel has swapped out or
+        // is moving at that moment (docs/decisions/0001).
+        .pagemap_scan(wasmtime::Enabled::No);
+    let mut config = common(config, abi);
+    config.allocation_strategy(pool);
+    wasmtime::Engine::new(&config)
+}
