@@ -3,6 +3,7 @@
 
 mod load;
 mod probe;
+mod runs;
 mod values;
 
 use std::collections::BTreeMap;
@@ -17,11 +18,12 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
 use wattle_mesh::core::placement::{Assignment, Assignments, ReplicaState};
-use wattle_mesh::net::{Declaration, Failure, Mesh, Runs};
+use wattle_mesh::net::{Declaration, Mesh, Runs};
 use wattle_runtime::{Actor, ActorConfig};
 
 use self::load::{LOAD_CHECK_INTERVAL, LoadReporter, MEASURE_INTERVAL};
 use self::probe::probe;
+use self::runs::runs;
 pub(crate) use self::values::follow_values;
 use crate::apps::{ComponentConfig, DesiredState, Status};
 use crate::calls::{MAX_INSTANCES_PER_COMPONENT, Node, NodeHostServices, homes};
@@ -32,8 +34,6 @@ use crate::pace::Pace;
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// What failed again waits longer.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How much of a failure the others are told, in characters.
-const MAX_WHY: usize = 400;
 /// How many components are fetched, compiled and started at once. What stops waits for none of them.
 const MAX_CONCURRENT_STARTS: usize = 4;
 
@@ -340,74 +340,6 @@ impl Share {
             }
         };
     }
-}
-
-/// What this node tells the others that it runs and holds.
-fn runs(node: &Node, desired: &DesiredState) -> Runs {
-    let here = node.id();
-    let declared = |id: &ComponentId| desired.declaration(id).unwrap_or_default();
-    let mut components = BTreeMap::new();
-    for app in desired.apps() {
-        for (name, spec) in &app.components {
-            let id = ComponentId::new(app.name.clone(), name.clone());
-            if node.running().is_current(&id, spec) {
-                let declaration = declared(&id);
-                components.insert(id, declaration);
-            }
-        }
-        for (name, _) in app.providers.iter().filter(|(_, spec)| spec.node == Some(here)) {
-            let id = ComponentId::new(app.name.clone(), name.clone());
-            let declaration = declared(&id);
-            components.insert(id, declaration);
-        }
-    }
-    for (id, declaration) in outlets(node, desired) {
-        components.insert(id, declaration);
-    }
-    for (id, spec) in node.running().ending() {
-        let app = desired.app(&id.app);
-        if app.and_then(|app| app.components.get(&id.name)) == Some(&spec) {
-            let declaration = declared(&id);
-            components.insert(id, declaration);
-        }
-    }
-    // What still runs as it was declared before.
-    for id in node.running().ids() {
-        components.entry(id).or_default();
-    }
-    let mut artifacts = node.artifacts().list();
-    artifacts.sort();
-    // Each was tried, or found to be what failed before, by this very table.
-    let failing = node.running().statuses().into_iter().filter_map(|(id, status)| match status {
-        Status::Failed(why) => {
-            let why = why.chars().take(MAX_WHY).collect();
-            let declaration = declared(&id);
-            Some((id, Failure { declaration, why }))
-        }
-        Status::Starting | Status::Running => None,
-    });
-    let away = node.brokers().away().into_iter().chain(node.backend_health().away());
-    let away = away.map(|(id, why)| {
-        let declaration = declared(&id);
-        (id, Failure { declaration, why: why.chars().take(MAX_WHY).collect() })
-    });
-    Runs { components, artifacts, failing: failing.chain(away).collect() }
-}
-
-/// Where messages can leave from this node: the brokers that it is connected to.
-fn outlets(node: &Node, desired: &DesiredState) -> Vec<(ComponentId, Declaration)> {
-    let mut all = Vec::new();
-    for app in desired.apps() {
-        for (name, outlet) in app.outlets() {
-            let id = |name| ComponentId::new(app.name.clone(), name);
-            if node.brokers().is_connected(&id(outlet.provider.clone())) {
-                let id = id(name);
-                let declaration = desired.declaration(&id).unwrap_or_default();
-                all.push((id, declaration));
-            }
-        }
-    }
-    all
 }
 
 async fn start(
