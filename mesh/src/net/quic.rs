@@ -1,7 +1,7 @@
 //! libp2p's QUIC, as a transport of our own over quinn (docs/decisions/0002).
 //!
 //! On the wire it is what `libp2p-quic` speaks. That crate decides on the cipher, the size of datagrams and the buffers of
-//! its sockets, and lets nobody have a say.
+//! its sockets, and has no settings for them.
 
 mod connection;
 mod listener;

@@ -47,7 +47,7 @@ pub struct Object {
     pub size: u64,
     /// When it was written, in seconds since the Unix epoch.
     pub created: u64,
-    /// Another one whenever it is replaced: nobody reads half of one object and half of the next.
+    /// Changes whenever the object is replaced, as an ETag does: a reader never gets parts of two objects.
     pub version: String,
 }
 
@@ -59,7 +59,7 @@ pub trait Containers: Send + Sync {
     /// Makes a container, unless it is there.
     fn create(&self, container: &str) -> Result<(), String>;
 
-    /// When a container was made, in seconds since the Unix epoch, or 0 where nobody knows; `None` if there is none.
+    /// When a container was made, in seconds since the Unix epoch, or 0 if the provider does not know; `None` if there is none.
     fn created(&self, container: &str) -> Result<Option<u64>, String>;
 
     /// Deletes a container with all that is in it. That it is not there is no error.
@@ -88,7 +88,7 @@ pub trait Containers: Send + Sync {
     /// An object that is not there is no error.
     fn delete(&self, container: &str, object: &str) -> Result<(), String>;
 
-    /// Begins to write an object. Nobody sees anything of it before it is finished.
+    /// Begins to write an object. Readers see nothing of it before it is finished.
     fn upload(&self, container: &str, object: &str) -> Result<Self::Upload, String>;
 
     /// Whether they can be used now; why not, for an operator. Asked every few seconds, and to be answered at once.

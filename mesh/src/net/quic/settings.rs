@@ -1,4 +1,4 @@
-//! What quinn is told about endpoints and connections.
+//! quinn's endpoint and transport configuration.
 
 use std::io;
 use std::net::SocketAddr;

@@ -18,7 +18,7 @@ use super::settings::Settings;
 use super::socket;
 use crate::net::config::Timing;
 
-/// TLS wants a name for whoever is dialled, and nobody looks at it. This is libp2p's.
+/// The TLS server name (SNI), as libp2p sends it. Neither peer checks it.
 const SERVER_NAME: &str = "l";
 
 /// The QUIC endpoints of a node.

@@ -20,7 +20,7 @@ pub struct Records {
 }
 
 impl Records {
-    /// Others in the place of these, of which nobody can tell what has changed.
+    /// A full snapshot in the place of this one. Its change log is empty, so readers read all records again.
     pub(super) fn replaced(
         &self,
         by_key: BTreeMap<RecordKey, Arc<Record>>,

@@ -126,7 +126,7 @@ class Containers:
         raise NotImplementedError
 
     def created(self, container: str):
-        """When it was made, in whole seconds since the Unix epoch (0 where nobody knows); None if it is not there."""
+        """When it was made, in whole seconds since the Unix epoch (0 if that is unknown); None if it is not there."""
         raise NotImplementedError
 
     def remove(self, container: str) -> None:
@@ -150,7 +150,7 @@ class Containers:
         raise NotImplementedError
 
     def upload(self, container: str, name: str):
-        """What has `append(bytes)`, and then `finish()` or `cancel()`. Nobody sees the object before it is finished."""
+        """What has `append(bytes)`, and then `finish()` or `cancel()`. Readers see the object once it is finished."""
         raise NotImplementedError
 
     def health(self) -> None:

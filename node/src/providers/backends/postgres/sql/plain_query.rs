@@ -77,7 +77,7 @@ fn ends_harmlessly(before_bracket: &str) -> bool {
     match word {
         // Behind a name in quotes, which may have its escapes explained in other quotes.
         "" => !rest.ends_with(['"', '\'']),
-        // With a schema, it is somebody else's function.
+        // With a schema, it may be a user-defined function.
         _ => {
             !rest.trim_end().ends_with('.')
                 && HARMLESS.iter().any(|harmless| word.eq_ignore_ascii_case(harmless))
