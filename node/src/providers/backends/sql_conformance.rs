@@ -95,6 +95,7 @@ fn statements() -> Vec<(SqlStatement, Result<SqlReply, SqlErrorKind>)> {
             query("UPDATE goods SET price = 3.5 WHERE id = 2 RETURNING price", &[]),
             rows("price", &[&[Real(3.5)]]),
         ),
+        (execute("UPDATE goods SET price = price + 1", &[]), changed(2)),
         (execute("UPDATE goods SET price = 3", &[]), changed(2)),
         (query("SELECT price FROM goods WHERE id = 2", &[]), rows("price", &[&[Real(3.0)]])),
         (query("SELECT count(*) AS many FROM goods", &[]), rows("many", &[&[Integer(2)]])),
@@ -122,6 +123,18 @@ fn statements() -> Vec<(SqlStatement, Result<SqlReply, SqlErrorKind>)> {
         (query("SELECT id FROM goods WHERE price < 0", &[]), rows("", &[])),
         (execute("DELETE FROM goods", &[]), changed(2)),
     ]
+}
+
+/// Not asked of processes: the SQLite 3.40 of Debian's Python returns an integer here.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(super) async fn returning_gives_a_whole_real_as_a_real(databases: &dyn Databases) {
+    let run = async |statement| databases.run(DEFAULT, statement).await.unwrap();
+    run(execute("CREATE TABLE prices (id integer PRIMARY KEY, price double precision)", &[])).await;
+    run(execute("INSERT INTO prices (id) VALUES (2)", &[])).await;
+    let found = run(query("UPDATE prices SET price = 3 WHERE id = 2 RETURNING price", &[])).await;
+    let SqlReply::Rows(found) = found else { panic!("a query has rows") };
+    assert_eq!(found.rows, [[Real(3.0)]]);
+    run(execute("DROP TABLE prices", &[])).await;
 }
 
 /// How many rows `goods` has.
@@ -193,6 +206,7 @@ async fn sqlite_answers_as_every_sql_database_does() {
     let folder = tempfile::tempdir().unwrap();
     let databases = databases(&sqlite::KIND, folder.path(), &Settings::new());
     conforms(&*databases, "`sqlite`").await;
+    returning_gives_a_whole_real_as_a_real(&*databases).await;
     let refused = databases.run("../default", query("SELECT 1", &[])).await.unwrap_err();
     assert_eq!(refused.kind, Refused);
 }

@@ -5,7 +5,9 @@ use wattle_contracts::provider::SqlValue;
 
 use super::*;
 use crate::providers::backends::postgres::server::TestServer;
-use crate::providers::backends::sql_conformance::{conforms, execute, query, text};
+use crate::providers::backends::sql_conformance::{
+    conforms, execute, query, returning_gives_a_whole_real_as_a_real, text,
+};
 
 const DEFAULT: &str = "default";
 
@@ -23,6 +25,7 @@ async fn postgresql_answers_as_every_sql_database_does() {
     let databases = server.databases(&[("connections", "2")]);
     databases.check().await.unwrap();
     conforms(&*databases, "`postgres`").await;
+    returning_gives_a_whole_real_as_a_real(&*databases).await;
     values(&*databases).await;
     prepared_queries(&*server.databases(&[("connections", "1"), (PREPARED, "3")])).await;
     connections(&*databases).await;
