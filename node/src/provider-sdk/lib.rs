@@ -21,18 +21,19 @@
 //! }
 //! ```
 //!
-//! The other contracts have [`serve_databases`], [`serve_containers`] and [`serve_models`].
+//! The other contracts have [`serve_databases`], [`serve_containers`], [`serve_broker`] and [`serve_models`].
 //!
 //! The node speaks the same [`protocol`], which needs no more than JSON and a socket: a program in any language can.
 
 pub mod blobs;
 mod error;
 pub mod inference;
+pub mod messages;
 pub mod protocol;
 mod serve;
 pub mod sql;
 mod store;
 
 pub use error::Error;
-pub use serve::{serve, serve_containers, serve_databases, serve_models};
+pub use serve::{serve, serve_broker, serve_containers, serve_databases, serve_models};
 pub use store::{KeyValue, KeysOfAll, Page};

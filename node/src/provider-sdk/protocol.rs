@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{blobs, inference, sql};
+use crate::{blobs, inference, messages, sql};
 
 /// The version that is described here. A node says the one that it speaks first.
 pub const VERSION: u32 = 1;
@@ -154,6 +154,9 @@ pub enum Request {
     /// Of `wattle:inference`.
     #[serde(untagged)]
     Inference(inference::Request),
+    /// Of `wattle:messaging`.
+    #[serde(untagged)]
+    Messages(messages::Request),
 }
 
 /// An answer. What does not belong to the request is left out.
@@ -200,6 +203,9 @@ pub struct Answer {
     /// What a model has come to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inferred: Option<inference::Inferred>,
+    /// What a broker has brought.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<messages::Received>,
 }
 
 /// A frame with this head, and with `data` as its data.

@@ -8,7 +8,7 @@ use std::thread;
 
 use crate::protocol::{self, Answer, Call, Greeting, Request, Welcome};
 use crate::store::{self, KeyValue};
-use crate::{Error, blobs, inference, sql};
+use crate::{Error, blobs, inference, messages, sql};
 
 /// How many requests are answered at once.
 const THREADS: u32 = 8;
@@ -55,6 +55,13 @@ pub fn serve_models<M: inference::Models>(
     run(|welcome| open(welcome).map(inference::Served))
 }
 
+/// As [`serve`], for `wattle:messaging`.
+pub fn serve_broker<B: messages::Broker>(
+    open: impl FnOnce(&Welcome) -> Result<B, String>,
+) -> io::Result<()> {
+    run(|welcome| open(welcome).map(messages::Served::new))
+}
+
 fn run<S: Service>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Result<()> {
     // The node's socket is in the place of standard input.
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -89,8 +96,8 @@ fn run<S: Service>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Resu
             }
             if call.request == Request::Health {
                 answer(&service, &writer, call, &data)?;
-            } else if matches!(call.request, Request::Sql(_)) {
-                // All other threads may wait for the transaction that this one ends.
+            } else if matches!(call.request, Request::Sql(_) | Request::Messages(_)) {
+                // All other threads may wait for the transaction that this one ends, or the message that it brings.
                 let (service, writer) = (&service, &writer);
                 scope.spawn(move || answer(service, writer, call, &data));
             } else if queue.send((call, data)).is_err() {

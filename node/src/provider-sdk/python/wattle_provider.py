@@ -10,7 +10,7 @@ A key-value store has the methods of `KeyValue`, and its program calls `serve`:
 
     serve(lambda welcome: Memory())
 
-The other contracts have `Databases`, `Containers` and `Models`.
+The other contracts have `Databases`, `Containers`, `Broker` and `Models`.
 
 Python 3.8 or later, and nothing else.
 """
@@ -21,12 +21,13 @@ import socket
 import struct
 import sys
 import threading
+from typing import NamedTuple, Optional
 
 PROTOCOL = 1
 MAX_HEAD = 32 << 20
 MAX_DATA = 16 << 20
 
-# Requests are answered one after the other, but for those to databases. So many may wait in the socket meanwhile.
+# Requests are answered one after the other, but for those to databases and brokers. So many may wait in the socket meanwhile.
 REQUESTS = 16
 
 
@@ -179,6 +180,52 @@ class Models:
         """Raises an error when it can't serve. Asked every few seconds."""
 
 
+class Message(NamedTuple):
+    """A message to a broker, or from it."""
+
+    # With dots between its tokens.
+    subject: str
+    body: bytes
+    # None for a live message. To a broker, its name; from one, the receipt by which it is acknowledged.
+    id: Optional[str] = None
+    # To be given back with the message: by it, a mesh knows what its own bridges have taken out.
+    mark: Optional[str] = None
+
+
+class Broker:
+    """A broker for `wattle:messaging`. Each request has a thread of its own."""
+
+    def publish(self, message: Message) -> None:
+        """Returns when a durable message is kept.
+
+        An `Error` of the kind `bad-subject`, `not-allowed` or `too-large` is about this message; after any other, the
+        node tries again for as long as it takes.
+        """
+        raise NotImplementedError
+
+    def subscribe(self, name: str, subjects: list) -> "Subscription":
+        """`name` is the same on all nodes and after each restart: subscriptions of one name share their messages, and
+        the next one gets what the last has not acknowledged. The node passes over what fits none of `subjects`."""
+        raise NotImplementedError
+
+    def health(self) -> None:
+        """Raises an error when it can't serve. Asked every few seconds."""
+
+
+class Subscription:
+    """Messages for one node. Some are acknowledged while the next is waited for."""
+
+    def receive(self, wait: float) -> Optional[Message]:
+        """The next message; None if there is none for so many seconds. After an error, the node subscribes again."""
+        raise NotImplementedError
+
+    def acknowledge(self, receipt: str) -> None:
+        """The message with this `id` is on the node's disk."""
+
+    def close(self) -> None:
+        """The node asks for no more."""
+
+
 def serve(open_store, connection=None):
     """Serves the node that has started this program, until that has no more requests.
 
@@ -213,7 +260,7 @@ def serve(open_store, connection=None):
             for thread in threads:
                 thread.join()
             return answer(*request)
-        if isinstance(store, Databases):
+        if isinstance(store, (Databases, Broker)):
             threads = [thread for thread in threads if thread.is_alive()]
             threads.append(threading.Thread(target=answer, args=request, daemon=True))
             threads[-1].start()
@@ -235,12 +282,14 @@ def _answered(store, perform, head, data):
 
 def _performer(store):
     """What does the requests of its contract."""
-    # Transactions or uploads by their numbers, while no request is about them.
+    # By their numbers: uploads, subscriptions, and transactions while no request is about them.
     begun = {}
     if isinstance(store, Databases):
         return lambda head, data: (_perform_sql(store, begun, head), [])
     if isinstance(store, Containers):
         return lambda head, data: _perform_blobs(store, begun, head, data)
+    if isinstance(store, Broker):
+        return lambda head, data: _perform_messages(store, begun, head, data)
     if isinstance(store, Models):
         return lambda head, data: ({"inferred": _infer(store, head)}, [])
     return lambda head, data: _perform(store, head, data)
@@ -315,6 +364,26 @@ def _perform_blobs(containers, begun, head, data):
     elif what == "cancel-upload":
         if number in begun:
             begun.pop(number).cancel()
+    else:
+        raise _unknown(what)
+    return {}, []
+
+
+def _perform_messages(broker, begun, head, data):
+    what, number = head["do"], head.get("subscription")
+    if what == "publish":
+        broker.publish(Message(head["subject"], data, head.get("message_id"), head.get("mark")))
+    elif what == "subscribe":
+        begun[number] = broker.subscribe(head["name"], head["subjects"])
+    elif what == "receive":
+        message = begun[number].receive(head["wait"] / 1000)
+        if message is not None:
+            return {"message": {"subject": message.subject, "mark": message.mark, "receipt": message.id}}, [message.body]
+    elif what == "acknowledge":
+        begun[number].acknowledge(head["receipt"])
+    elif what == "unsubscribe":
+        if number in begun:
+            begun.pop(number).close()
     else:
         raise _unknown(what)
     return {}, []

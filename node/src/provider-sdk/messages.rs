@@ -1,0 +1,191 @@
+//! A provider of `wattle:messaging`: what it is asked, and what it does.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Error;
+use crate::protocol::{self, Answer};
+use crate::serve::{Answered, Service, unknown};
+
+/// What to do with a broker. The node numbers subscriptions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "do", rename_all = "kebab-case")]
+#[expect(missing_docs, reason = "the fields are the arguments of the methods that are named")]
+pub enum Request {
+    /// [`Broker::publish`]. The body is the data.
+    Publish { subject: String, message_id: Option<String>, mark: Option<String> },
+    /// [`Broker::subscribe`].
+    Subscribe { subscription: u64, name: String, subjects: Vec<String> },
+    /// [`Subscription::receive`], for so many milliseconds. Answered with a `message` and its body as data, or with nothing.
+    Receive { subscription: u64, wait: u64 },
+    /// [`Subscription::acknowledge`].
+    Acknowledge { subscription: u64, receipt: String },
+    /// The subscription is dropped. One that is not there is no error.
+    Unsubscribe { subscription: u64 },
+}
+
+/// A message for the broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Outgoing<'a> {
+    /// What it is about, with dots between its tokens.
+    pub subject: &'a str,
+    /// What it says.
+    pub body: &'a [u8],
+    /// Names a durable message, which may come more than once; none for a live one.
+    pub id: Option<&'a str>,
+    /// To be given back with the message: by it, a mesh knows what its own bridges have taken out.
+    pub mark: Option<&'a str>,
+}
+
+/// A message of the broker, without its body.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Received {
+    /// What it is about, with dots between its tokens.
+    pub subject: String,
+    /// What it was published with.
+    #[serde(default)]
+    pub mark: Option<String>,
+    /// By which a durable message is acknowledged, in words of the provider's own; none for a live one.
+    #[serde(default)]
+    pub receipt: Option<String>,
+}
+
+/// A broker of messages. It is asked from several threads.
+pub trait Broker: Send + Sync {
+    /// What [`Broker::subscribe`] gives.
+    type Subscription: Subscription;
+
+    /// Takes a message, and returns when a durable one is kept. An error of the kind `bad-subject`, `not-allowed` or
+    /// `too-large` is about this message; after any other, the node tries again for as long as it takes.
+    fn publish(&self, message: Outgoing<'_>) -> Result<(), Error>;
+
+    /// Begins to receive. `name` is the same on all nodes and after each restart: subscriptions of one name share their
+    /// messages, and the next one gets what the last has not acknowledged. The node passes over what fits none of
+    /// `subjects`.
+    fn subscribe(&self, name: &str, subjects: &[String]) -> Result<Self::Subscription, Error>;
+
+    /// Whether it can be used now; why not, for an operator. Asked every few seconds, and to be answered at once.
+    fn health(&self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// Messages for one node. Some are acknowledged while the next is waited for.
+pub trait Subscription: Send + Sync {
+    /// The next message with its body; none if there is none for so long. After an error, the node subscribes again.
+    fn receive(&self, wait: Duration) -> Result<Option<(Received, Vec<u8>)>, Error>;
+
+    /// The message of this receipt is on the node's disk.
+    fn acknowledge(&self, receipt: &str) -> Result<(), Error>;
+}
+
+pub(crate) struct Served<B: Broker> {
+    broker: B,
+    subscriptions: Mutex<HashMap<u64, Arc<B::Subscription>>>,
+}
+
+impl<B: Broker> Served<B> {
+    pub(crate) fn new(broker: B) -> Self {
+        Self { broker, subscriptions: Mutex::default() }
+    }
+
+    fn all(&self) -> MutexGuard<'_, HashMap<u64, Arc<B::Subscription>>> {
+        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn one(&self, number: u64) -> Result<Arc<B::Subscription>, Error> {
+        self.all().get(&number).cloned().ok_or_else(|| "the subscription is over".to_owned().into())
+    }
+}
+
+impl<B: Broker> Service for Served<B> {
+    fn perform(&self, request: protocol::Request, body: &[u8]) -> Result<Answered, Error> {
+        let protocol::Request::Messages(request) = request else { return Err(unknown()) };
+        match request {
+            Request::Publish { subject, message_id, mark } => {
+                let (id, mark) = (message_id.as_deref(), mark.as_deref());
+                self.broker.publish(Outgoing { subject: &subject, body, id, mark })?;
+            }
+            Request::Subscribe { subscription, name, subjects } => {
+                let begun = Arc::new(self.broker.subscribe(&name, &subjects)?);
+                self.all().insert(subscription, begun);
+            }
+            Request::Receive { subscription, wait } => {
+                let next = self.one(subscription)?.receive(Duration::from_millis(wait))?;
+                let (message, body) = next.unzip();
+                return Ok((Answer { message, ..Answer::default() }, vec![body]));
+            }
+            Request::Acknowledge { subscription, receipt } => {
+                self.one(subscription)?.acknowledge(&receipt)?;
+            }
+            Request::Unsubscribe { subscription } => {
+                // Not under the lock: it may wait for the broker.
+                let ended = self.all().remove(&subscription);
+                drop(ended);
+            }
+        }
+        Ok(Answered::default())
+    }
+
+    fn health(&self) -> Result<(), String> {
+        self.broker.health()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serve::tests::ask;
+
+    type Kept = (Received, Vec<u8>);
+
+    /// Gives its first message until that is acknowledged.
+    #[derive(Clone, Default)]
+    struct Queue(Arc<Mutex<Vec<Kept>>>);
+
+    impl Broker for Queue {
+        type Subscription = Self;
+
+        fn publish(&self, message: Outgoing<'_>) -> Result<(), Error> {
+            let (mark, receipt) = (message.mark.map(Into::into), message.id.map(Into::into));
+            let head = Received { subject: message.subject.into(), mark, receipt };
+            self.0.lock().unwrap().push((head, message.body.into()));
+            Ok(())
+        }
+
+        fn subscribe(&self, _: &str, _: &[String]) -> Result<Self, Error> {
+            Ok(self.clone())
+        }
+    }
+
+    impl Subscription for Queue {
+        fn receive(&self, _: Duration) -> Result<Option<(Received, Vec<u8>)>, Error> {
+            Ok(self.0.lock().unwrap().first().cloned())
+        }
+
+        fn acknowledge(&self, receipt: &str) -> Result<(), Error> {
+            self.0.lock().unwrap().retain(|(head, _)| head.receipt.as_deref() != Some(receipt));
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_message_comes_until_it_is_acknowledged_and_none_after_its_subscription() {
+        let served = Served::new(Queue::default());
+        let done = |fields, data: &[u8]| assert_eq!(ask(&served, fields, data).0, r#"{"id":1}"#);
+        let receive = r#""do":"receive","subscription":4,"wait":0"#;
+        done(r#""do":"subscribe","subscription":4,"name":"n","subjects":["a.>"]"#, b"");
+        done(r#""do":"publish","subject":"a.b","message_id":"x/1","mark":"m""#, b"\0body");
+        let message = r#"{"id":1,"message":{"subject":"a.b","mark":"m","receipt":"x/1"}}"#;
+        assert_eq!(ask(&served, receive, b""), (message.into(), b"\0body".into()));
+        done(r#""do":"acknowledge","subscription":4,"receipt":"x/1""#, b"");
+        done(receive, b"");
+        for _ in 0..2 {
+            done(r#""do":"unsubscribe","subscription":4"#, b"");
+        }
+        assert!(ask(&served, receive, b"").0.contains("the subscription is over"));
+    }
+}
