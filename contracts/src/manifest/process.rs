@@ -33,10 +33,13 @@ pub enum ProcessContract {
     Blobs,
     /// `wattle:inference`.
     Inference,
+    /// `wattle:messaging`.
+    Messaging,
 }
 
 impl ProcessContract {
-    const ALL: [Self; 4] = [Self::KeyValue, Self::Sql, Self::Blobs, Self::Inference];
+    const ALL: [Self; 5] =
+        [Self::KeyValue, Self::Sql, Self::Blobs, Self::Inference, Self::Messaging];
 
     /// As a manifest names it.
     pub fn name(self) -> &'static str {
@@ -45,6 +48,7 @@ impl ProcessContract {
             Self::Sql => "wattle:sql",
             Self::Blobs => "wasi:blobstore",
             Self::Inference => "wattle:inference",
+            Self::Messaging => "wattle:messaging",
         }
     }
 
@@ -152,9 +156,9 @@ mod tests {
                 "`time`: expected a time",
             ),
             (
-                "contract = \"wattle:messaging\"\nprocess = \"a\"".into(),
+                "contract = \"wasi:http/outgoing-handler\"\nprocess = \"a\"".into(),
                 "4:11",
-                "not `wattle:messaging`",
+                "not `wasi:http/outgoing-handler`",
             ),
         ] {
             let error = parse(&rest).unwrap_err();

@@ -116,10 +116,6 @@ pub(crate) enum Service {
     /// Of `wattle:sql`.
     Sql(Arc<dyn Databases>),
     /// Of `wattle:messaging`.
-    #[cfg_attr(
-        not(any(feature = "amqp", feature = "mqtt", feature = "nats")),
-        expect(dead_code, reason = "this build has no back end for brokers")
-    )]
     Messaging(Arc<dyn Broker>),
 }
 

@@ -1,10 +1,5 @@
 //! Brokers of messages outside of the mesh, whatever protocol they speak.
 
-#![cfg_attr(
-    not(any(feature = "amqp", feature = "mqtt", feature = "nats")),
-    expect(dead_code, reason = "this build has no back end for brokers")
-)]
-
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -14,6 +9,7 @@ use wattle_contracts::id::{Subject, SubjectPattern};
 use wattle_contracts::message::MessageId;
 
 /// The header or property by which a mesh knows again what its own bridges have brought to a broker.
+#[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
 pub(crate) const MARK: &str = "Wattle-Mesh";
 
 /// How many messages of a broker may wait to be taken in. Of those that it wants to have acknowledged, it must be asked

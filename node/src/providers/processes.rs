@@ -2,6 +2,7 @@
 //! running until nobody declares them, or the node stops.
 
 mod backoff;
+mod broker;
 mod client;
 mod connection;
 mod containers;
@@ -108,6 +109,7 @@ impl Processes {
             ProcessContract::Sql => Service::Sql(client),
             ProcessContract::Blobs => Service::Blobs(Arc::new(ProcessContainers(client))),
             ProcessContract::Inference => Service::Inference(client),
+            ProcessContract::Messaging => Service::Messaging(client),
         }
     }
 

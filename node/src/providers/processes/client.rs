@@ -100,7 +100,7 @@ impl Client {
         succeeded(asked.map_err(|_| late(self.time))??)
     }
 
-    /// Begins a transaction or an upload. Both requests are made of its number.
+    /// Begins a transaction, an upload or a subscription. Both requests are made of its number.
     pub(super) async fn begin(
         &self,
         begin: impl FnOnce(u64) -> Request,
@@ -113,6 +113,11 @@ impl Client {
         let mut session = Session { connection, number, time: self.time, give_up, last: None };
         session.ask(begin(number), Vec::new()).await?;
         Ok(session)
+    }
+
+    /// How long one request may take.
+    pub(super) fn time(&self) -> Duration {
+        self.time
     }
 
     /// Whether it can serve; why not, for an operator.
@@ -132,6 +137,11 @@ pub(super) struct Session {
 }
 
 impl Session {
+    /// For what is asked of its process beside its requests.
+    pub(super) fn connection(&self) -> Arc<Connection> {
+        Arc::clone(&self.connection)
+    }
+
     /// It does not wait behind other requests, which may be waiting for it.
     pub(super) async fn ask(
         &mut self,
