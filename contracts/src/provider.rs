@@ -4,10 +4,12 @@
 //! Each is the payload of a call with [`crate::call::Encoding::Message`].
 
 mod blob;
+mod publish;
 mod sql;
 mod store_access;
 
 pub use blob::{BlobOperation, BlobReply, BlobRequest, ObjectId, ObjectInfo};
+pub use publish::{PublishError, PublishReply, PublishRequest};
 pub use sql::{
     SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlRows, SqlStatement, SqlValue,
 };

@@ -10,6 +10,9 @@ pub(crate) mod brokers;
 mod call_executor;
 mod call_stats;
 mod commands;
+mod component_databases;
+mod component_producer;
+mod component_providers;
 mod component_store;
 mod grants;
 mod host_services;
@@ -43,6 +46,8 @@ mod traced_store;
 pub(crate) use backend_health::check_backends;
 pub(crate) use call_stats::{CallStats, ComponentCalls, LastFailure};
 pub(crate) use commands::{COMMAND, CommandLine, CommandStart, MAX_STDIN, RUN};
+#[cfg(test)]
+pub(crate) use component_databases::ComponentDatabases;
 pub(crate) use host_services::NodeHostServices;
 pub(crate) use inbound_calls::{NodeService, STORE_TRANSFER};
 pub(crate) use node::{MAX_INSTANCES, MAX_INSTANCES_PER_COMPONENT, Node, NodeSettings};

@@ -1,5 +1,6 @@
 //! A component with an identity, a configuration and limits, ready to be called.
 
+mod blobs;
 mod command;
 mod exports;
 mod http;
@@ -7,7 +8,10 @@ mod instances;
 mod key_value;
 mod latency;
 mod messages;
+mod producer;
+mod session;
 mod shared;
+mod sql;
 mod stats;
 mod timers;
 
@@ -29,6 +33,7 @@ use self::http::{Handler, SpinRoutes};
 use self::instances::{Instances, Seat};
 pub use self::latency::LatencyHistogram;
 pub(crate) use self::shared::Shared;
+pub use self::sql::ComponentTransaction;
 pub use self::stats::{CallStats, FailedCall, Measures};
 use crate::bind::{self, BindError, Import};
 use crate::component::Component;

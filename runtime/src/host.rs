@@ -1,16 +1,16 @@
 //! The interfaces that this host implements itself, and how each gets into a linker.
 
-mod blobstore;
+pub(crate) mod blobstore;
 mod clock;
 mod config;
 mod filesystem;
 mod http;
 mod keyvalue;
 mod logging;
-mod messaging;
+pub(crate) mod messaging;
 mod pipe;
 mod secrets;
-mod sql;
+pub(crate) mod sql;
 mod stdio;
 #[cfg(feature = "wasi-0-3")]
 mod wasi_3;

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::message::MessageId;
+pub use wattle_contracts::provider::PublishError;
 use wattle_contracts::provider::{
     BlobRequest, KeyValueOperation, KeyValueReply, SqlError, SqlErrorKind,
 };
@@ -292,27 +293,6 @@ pub struct TimerFiring {
     pub planned: u64,
     /// How often this node has called the component for it, this time included.
     pub attempt: u32,
-}
-
-/// Why a message was not published; the component sees the `wattle:messaging/types.error` of the
-/// same name. With the reason in words.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum PublishError {
-    /// What it was to be about is no subject.
-    #[error("{0}")]
-    BadSubject(String),
-    /// A rule refuses it.
-    #[error("{0}")]
-    NotAllowed(String),
-    /// It is too large.
-    #[error("{0}")]
-    TooLarge(String),
-    /// Too much waits already.
-    #[error("{0}")]
-    Full(String),
-    /// Anything else.
-    #[error("{0}")]
-    Other(String),
 }
 
 /// How loud a log line is: the levels of `wasi:logging`.

@@ -25,7 +25,8 @@ mod trap;
 pub mod value;
 
 pub use actor::{
-    Actor, ActorConfig, CallStats, Command, CommandEvent, FailedCall, LatencyHistogram, Measures,
+    Actor, ActorConfig, CallStats, Command, CommandEvent, ComponentTransaction, FailedCall,
+    LatencyHistogram, Measures,
 };
 pub use adapters::{Adapter, instead_of};
 pub use bind::BindError;

@@ -276,7 +276,9 @@ impl Names<'_> {
 
     fn options(&self, raw: &RawLink, to: &LocalName) -> Result<LinkOptions, ManifestError> {
         let (idempotent, hedge_millis) = self.repeats(raw, to)?;
-        let in_place = ProviderKind::in_whose_place(&parsed(self.at, &raw.contract)?);
+        let contract = parsed(self.at, &raw.contract)?;
+        let publishing = raw.subjects.as_ref().and_then(|_| ProviderKind::with_subjects(&contract));
+        let in_place = ProviderKind::in_whose_place(&contract).or(publishing);
         let kind = self.providers.get(to).copied().or(in_place.as_ref());
         let weight = raw.weight.as_ref().map(|weight| *weight.get_ref());
         let options = LinkOptions {

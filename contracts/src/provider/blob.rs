@@ -87,7 +87,7 @@ pub enum BlobReply {
     /// About an object.
     Object(ObjectInfo),
     /// Some objects of a container, and where the next page begins, in words of the back end's own; `None` after the
-    /// last.
+    /// last. A component has no pages: its names are the body of the reply, a line each.
     Objects(Vec<String>, Option<String>),
     /// So many bytes of an object follow.
     Data(u64),
@@ -144,6 +144,11 @@ impl BlobRequest {
                 check_object(&to.object)
             }
         }
+    }
+
+    /// Whether an object can have this name.
+    pub fn check_object(name: &str) -> Result<(), String> {
+        check_object(name)
     }
 
     /// The containers that it is about.

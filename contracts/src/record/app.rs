@@ -171,8 +171,15 @@ impl ProviderKind {
     /// The kind of provider in whose place a component serves `contract`, where that is one of resources: links to it
     /// grant what links to such a provider do.
     pub fn in_whose_place(contract: &ContractId) -> Option<Self> {
-        let is_store = (contract.namespace(), contract.package()) == ("wasi", "keyvalue");
-        is_store.then_some(Self::KeyValue)
+        let package = format!("{}:{}", contract.namespace(), contract.package());
+        Self::embedded(&package).filter(|_| [KEY_VALUE, BLOBS, SQL].contains(&package.as_str()))
+    }
+
+    /// The same for a link that names subjects: it is one for publishing. Any other link of `wattle:messaging` may be
+    /// one for a handler, which is called as any component is.
+    pub fn with_subjects(contract: &ContractId) -> Option<Self> {
+        let package = format!("{}:{}", contract.namespace(), contract.package());
+        Self::embedded(&package).filter(Self::is_messaging)
     }
 
     /// Whether it provides `wasi:keyvalue`.

@@ -1,25 +1,22 @@
 //! Key-value stores that are components: `wasi:keyvalue` of one component, linked to another one that exports it.
-//!
-//! What goes between two nodes is the same as for a provider, and the node that runs the component makes calls of it
-//! ([`wattle_runtime::Actor::key_value`]). A node that knows only providers refuses it as a call that no link grants.
 
 use std::future::ready;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
+use wattle_contracts::call::{CallError, CallRoute, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 use wattle_contracts::wire;
 use wattle_mesh::net::{BodyStream, Reply};
 use wattle_runtime::{Actor, CallContext, KeyValue, KeyValueError};
 
+use super::component_providers::nested;
 use super::grants::AuthorizedCall;
-use super::inbound_calls::{LARGE_REQUESTS, context_of};
+use super::inbound_calls::LARGE_REQUESTS;
 use super::linked_store;
 use super::node::Node;
-use super::node_selection::not_running;
 use crate::providers::keyvalue::{granted, in_parts, whole};
 
 /// A component as the store of another one.
@@ -46,12 +43,8 @@ impl ComponentStore {
         let (source, target) = (&self.source, &self.target);
         let linked = node.authorize_store_egress(&desired, source, target, &request)?;
         let link = linked.ok_or_else(|| node.deny_store_egress(source, target, &request))?;
-        let here = node.running().actor(target).filter(|_| node.answers(&desired, link));
-        let reply = match here {
-            Some(actor) => {
-                let depth = context.depth.saturating_add(1);
-                actor.key_value(CallContext { depth, ..context.clone() }, request).await?
-            }
+        let reply = match node.linked_here(&desired, link) {
+            Some(actor) => actor.key_value(nested(context), request).await?,
             None => {
                 let (header, payload) = linked_store::call(&node, target, context, &request)?;
                 let reply = node.ask_who_reaches(link, header, payload).await?;
@@ -78,57 +71,27 @@ impl KeyValue for ComponentStore {
 }
 
 impl Node {
-    /// Answers an operation of another node's component on the store that a component of this node is.
+    /// Answers an operation that has come for the store that a component of this node is.
     pub(super) async fn serve_component_store(
         &self,
         authorized: &AuthorizedCall,
-        header: CallHeader,
-        payload: Bytes,
-        body: Option<BodyStream>,
+        (actor, context): (Arc<Actor>, CallContext),
+        (route, payload, body): (&CallRoute, Bytes, Option<BodyStream>),
     ) -> Result<Reply, CallError> {
-        let (context, target) = (context_of(&header), header.route.target.clone());
+        let unreadable = |error| internal(&route.target, &error);
         // Each holds up to one value of the largest size, or as much of smaller ones.
         let _place = match body.is_some() {
             true => Some(LARGE_REQUESTS.acquire().await),
             false => None,
         };
-        let request = request(&target, payload, body).await?;
-        let link = self.authorize_store_ingress(authorized, &header.route, &request)?;
-        let actor = self.running().actor(&target).ok_or_else(|| {
-            CallError::new(ErrorKind::Unreachable, not_running(&target, self.id()))
-        })?;
-        let call = async move { actor.key_value(context, request).await };
-        let answer = self.call_executor().run(&target, call).await?;
-        reply(&target, &granted(answer, &link.options.grant))
+        let request = wire::decode_large(&whole(payload, body).await?).map_err(unreadable)?;
+        let link = self.authorize_store_ingress(authorized, route, &request)?;
+        let answer = granted(actor.key_value(context, request).await?, &link.options.grant);
+        let (payload, body) = in_parts(wire::encode(&answer).map_err(unreadable)?);
+        Ok(Reply { payload, body })
     }
 }
 
-/// Answers an operation whose caller is on this node, too, as the component has come here while the call was retried.
-pub(super) async fn serve_own(
-    actor: Arc<Actor>,
-    context: CallContext,
-    payload: Bytes,
-    body: Option<BodyStream>,
-) -> Result<Reply, CallError> {
-    let request = request(actor.id(), payload, body).await?;
-    reply(actor.id(), &actor.key_value(context, request).await?)
-}
-
-async fn request(
-    store: &ComponentId,
-    payload: Bytes,
-    body: Option<BodyStream>,
-) -> Result<KeyValueRequest, CallError> {
-    let payload = whole(payload, body).await?;
-    wire::decode_large(&payload).map_err(|error| internal(store, &error))
-}
-
-fn reply(store: &ComponentId, answer: &KeyValueReply) -> Result<Reply, CallError> {
-    let answer = wire::encode(answer).map_err(|error| internal(store, &error))?;
-    let (payload, body) = in_parts(answer);
-    Ok(Reply { payload, body })
-}
-
-fn internal(store: &ComponentId, error: &wire::WireError) -> CallError {
+pub(super) fn internal(store: &ComponentId, error: &wire::WireError) -> CallError {
     CallError::new(ErrorKind::Internal, format!("`{store}`: {error}"))
 }

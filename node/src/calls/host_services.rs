@@ -1,6 +1,6 @@
 //! What this node's components reach beyond themselves, bound while they run.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -26,7 +26,7 @@ use super::node::Node;
 use super::{spans, traced_store};
 use crate::apps::{DesiredState, Target};
 use crate::providers::http_client::{self, NoResponse};
-use crate::providers::http_message::{self, OUTGOING};
+use crate::providers::http_message;
 use crate::providers::keyvalue;
 use crate::providers::{outgoing, sql};
 use crate::telemetry::{end_span, trace_context};
@@ -34,6 +34,10 @@ use crate::telemetry::{end_span, trace_context};
 /// Another node has so much longer for a request than the component that makes it: were it late itself, that would be its
 /// fault, and not that of a silent host.
 const REMOTE_GRACE_TIME: Duration = Duration::from_secs(1);
+
+/// The contract of requests that components make.
+static OUTGOING_HANDLER: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "http", "outgoing-handler"));
 
 /// The way out of every component on this node. Holds the node weakly: the node holds the
 /// components.
@@ -98,10 +102,6 @@ impl NodeHostServices {
             database: name.to_owned(),
         })
     }
-}
-
-fn parsed(contract: &str) -> Result<ContractId, CallError> {
-    contract.parse().map_err(|error| CallError::new(ErrorKind::Internal, format!("{error}")))
 }
 
 impl HostServices for NodeHostServices {
@@ -192,7 +192,7 @@ impl HostServices for NodeHostServices {
             let node = self.node().map_err(|error| PublishError::Other(error.to_string()))?;
             let (context, span) = node.span_of_part(&context, || spans::publish(&subject));
             let publication = Publication { subject, body, durable, trace: context.trace };
-            let published = node.publish_for(source, publication).await;
+            let published = node.publish_for(&context, source, publication).await;
             end_span(span, &published);
             published
         })
@@ -240,7 +240,7 @@ impl Node {
         timeouts: HttpTimeouts,
     ) -> Result<Response<HttpBody>, HttpOutError> {
         let desired = self.desired();
-        let contract = parsed(OUTGOING)?;
+        let contract = OUTGOING_HANDLER.clone();
         let import =
             self.import(&desired, source, &contract).map_err(|error| match error.kind {
                 ErrorKind::NotLinked => HttpOutError::Denied,

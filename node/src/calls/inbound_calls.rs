@@ -15,7 +15,7 @@ use wattle_mesh::net::{ArtifactSource, BodyStream, Mesh, Reply, Service};
 use wattle_runtime::{Actor, CallContext};
 
 use super::commands::{self, command_here};
-use super::component_store;
+use super::component_providers::{Provided, Server};
 use super::grants::AuthorizedCall;
 use super::node::Node;
 use super::node_selection::not_running;
@@ -122,8 +122,13 @@ impl Node {
             Target::Provider(spec) => {
                 Box::pin(self.serve_provider(&authorized, spec, header, payload, body)).await
             }
-            Target::Component(_) if keyvalue::is_store_call(&header.route) => {
-                Box::pin(self.serve_component_store(&authorized, header, payload, body)).await
+            Target::Component(_) if let Some(provided) = Provided::by(&header.route) => {
+                let (node, target) = (Arc::clone(self), header.route.target.clone());
+                let authorized = authorized.clone();
+                let call = Box::pin(async move {
+                    node.serve_as_provider(provided, &authorized, header, (payload, body)).await
+                });
+                self.call_executor().run(&target, call).await
             }
             Target::Component(_) => {
                 self.authorize_ingress(&authorized, &header.route, payload.len())?;
@@ -141,15 +146,7 @@ impl Node {
         payload: Bytes,
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
-        let target = &header.route.target;
-        let actor = match self.running().actor(target) {
-            Some(actor) => Some(actor),
-            // In a box: it is rare.
-            None => Box::pin(self.wake_here(target, Instant::now() + header.time_left)).await,
-        };
-        let actor = actor.ok_or_else(|| {
-            CallError::new(ErrorKind::Unreachable, not_running(target, self.id()))
-        })?;
+        let actor = self.awake(&header).await?;
         let CallRoute { encoding, contract, function, .. } = &*header.route;
         match encoding {
             Encoding::Values => {
@@ -160,7 +157,18 @@ impl Node {
         }
     }
 
-    /// The same for a call that does not bring values: of an operator, to a store, or over HTTP.
+    /// The component that a call is for, woken if it sleeps.
+    pub(super) async fn awake(&self, header: &CallHeader) -> Result<Arc<Actor>, CallError> {
+        let target = &header.route.target;
+        let actor = match self.running().actor(target) {
+            Some(actor) => Some(actor),
+            // In a box: it is rare.
+            None => Box::pin(self.wake_here(target, Instant::now() + header.time_left)).await,
+        };
+        actor.ok_or_else(|| CallError::new(ErrorKind::Unreachable, not_running(target, self.id())))
+    }
+
+    /// As [`Node::serve_component`], for a call that does not bring values: of an operator, to a provider, or over HTTP.
     async fn serve_otherwise(
         &self,
         actor: Arc<Actor>,
@@ -184,9 +192,13 @@ impl Node {
                 }
                 wave_here(&actor, context, contract, function, arguments).await.map(Reply::new)
             }
-            _ if keyvalue::is_store_call(&header.route) => {
+            // Its caller is on this node, too: the component has come here while the call was retried.
+            _ if let Some(provided) = Provided::by(&header.route) => {
+                let mut header = header.clone();
+                let authorized = self.admit(self.id(), &mut header).await?;
                 // In a box, as above.
-                Box::pin(component_store::serve_own(actor, context, payload, body)).await
+                Box::pin(self.serve_as_provider(provided, &authorized, header, (payload, body)))
+                    .await
             }
             _ => {
                 let (request, answer) = http_message::request_in(&payload, body)?;
@@ -221,10 +233,12 @@ impl Node {
         let unreachable = |message| Err(CallError::new(ErrorKind::Unreachable, message));
         match &spec.kind {
             kind if kind.is_sql() => {
-                self.serve_databases(authorized, spec, header, payload, body).await
+                let server = Server::Backend(self.served_backend(provider, spec)?);
+                self.serve_databases(authorized, server, header, payload, body).await
             }
             kind if kind.is_blob_store() => {
-                self.serve_containers(authorized, spec, header, payload, body).await
+                let server = Server::Backend(self.served_backend(provider, spec)?);
+                self.serve_containers(authorized, server, header, payload, body).await
             }
             kind if kind.is_inference() => {
                 self.serve_models(authorized, spec, &header, &payload).await

@@ -1,5 +1,5 @@
 //! `wasi:blobstore` for components: each operation goes to the node that is the home of the containers, or to one that
-//! reaches them where they are outside of the mesh.
+//! reaches them where they are outside of the mesh or a component.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{BlobOperation as Op, BlobReply, BlobRequest, ObjectId};
-use wattle_contracts::record::{AccessRequest, ProviderKind};
+use wattle_contracts::record::{AccessRequest, ProviderKind, ProviderSpec};
 use wattle_contracts::wire;
 use wattle_mesh::core::links::Target as Link;
 use wattle_mesh::net::{BodyStream, Reply};
 use wattle_runtime::{BlobAnswer, BlobData, CallContext, MovingDeadline};
 
+use super::component_providers::{Server, nested};
 use super::contract;
 use super::grants::EgressCall;
 use super::node::Node;
@@ -57,20 +58,24 @@ impl Node {
         };
         let data = data.map(|data| limited(data, &link.options.grant));
         let provider = &link.to;
-        let Target::Provider(spec) = desired.target(provider)? else {
-            return Err(no_provider(provider));
-        };
-        let ProviderKind::Backend(backend) = &spec.kind else { return Err(no_provider(provider)) };
-        let home = spec.node.map(|home| self.mesh().map_or(home, |mesh| mesh.present(home)));
-        let is_here = match home {
-            Some(home) => {
-                self.check_home(link, home)?;
-                home == self.id()
+        let (home, here) = match desired.target(provider)? {
+            Target::Provider(ProviderSpec {
+                kind: ProviderKind::Backend(backend), node, ..
+            }) => {
+                let home = node.map(|home| self.mesh().map_or(home, |mesh| mesh.present(home)));
+                home.map(|home| self.check_home(link, home)).transpose()?;
+                let is_here =
+                    home.map_or_else(|| self.reaches(&desired, link), |home| home == self.id());
+                (home, is_here.then_some(Server::Backend(backend)))
             }
-            None => self.reaches(&desired, link),
+            Target::Provider(_) => return Err(no_provider(provider)),
+            Target::Component(_) => {
+                let actor = self.linked_here(&desired, link);
+                (None, actor.map(|actor| Server::Component(actor, nested(context))))
+            }
         };
-        if is_here {
-            return Ok(self.use_containers(provider, backend, request, data).await);
+        if let Some(server) = here {
+            return self.use_containers(provider, server, request, data).await;
         }
         let internal = |error: wire::WireError| {
             CallError::new(ErrorKind::Internal, format!("`{provider}`: {error}"))

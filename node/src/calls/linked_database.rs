@@ -1,5 +1,5 @@
 //! `wattle:sql` for components: each operation goes to the node that is the home of the databases, or to one that reaches
-//! them where they are outside of the mesh. A transaction stays on the node that has begun it.
+//! them where they are outside of the mesh or a component. A transaction stays on the node that has begun it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -14,12 +14,14 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest, SqlStatement,
 };
-use wattle_contracts::record::{AccessRequest, ProviderKind};
+use wattle_contracts::record::{AccessRequest, ProviderKind, ProviderSpec};
 use wattle_contracts::wire;
 use wattle_runtime::{CallContext, SqlDatabase, SqlTransaction};
 
+use super::component_providers::{Server, nested};
 use super::grants::EgressCall;
 use super::node::Node;
+use super::node_selection::not_running;
 use super::spans;
 use crate::apps::Target;
 use crate::providers::keyvalue::{in_parts, whole};
@@ -105,22 +107,30 @@ impl LinkedDatabase {
                 node.authorize_egress(&leaving, provider, links, request.size() as u64)?
             }
         };
-        let spec = match desired.target(provider)? {
-            Target::Provider(spec) => spec,
-            Target::Component(_) => return Err(no_provider(provider)),
+        let (home, server, is_reached) = match desired.target(provider)? {
+            Target::Provider(spec @ ProviderSpec { kind: ProviderKind::Backend(backend), .. }) => {
+                (spec.node, Some(Server::Backend(backend)), node.reaches(&desired, link))
+            }
+            Target::Provider(_) => return Err(no_provider(provider)),
+            Target::Component(_) => {
+                let actor = node.running().actor(provider);
+                let is_reached = actor.is_some() && node.answers(&desired, link);
+                (None, actor.map(|actor| Server::Component(actor, nested(context))), is_reached)
+            }
         };
-        let ProviderKind::Backend(backend) = &spec.kind else { return Err(no_provider(provider)) };
-        let home = at.or(spec.node);
-        let home = home.map(|home| node.mesh().map_or(home, |mesh| mesh.present(home)));
+        let home = at.or(home).map(|home| node.mesh().map_or(home, |mesh| mesh.present(home)));
         let place = match home {
             Some(home) if home == node.id() => Place::Here,
             Some(home) => Place::On(home),
-            None if node.reaches(&desired, link) => Place::Here,
+            None if is_reached => Place::Here,
             None => Place::Anywhere,
         };
         if let Place::Here = place {
-            let (caller, until) = ((node.id(), &self.source), context.deadline);
-            return Ok(node.ask_databases(caller, (provider, backend), request, until).await);
+            let gone = || CallError::new(ErrorKind::Unreachable, not_running(provider, node.id()));
+            let (caller, server) = ((node.id(), &self.source), server.ok_or_else(gone)?);
+            return Ok(node
+                .ask_databases(caller, (provider, server), request, context.deadline)
+                .await);
         }
         let internal = |error: wire::WireError| {
             CallError::new(ErrorKind::Internal, format!("`{provider}`: {error}"))

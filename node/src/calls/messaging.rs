@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Subject};
 use wattle_contracts::message::MessageId;
+use wattle_contracts::provider::PublishRequest;
 use wattle_contracts::record::{AccessRequest, Denial, ProviderKind, Rule};
 use wattle_mesh::core::outbox::MessageOrigin;
 use wattle_mesh::net::{Message, MessageHandler, PublishError as Refused};
@@ -21,7 +22,7 @@ use crate::apps::Target;
 use crate::telemetry::end_span;
 
 /// The contract that a publisher imports.
-static PRODUCER: LazyLock<ContractId> =
+pub(super) static PRODUCER: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wattle", "messaging", "producer"));
 /// The contract that a subscriber exports.
 pub(crate) const HANDLER: &str = "wattle:messaging/incoming-handler";
@@ -42,6 +43,7 @@ impl Node {
     /// Publishes for a component, which may do so only along a link.
     pub(crate) async fn publish_for(
         &self,
+        context: &CallContext,
         source: &ComponentId,
         publication: Publication,
     ) -> Result<Option<MessageId>, PublishError> {
@@ -56,11 +58,13 @@ impl Node {
             Ok(Target::Provider(spec)) => Some(&spec.kind),
             Ok(Target::Component(_)) | Err(_) => None,
         };
+        let is_component =
+            |to: &ComponentId| matches!(desired.target(to), Ok(Target::Component(_)));
         let lets = |provider: &ComponentId| match kind(provider) {
             Some(ProviderKind::Messaging { subjects }) => {
                 subjects.iter().any(|pattern| pattern.matches(&subject))
             }
-            other => other.is_some_and(ProviderKind::is_broker),
+            other => other.is_some_and(ProviderKind::is_broker) || is_component(provider),
         };
         let targets: Vec<_> = import.targets().iter().filter(|link| lets(&link.to)).collect();
         let function = if publication.durable { "publish-durable" } else { "publish" };
@@ -79,20 +83,24 @@ impl Node {
             let target = import.targets().first().map_or(source, |link| &link.to);
             return Err(not_allowed(self.deny_egress(&leaving, target, &denial)));
         };
-        let is_broker =
-            |provider: &ComponentId| kind(provider).is_some_and(ProviderKind::is_broker);
-        let origin = match is_broker(&chosen.to) {
-            true => MessageOrigin::Component(chosen.to.clone()),
-            false => MessageOrigin::Mesh,
-        };
-        let leads_there = |to: &ComponentId| match &origin {
-            MessageOrigin::Component(broker) => to == broker,
-            _ => !is_broker(to),
-        };
+        let is_mesh = |to: &ComponentId| matches!(kind(to), Some(ProviderKind::Messaging { .. }));
+        let leads_there =
+            |to: &ComponentId| *to == chosen.to || (is_mesh(to) && is_mesh(&chosen.to));
         let links = targets.iter().filter(|link| leads_there(&link.to));
         let links = links.map(|link| (import.contract(), *link));
         let bytes = publication.body.len() as u64;
-        self.authorize_egress(&leaving, &chosen.to, links, bytes).map_err(not_allowed)?;
+        let link =
+            self.authorize_egress(&leaving, &chosen.to, links, bytes).map_err(not_allowed)?;
+        let origin = match &chosen.to {
+            to if is_mesh(to) => MessageOrigin::Mesh,
+            to if is_component(to) => {
+                let Publication { body, durable, .. } = publication;
+                let request = PublishRequest { subject, body, durable };
+                // In a box: each message's future would have room for it.
+                return Box::pin(self.publish_by_component(context, link, request)).await;
+            }
+            broker => MessageOrigin::Component(broker.clone()),
+        };
         self.publish(&origin, &subject, publication).await
     }
 

@@ -4,11 +4,12 @@ use bytes::Bytes;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{BlobReply, BlobRequest};
-use wattle_contracts::record::{AccessRequest, Backend, Denial, ProviderSpec, Rule};
+use wattle_contracts::record::{AccessRequest, Denial, Rule};
 use wattle_contracts::wire;
 use wattle_mesh::net::{BodyStream, Reply};
 use wattle_runtime::{BlobAnswer, BlobData};
 
+use super::component_providers::Server;
 use super::grants::AuthorizedCall;
 use super::node::Node;
 use crate::providers::backends::Service;
@@ -19,30 +20,33 @@ impl Node {
     pub(super) async fn use_containers(
         &self,
         provider: &ComponentId,
-        backend: &Backend,
+        server: Server<'_>,
         request: BlobRequest,
         data: Option<BlobData>,
-    ) -> BlobAnswer {
+    ) -> Result<BlobAnswer, CallError> {
+        let backend = match server {
+            Server::Backend(backend) => backend,
+            Server::Component(actor, context) => return actor.blobs(context, request, data).await,
+        };
         let done = match self.open_backend(provider, backend).await {
             Ok(Service::Blobs(containers)) => handle(&*containers, request, data).await,
             Ok(_) => Err(format!("`{provider}` is no blob store")),
             Err(why) => Err(why),
         };
-        done.unwrap_or_else(|why| BlobReply::Failed(why).into())
+        Ok(done.unwrap_or_else(|why| BlobReply::Failed(why).into()))
     }
 
     /// Answers an operation that has come from another node.
     pub(super) async fn serve_containers(
         &self,
         authorized: &AuthorizedCall,
-        spec: &ProviderSpec,
+        server: Server<'_>,
         header: CallHeader,
         payload: Bytes,
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         let route = &header.route;
         let provider = &route.target;
-        let backend = self.served_backend(provider, spec)?;
         let request: BlobRequest = wire::decode(&payload).map_err(|error| {
             let message = format!(
                 "this node can't read what `{provider}` is asked; a later version may have sent it: {error}"
@@ -65,7 +69,7 @@ impl Node {
                     self.authorize_request_ingress(authorized, route, &asked, 0)?
                 };
                 let data = body.map(|body| limited(data_of(body), &link.options.grant));
-                self.use_containers(provider, backend, request, data).await
+                self.use_containers(provider, server, request, data).await?
             }
             Err(why) => BlobReply::Failed(why).into(),
         };

@@ -1,5 +1,6 @@
 //! `wattle:sql` on the node that serves a provider: the home of its databases, or one that reaches them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,15 +11,17 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest,
 };
-use wattle_contracts::record::{AccessRequest, Backend, Denial, ProviderSpec, Rule};
+use wattle_contracts::record::{AccessRequest, Denial, Rule};
 use wattle_contracts::wire;
 use wattle_mesh::net::{BodyStream, Reply};
 
+use super::component_databases::ComponentDatabases;
+use super::component_providers::Server;
 use super::grants::AuthorizedCall;
 use super::node::Node;
 use crate::providers::backends::Service;
 use crate::providers::keyvalue::{in_parts, whole};
-use crate::providers::sql::{CONTRACT, Owner};
+use crate::providers::sql::{CONTRACT, Databases, Owner};
 
 /// How long a transaction may be open: others wait for what it has changed.
 const MAX_TRANSACTION_TIME: Duration = Duration::from_secs(30);
@@ -32,7 +35,7 @@ impl Node {
     pub(super) async fn ask_databases(
         &self,
         (node, component): (NodeId, &ComponentId),
-        (provider, backend): (&ComponentId, &Backend),
+        (provider, server): (&ComponentId, Server<'_>),
         request: SqlRequest,
         until: Instant,
     ) -> SqlReply {
@@ -44,14 +47,7 @@ impl Node {
             database: database.clone(),
         };
         let done = async {
-            let databases = match self.open_backend(provider, backend).await {
-                Ok(Service::Sql(databases)) => databases,
-                Ok(_) => {
-                    let why = format!("`{provider}` has no SQL databases");
-                    return Err(SqlError::new(SqlErrorKind::Other, why));
-                }
-                Err(why) => return Err(SqlError::new(SqlErrorKind::Unavailable, why)),
-            };
+            let databases = self.open_databases(provider, server).await?;
             let transactions = self.transactions();
             match operation {
                 Op::Run(statement) => databases.run(&database, statement).await,
@@ -75,18 +71,38 @@ impl Node {
         timeout_at(until, done).await.unwrap_or_else(|_| late()).unwrap_or_else(SqlReply::Failed)
     }
 
+    async fn open_databases(
+        &self,
+        provider: &ComponentId,
+        server: Server<'_>,
+    ) -> Result<Arc<dyn Databases>, SqlError> {
+        let opened = match server {
+            Server::Backend(backend) => self.open_backend(provider, backend).await,
+            Server::Component(actor, context) => {
+                return Ok(Arc::new(ComponentDatabases { actor, context }));
+            }
+        };
+        match opened {
+            Ok(Service::Sql(databases)) => Ok(databases),
+            Ok(_) => {
+                let why = format!("`{provider}` has no SQL databases");
+                Err(SqlError::new(SqlErrorKind::Other, why))
+            }
+            Err(why) => Err(SqlError::new(SqlErrorKind::Unavailable, why)),
+        }
+    }
+
     /// Answers an operation that has come from another node.
     pub(super) async fn serve_databases(
         &self,
         authorized: &AuthorizedCall,
-        spec: &ProviderSpec,
+        server: Server<'_>,
         header: CallHeader,
         payload: Bytes,
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         let (route, until) = (&header.route, Instant::now() + header.time_left);
         let provider = &route.target;
-        let backend = self.served_backend(provider, spec)?;
         // By another name of it, a wider link would be found than the one for these calls.
         if route.contract != *CONTRACT {
             let what = format!("`{provider}` serves `{}`, and is called by that name", *CONTRACT);
@@ -121,7 +137,7 @@ impl Node {
                     return Err(CallError::new(ErrorKind::NotAllowed, message));
                 };
                 let caller = (authorized.origin, component);
-                self.ask_databases(caller, (provider, backend), request, until).await
+                self.ask_databases(caller, (provider, server), request, until).await
             }
             Err(error) => SqlReply::Failed(error),
         };

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use wattle_contracts::call::{CallError, CallRoute, Encoding};
+use wattle_contracts::call::CallError;
 use wattle_contracts::id::ContractId;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::Grant;
@@ -44,11 +44,6 @@ pub(crate) fn in_parts(message: impl Into<Bytes>) -> (Bytes, Option<BodyStream>)
         true => (Bytes::new(), Some(BodyStream::from_bytes(message))),
         false => (message, None),
     }
-}
-
-/// Whether a call brings a [`KeyValueRequest`], to a provider or to a component in the place of one.
-pub(crate) fn is_store_call(route: &CallRoute) -> bool {
-    route.encoding == Encoding::Message && route.contract == *CONTRACT
 }
 
 /// What of a reply its caller may see: of the keys of a bucket, those that it is granted.

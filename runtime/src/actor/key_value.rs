@@ -4,22 +4,23 @@
 //! that answers it, and closed there: instances stay as short-lived as those of other calls, any node that runs the
 //! component can answer the next request, and nothing is lost with a node.
 
-use wasmtime::Store;
-use wasmtime::component::{
-    ComponentExportIndex, ComponentNamedList, ComponentType, Instance, Lift, Lower, ResourceAny,
-};
-use wattle_contracts::call::{CallError, ErrorKind};
+use std::sync::{Arc, LazyLock};
+
+use wasmtime::component::{ComponentNamedList, ComponentType, Lift, Lower, ResourceAny};
+use wattle_contracts::call::CallError;
 use wattle_contracts::id::ContractId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 
-use super::{Actor, Export};
+use super::Actor;
+use super::session::Session;
 use crate::host_services::CallContext;
-use crate::state::State;
 
-/// The interfaces, in the version whose semantics requests have.
-const STORE: &str = "wasi:keyvalue/store@0.2.0-draft";
-const ATOMICS: &str = "wasi:keyvalue/atomics@0.2.0-draft";
-const BATCH: &str = "wasi:keyvalue/batch@0.2.0-draft";
+static STORE: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "store"));
+static ATOMICS: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "atomics"));
+static BATCH: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "batch"));
 
 /// `store.error`.
 #[derive(ComponentType, Lift)]
@@ -54,78 +55,54 @@ impl From<Error> for KeyValueReply {
 impl Actor {
     /// Does what `request` says with the store that the component exports.
     pub async fn key_value(
-        &self,
+        self: &Arc<Self>,
         context: CallContext,
         request: KeyValueRequest,
     ) -> Result<KeyValueReply, CallError> {
         if let Err(why) = request.check() {
             return Ok(KeyValueReply::Failed(why));
         }
-        if context.depth > CallContext::MAX_DEPTH {
-            let (id, most) = (self.id(), CallContext::MAX_DEPTH);
-            let message = format!(
-                "{id} would be one of more than {most} components of this node that call each other; do their links go \
-                 round in circles?"
-            );
-            return Err(CallError::new(ErrorKind::NotAllowed, message));
-        }
         let KeyValueRequest { bucket, operation } = request;
-        let (contract, function) = exported(&operation);
-        let open = self.store_function(STORE, "open")?;
-        let function = self.store_function(contract, function)?;
-        let _in_flight = self.shared.enter()?;
-        let mut seat = self.instances.seat(&self.shared, context)?;
-        let deadline = seat.store.data().deadline();
-        let called = self.in_time(deadline, async {
-            let instance = seat.instance(self.instances.pre()).await?;
-            let mut opening = Guest { store: &mut seat.store, instance, function: open.index };
-            let opened: Result<ResourceAny, Error> = opening.call((bucket,)).await?;
-            let bucket = match opened {
-                Ok(bucket) => bucket,
-                Err(error) => return Ok(KeyValueReply::from(error)),
-            };
-            let guest = Guest { store: &mut seat.store, instance, function: function.index };
-            let reply = guest.operate(bucket, operation).await?;
-            bucket.resource_drop_async(&mut seat.store).await?;
-            Ok::<_, wasmtime::Error>(reply)
-        });
-        let called = called.await;
-        self.outcome(seat, function, called).map(KeyValueReply::within_bounds)
-    }
-
-    fn store_function(&self, contract: &str, function: &str) -> Result<&Export, CallError> {
-        let contract: ContractId = contract
-            .parse()
-            .map_err(|error| CallError::new(ErrorKind::Internal, format!("{error}")))?;
-        self.export(Some(&contract), function)
+        let mut session = Session::begin(self, context)?;
+        let opened: Result<ResourceAny, Error> = session.call((&STORE, "open"), (bucket,)).await?;
+        let reply = match opened {
+            Ok(bucket) => {
+                let guest = Guest { session: &mut session, function: exported(&operation) };
+                let reply = guest.operate(bucket, operation).await?;
+                session.release(bucket).await?;
+                reply
+            }
+            Err(error) => error.into(),
+        };
+        session.end();
+        Ok(reply.within_bounds())
     }
 }
 
 /// The interface and the function of an operation, as a component exports it.
-fn exported(operation: &Op) -> (&'static str, &'static str) {
+fn exported(operation: &Op) -> (&'static ContractId, &'static str) {
     match operation {
-        Op::Open => (STORE, "open"),
-        Op::Get(_) => (STORE, "[method]bucket.get"),
-        Op::Set(..) => (STORE, "[method]bucket.set"),
-        Op::Delete(_) => (STORE, "[method]bucket.delete"),
-        Op::Exists(_) => (STORE, "[method]bucket.exists"),
-        Op::ListKeys(_) => (STORE, "[method]bucket.list-keys"),
-        Op::Increment(..) => (ATOMICS, "increment"),
-        Op::GetMany(_) => (BATCH, "get-many"),
-        Op::SetMany(_) => (BATCH, "set-many"),
-        Op::DeleteMany(_) => (BATCH, "delete-many"),
+        Op::Open => (&STORE, "open"),
+        Op::Get(_) => (&STORE, "[method]bucket.get"),
+        Op::Set(..) => (&STORE, "[method]bucket.set"),
+        Op::Delete(_) => (&STORE, "[method]bucket.delete"),
+        Op::Exists(_) => (&STORE, "[method]bucket.exists"),
+        Op::ListKeys(_) => (&STORE, "[method]bucket.list-keys"),
+        Op::Increment(..) => (&ATOMICS, "increment"),
+        Op::GetMany(_) => (&BATCH, "get-many"),
+        Op::SetMany(_) => (&BATCH, "set-many"),
+        Op::DeleteMany(_) => (&BATCH, "delete-many"),
     }
 }
 
 /// One function of an instance.
 struct Guest<'s> {
-    store: &'s mut Store<State>,
-    instance: Instance,
-    function: ComponentExportIndex,
+    session: &'s mut Session,
+    function: (&'static ContractId, &'static str),
 }
 
 /// What a function answers, which may fail as the contract says.
-type Answer<T> = wasmtime::Result<Result<T, Error>>;
+type Answer<T> = Result<Result<T, Error>, CallError>;
 
 impl Guest<'_> {
     async fn call<P, R>(&mut self, arguments: P) -> Answer<R>
@@ -133,11 +110,7 @@ impl Guest<'_> {
         P: ComponentNamedList + Lower + Send + Sync + 'static,
         R: ComponentType + Lift + Send + Sync + 'static,
     {
-        let function = self
-            .instance
-            .get_typed_func::<P, (Result<R, Error>,)>(&mut *self.store, self.function)?;
-        let (answer,) = function.call_async(&mut *self.store, arguments).await?;
-        Ok(answer)
+        self.session.call(self.function, arguments).await
     }
 
     /// Does what `operation` says with an open bucket.
@@ -145,7 +118,7 @@ impl Guest<'_> {
         mut self,
         bucket: ResourceAny,
         operation: Op,
-    ) -> wasmtime::Result<KeyValueReply> {
+    ) -> Result<KeyValueReply, CallError> {
         let done = |()| KeyValueReply::Done;
         let answer = match operation {
             Op::Open => Ok(KeyValueReply::Done),

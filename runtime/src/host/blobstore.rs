@@ -8,8 +8,9 @@ mod values;
 use std::sync::Arc;
 
 use wasmtime::component::{HasData, Linker, Resource};
-use wattle_contracts::provider::{BlobOperation as Op, BlobReply, BlobRequest, ObjectId};
+use wattle_contracts::provider::{self, BlobOperation as Op, BlobReply, BlobRequest};
 
+pub(crate) use self::wasi::blobstore::types::{ContainerMetadata, ObjectId, ObjectMetadata};
 use self::wasi::blobstore::{blobstore, container, types};
 use crate::host_services::BlobAnswer;
 use crate::state::State;
@@ -116,7 +117,7 @@ fn exists(reply: BlobReply) -> Option<bool> {
     }
 }
 
-impl From<types::ObjectId> for ObjectId {
+impl From<types::ObjectId> for provider::ObjectId {
     fn from(id: types::ObjectId) -> Self {
         Self { container: id.container, object: id.object }
     }

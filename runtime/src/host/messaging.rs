@@ -4,6 +4,7 @@ use wasmtime::component::{HasData, Linker};
 
 use self::wattle::messaging::producer;
 use self::wattle::messaging::types;
+pub(crate) use self::wattle::messaging::types::{Error, MessageId};
 use crate::host_services::PublishError;
 use crate::state::State;
 
@@ -37,6 +38,18 @@ impl From<PublishError> for types::Error {
             PublishError::TooLarge(why) => Self::TooLarge(why),
             PublishError::Full(why) => Self::Full(why),
             PublishError::Other(why) => Self::Other(why),
+        }
+    }
+}
+
+impl From<Error> for PublishError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::BadSubject(why) => Self::BadSubject(why),
+            Error::NotAllowed(why) => Self::NotAllowed(why),
+            Error::TooLarge(why) => Self::TooLarge(why),
+            Error::Full(why) => Self::Full(why),
+            Error::Other(why) => Self::Other(why),
         }
     }
 }

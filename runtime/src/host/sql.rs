@@ -7,7 +7,8 @@ use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement, SqlValue,
 };
 
-use self::wattle::sql::database::{self, Answer, Value};
+use self::wattle::sql::database;
+pub(crate) use self::wattle::sql::database::{Answer, Error, Value};
 use crate::host_services::{SqlDatabase, SqlTransaction};
 use crate::state::State;
 
@@ -59,6 +60,22 @@ impl From<SqlError> for database::Error {
             SqlErrorKind::Refused => Self::Refused(why),
             SqlErrorKind::RolledBack => Self::RolledBack(why),
             SqlErrorKind::Other => Self::Other(why),
+        }
+    }
+}
+
+impl From<Error> for SqlError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Constraint(why) => Self::new(SqlErrorKind::Constraint, why),
+            Error::Syntax(why) => Self::new(SqlErrorKind::Syntax, why),
+            Error::NoSuchTable(why) => Self::new(SqlErrorKind::NoSuchTable, why),
+            Error::Busy(why) => Self::new(SqlErrorKind::Busy, why),
+            Error::TooLarge(why) => Self::new(SqlErrorKind::TooLarge, why),
+            Error::Unavailable(why) => Self::new(SqlErrorKind::Unavailable, why),
+            Error::Refused(why) => Self::new(SqlErrorKind::Refused, why),
+            Error::RolledBack(why) => Self::new(SqlErrorKind::RolledBack, why),
+            Error::Other(why) => Self::new(SqlErrorKind::Other, why),
         }
     }
 }

@@ -11,7 +11,7 @@ pub type BlobData = BoxStream<'static, Result<Bytes, String>>;
 pub struct BlobAnswer {
     /// In words of the contract.
     pub reply: BlobReply,
-    /// What follows [`BlobReply::Data`].
+    /// What follows [`BlobReply::Data`]; or more names behind [`BlobReply::Objects`], a line each.
     pub data: Option<BlobData>,
 }
 

@@ -20,12 +20,12 @@ use wattle_mesh::core::{placement, routing};
 
 use super::{End, Granted};
 use crate::apps::{DesiredState, Target};
+use crate::calls::component_providers::Provided;
 use crate::calls::import_route::is;
 use crate::calls::node::Node;
 use crate::calls::node_selection::homes;
 use crate::calls::questions::is_question;
 use crate::providers::http_message::INCOMING;
-use crate::providers::keyvalue;
 
 /// How long a new link, or the news of what runs where, may take from the node that goes by it to
 /// this one.
@@ -360,12 +360,12 @@ impl DesiredState {
     fn granted(&self, caller: &ComponentId, route: &CallRoute) -> Result<Vec<Granted<'_>>, Denial> {
         let mut links: Vec<_> =
             self.links_between(caller, &route.contract, &route.target).collect();
-        let is_store = keyvalue::is_store_call(route);
+        let is_provided = Provided::by(route).is_some();
         let fits = match (self.target(&route.target), route.encoding) {
             (Ok(Target::Component(_)), Encoding::Values)
             | (Ok(Target::Provider(_)), Encoding::Message) => true,
             (Ok(Target::Component(_)), Encoding::Message) => {
-                is_incoming(&route.contract) || is_store
+                is_incoming(&route.contract) || is_provided
             }
             _ => false,
         };
@@ -374,7 +374,7 @@ impl DesiredState {
             return Err(Denial::new(Rule::Contract, what));
         }
         // What is asked of a provider, or of a component in its place, is in the call's payload.
-        if !is_store && matches!(self.target(&route.target), Ok(Target::Component(_))) {
+        if !is_provided && matches!(self.target(&route.target), Ok(Target::Component(_))) {
             let mut denial = None;
             links.retain(|(_, link)| {
                 let granted =

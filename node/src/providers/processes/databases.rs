@@ -1,7 +1,9 @@
 //! SQL databases that a process is: statements as its protocol has them.
 
 use futures::future::BoxFuture;
-use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
+use wattle_contracts::provider::{
+    SqlError, SqlErrorKind, SqlReply, SqlRows, SqlStatement, SqlValue,
+};
 use wattle_provider::protocol::{Answer, Request};
 use wattle_provider::sql::{Request as Sql, Rows, Statement, Value};
 
@@ -97,15 +99,9 @@ fn reply(answer: Answer, returns_rows: bool) -> Result<SqlReply, SqlError> {
     if !returns_rows {
         return Ok(SqlReply::Changed(answer.number.ok_or(Failure::Misfit)?));
     }
-    let Rows { columns, mut types, values } = answer.rows.ok_or(Failure::Misfit)?;
-    if values.iter().any(|row| row.len() != columns.len()) {
-        return Err(Failure::Misfit.into());
-    }
-    types.resize(columns.len(), String::new());
-    let mut found = sql::Answer::default();
-    found.describe(columns.into_iter().zip(types));
-    values.into_iter().try_for_each(|row| found.push(row.into_iter().map(column).collect()))?;
-    Ok(found.into())
+    let Rows { columns, types, values } = answer.rows.ok_or(Failure::Misfit)?;
+    let rows = values.into_iter().map(|row| row.into_iter().map(column).collect()).collect();
+    sql::Answer::checked(SqlRows { columns, types, rows })
 }
 
 fn column(value: Value) -> SqlValue {

@@ -11,6 +11,20 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
+    /// What a component or a process has found, if that is an answer.
+    pub(crate) fn checked(found: SqlRows) -> Result<SqlReply, SqlError> {
+        let SqlRows { columns, mut types, rows } = found;
+        if rows.iter().any(|row| row.len() != columns.len()) {
+            let why = "a row of the provider's answer has not one value for each column";
+            return Err(SqlError::new(SqlErrorKind::Other, why));
+        }
+        types.resize(columns.len(), String::new());
+        let mut answer = Self::default();
+        answer.describe(columns.into_iter().zip(types));
+        rows.into_iter().try_for_each(|row| answer.push(row))?;
+        Ok(answer.into())
+    }
+
     /// Says what the columns are: the name of each, and its type as the database calls it.
     pub(crate) fn describe(&mut self, columns: impl Iterator<Item = (String, String)>) {
         (self.rows.columns, self.rows.types) = columns.unzip();

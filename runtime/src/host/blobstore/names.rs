@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::vec::IntoIter;
 
+use futures::StreamExt as _;
 use wasmtime::component::Resource;
-use wattle_contracts::provider::{BlobOperation as Op, BlobReply};
+use wattle_contracts::provider::{BlobOperation as Op, BlobReply, BlobRequest};
 
-use super::Outcome;
 use super::wasi::blobstore::container::HostStreamObjectNames;
+use super::{Outcome, TOO_MANY, no_fit};
+use crate::host_services::{BlobAnswer, BlobData};
 use crate::state::State;
 
 /// Where a component is in the list of a container's objects.
@@ -23,7 +25,37 @@ enum Next {
     First,
     /// The page that begins there.
     From(String),
+    /// A component sends all names at once, as fast as they are read.
+    Lines(Lines),
+    /// They have broken off, for this reason.
+    Broken(String),
     Nothing,
+}
+
+struct Lines {
+    data: BlobData,
+    /// The beginning of a name whose end has not come yet.
+    begun: Vec<u8>,
+    _place: Arc<()>,
+}
+
+impl Lines {
+    /// The names that the next part completes; none at the end.
+    async fn next(&mut self) -> Result<Option<Vec<String>>, String> {
+        let Some(part) = self.data.next().await else {
+            return if self.begun.is_empty() { Ok(None) } else { Err(no_fit()) };
+        };
+        self.begun.extend_from_slice(&part?);
+        let end = self.begun.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let rest = self.begun.split_off(end);
+        let whole = String::from_utf8(std::mem::replace(&mut self.begun, rest));
+        match whole {
+            Ok(whole) if self.begun.len() <= BlobRequest::MAX_OBJECT => {
+                Ok(Some(whole.lines().map(str::to_owned).collect()))
+            }
+            _ => Err(no_fit()),
+        }
+    }
 }
 
 impl ObjectNames {
@@ -34,20 +66,32 @@ impl ObjectNames {
     /// Gets the next page with anything in it, if there is one and the last one is used up.
     pub(super) async fn fetch(&mut self, state: &mut State) -> Outcome<()> {
         while self.page.as_slice().is_empty() {
-            let from = match &self.next {
+            let from = match &mut self.next {
                 Next::First => None,
                 Next::From(place) => Some(place.clone()),
+                Next::Lines(lines) => {
+                    match lines.next().await {
+                        Ok(Some(names)) => self.page = names.into_iter(),
+                        Ok(None) => self.next = Next::Nothing,
+                        Err(why) => self.next = Next::Broken(why),
+                    }
+                    continue;
+                }
+                Next::Broken(why) => return Ok(Err(why.clone())),
                 Next::Nothing => break,
             };
-            let page = |reply| match reply {
-                BlobReply::Objects(names, next) => Some((names, next)),
-                _ => None,
-            };
-            match state.ask_blobs_for(&self.container, Op::ListObjects(from), page).await? {
-                Ok((names, next)) => {
+            match state.ask_blobs(&self.container, Op::ListObjects(from)).await? {
+                Ok(BlobAnswer { reply: BlobReply::Objects(names, next), data }) => {
+                    self.next = match data.map(|data| (data, state.under_way())) {
+                        None => next.map_or(Next::Nothing, Next::From),
+                        Some((_, None)) => return Ok(Err(TOO_MANY.into())),
+                        Some((data, Some(place))) => {
+                            Next::Lines(Lines { data, begun: Vec::new(), _place: place })
+                        }
+                    };
                     self.page = names.into_iter();
-                    self.next = next.map_or(Next::Nothing, Next::From);
                 }
+                Ok(_) => return Ok(Err(no_fit())),
                 Err(why) => return Ok(Err(why)),
             }
         }
@@ -111,5 +155,31 @@ impl HostStreamObjectNames for State {
     async fn drop(&mut self, stream: Resource<ObjectNames>) -> wasmtime::Result<()> {
         self.table().delete(stream)?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn names(parts: &[&[u8]]) -> Result<Vec<String>, String> {
+        let parts: Vec<_> = parts.iter().map(|part| Ok(part.to_vec().into())).collect();
+        let data = futures::stream::iter(parts).boxed();
+        let (mut lines, mut all) =
+            (Lines { data, begun: Vec::new(), _place: Arc::default() }, vec![]);
+        while let Some(names) = lines.next().await? {
+            all.extend(names);
+        }
+        Ok(all)
+    }
+
+    #[tokio::test]
+    async fn names_are_whole_wherever_their_body_was_cut() {
+        let body = "a\né b\nc\n".as_bytes();
+        for cut in 0..body.len() {
+            assert_eq!(names(&[&body[..cut], &body[cut..]]).await.unwrap(), ["a", "é b", "c"]);
+        }
+        names(&[b"a\nb"]).await.unwrap_err();
+        names(&[&[b'a'; 961], b"\n"]).await.unwrap_err();
     }
 }

@@ -1,0 +1,84 @@
+//! What comes out of a component after its answer: the bytes of an object, or the names of a container's objects.
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use tokio::sync::mpsc;
+use wasmtime::component::ResourceAny;
+use wattle_contracts::provider::BlobRequest;
+
+use super::streams::Input;
+use super::{CONTAINER, Failure, Guest};
+use crate::host_services::BlobData;
+
+/// How many names are asked for at once.
+const NAMES_AT_ONCE: u64 = 1_000;
+
+pub(super) enum Flow {
+    Whole(Bytes),
+    /// A stream, and how many bytes it still has to give.
+    Bytes(Input, u64),
+    /// A `stream-object-names`. Each name has a line.
+    Names(ResourceAny),
+    Ended,
+}
+
+impl Flow {
+    /// The component goes on beside its reader, on the threads for work, and ends when that is gone.
+    pub(super) fn of(mut self, mut guest: Guest) -> BlobData {
+        let (sender, mut parts) = mpsc::channel(1);
+        let engine = guest.session.actor().component.engine().clone();
+        engine.go_on(async move {
+            let failure = loop {
+                guest.session.put_off();
+                let part = tokio::select! {
+                    part = self.next(&mut guest) => part,
+                    () = sender.closed() => return,
+                };
+                match part {
+                    Ok(Some(part)) if part.is_empty() => {}
+                    Ok(Some(part)) => {
+                        if sender.send(Ok(part)).await.is_err() {
+                            return;
+                        }
+                    }
+                    Ok(None) => return guest.close().await,
+                    Err(Failure::Said(why)) => break why,
+                    Err(Failure::Call(error)) => break error.to_string(),
+                }
+            };
+            drop(guest);
+            _ = sender.send(Err(failure)).await;
+        });
+        stream::poll_fn(move |context| parts.poll_recv(context)).boxed()
+    }
+
+    async fn next(&mut self, guest: &mut Guest) -> Result<Option<Bytes>, Failure> {
+        match std::mem::replace(self, Self::Ended) {
+            Self::Ended | Self::Bytes(_, 0) => Ok(None),
+            Self::Whole(whole) => Ok(Some(whole)),
+            Self::Bytes(mut input, left) => {
+                let part = input.read(guest, left).await?;
+                let left = left.checked_sub(part.len() as u64);
+                let left =
+                    left.ok_or_else(|| guest.says("gives more of the object than it has"))?;
+                *self = Self::Bytes(input, left);
+                Ok(Some(part))
+            }
+            Self::Names(names) => {
+                let read = (&*CONTAINER, "[method]stream-object-names.read-stream-object-names");
+                let (some, is_at_end): (Vec<String>, bool) =
+                    guest.ask(read, (names, NAMES_AT_ONCE)).await?;
+                if some.is_empty() && !is_at_end {
+                    return Err(guest.says("lists no more objects, and has not come to the end"));
+                }
+                if !is_at_end {
+                    *self = Self::Names(names);
+                }
+                some.iter()
+                    .try_for_each(|name| BlobRequest::check_object(name))
+                    .map_err(Failure::Said)?;
+                Ok(Some(some.into_iter().map(|name| name + "\n").collect::<String>().into()))
+            }
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! A component in the place of a provider of messages: it exports `wattle:messaging/producer`.
+
+use std::sync::{Arc, LazyLock};
+
+use wattle_contracts::call::CallError;
+use wattle_contracts::id::ContractId;
+use wattle_contracts::provider::{PublishError, PublishRequest};
+
+use super::Actor;
+use super::session::Session;
+use crate::host::messaging::{Error, MessageId};
+use crate::host_services::CallContext;
+
+static PRODUCER: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wattle", "messaging", "producer"));
+
+impl Actor {
+    /// Has the component publish a message. Of a durable one, gives the publisher and the sequence that it names.
+    pub async fn publish(
+        self: &Arc<Self>,
+        context: CallContext,
+        request: PublishRequest,
+    ) -> Result<Result<Option<(String, u64)>, PublishError>, CallError> {
+        let mut session = Session::begin(self, context)?;
+        let function = (&*PRODUCER, request.function());
+        let arguments = (request.subject.to_string(), request.body);
+        let published = if request.durable {
+            let kept: Result<MessageId, Error> = session.call(function, arguments).await?;
+            kept.map(|id| Some((id.publisher, id.sequence)))
+        } else {
+            let passed: Result<(), Error> = session.call(function, arguments).await?;
+            passed.map(|()| None)
+        };
+        session.end();
+        Ok(published.map_err(Into::into))
+    }
+}

@@ -1,0 +1,134 @@
+//! Several functions in one instance, one after the other: what a component takes that stands in for a provider. The
+//! handles that it gives out count in that instance alone.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+use wasmtime::Store;
+use wasmtime::component::{ComponentNamedList, ComponentType, Instance, Lift, Lower, ResourceAny};
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::ContractId;
+
+use super::Actor;
+use super::instances::Seat;
+use super::shared::InFlight;
+use crate::host_services::CallContext;
+use crate::state::{Call, State};
+use crate::trap;
+
+/// It counts as one call of the component. Dropped before [`Session::end`], its instance is thrown away with all that it
+/// has open.
+pub(super) struct Session {
+    /// None while a step runs, and after one that has failed or was given up.
+    seat: Option<Seat>,
+    actor: Arc<Actor>,
+    context: CallContext,
+    _in_flight: InFlight,
+}
+
+impl Session {
+    pub(super) fn begin(actor: &Arc<Actor>, context: CallContext) -> Result<Self, CallError> {
+        if context.depth > CallContext::MAX_DEPTH {
+            let (id, most) = (actor.id(), CallContext::MAX_DEPTH);
+            let message = format!(
+                "{id} would be one of more than {most} components of this node that call each other; do their links go \
+                 round in circles?"
+            );
+            return Err(CallError::new(ErrorKind::NotAllowed, message));
+        }
+        let in_flight = actor.shared.enter()?;
+        let seat = actor.instances.seat(&actor.shared, context.clone())?;
+        Ok(Self { seat: Some(seat), actor: Arc::clone(actor), context, _in_flight: in_flight })
+    }
+
+    pub(super) fn actor(&self) -> &Arc<Actor> {
+        &self.actor
+    }
+
+    /// What follows has the limits of a new call, until the caller's time is over.
+    pub(super) fn renew(&mut self) {
+        let (shared, now) = (&self.actor.shared, Instant::now());
+        let deadline = self.context.deadline.min(now + shared.limits.time);
+        let context = CallContext { deadline, ..self.context.clone() };
+        if let Some(seat) = &mut self.seat {
+            seat.store.data_mut().begin(Call::new(Arc::clone(shared), context, now));
+        }
+    }
+
+    /// The same where a part of a stream has moved: that may take any time as long as it does.
+    pub(super) fn put_off(&mut self) {
+        self.context.deadline = Instant::now() + self.actor.shared.limits.time;
+        self.renew();
+    }
+
+    /// Calls a function that the component exports.
+    pub(super) async fn call<P, R>(
+        &mut self,
+        (contract, function): (&ContractId, &str),
+        arguments: P,
+    ) -> Result<R, CallError>
+    where
+        P: ComponentNamedList + Lower + Send + Sync + 'static,
+        R: ComponentType + Lift + Send + Sync + 'static,
+    {
+        let actor = Arc::clone(&self.actor);
+        let export = actor.export(Some(contract), function)?;
+        let index = export.index;
+        let called = self.step(&export.name, move |store, instance| {
+            Box::pin(async move {
+                let function = instance.get_typed_func::<P, (R,)>(&mut *store, index)?;
+                Ok(function.call_async(store, arguments).await?.0)
+            })
+        });
+        called.await
+    }
+
+    /// What `work` gives that the component has handed over, unless the call's time is over before.
+    pub(super) async fn limit<T>(&mut self, work: impl Future<Output = T>) -> Result<T, CallError> {
+        let done = self.actor.in_time(self.context.deadline, work).await;
+        done.map_err(|_| self.actor.shared.too_late())
+    }
+
+    /// Drops a handle that the component has given out.
+    pub(super) async fn release(&mut self, handle: ResourceAny) -> Result<(), CallError> {
+        let released = self.step("dropping a resource", move |store, _| {
+            Box::pin(handle.resource_drop_async(store))
+        });
+        released.await
+    }
+
+    /// Does something with the instance, within the call's time. `name` is for the error.
+    pub(super) async fn step<T, W>(&mut self, name: &str, work: W) -> Result<T, CallError>
+    where
+        W: for<'s> FnOnce(&'s mut Store<State>, Instance) -> BoxFuture<'s, wasmtime::Result<T>>,
+    {
+        let actor = &self.actor;
+        let mut seat = self.seat.take().ok_or_else(|| {
+            CallError::new(ErrorKind::Trapped, format!("{} has failed before {name}", actor.id()))
+        })?;
+        let deadline = seat.store.data().deadline();
+        let done = actor.in_time(deadline, async {
+            let instance = seat.instance(actor.instances.pre()).await?;
+            work(&mut seat.store, instance).await
+        });
+        let error = match done.await {
+            Ok(Ok(outcome)) => {
+                self.seat = Some(seat);
+                return Ok(outcome);
+            }
+            Ok(Err(error)) => trap::failure(seat.store.data(), name, &error),
+            Err(_) => actor.shared.too_late(),
+        };
+        actor.count_fuel(&seat);
+        Err(actor.shared.failed(self.context.trace, "wattle", error))
+    }
+
+    /// All its handles are dropped: the instance may serve another call.
+    pub(super) fn end(mut self) {
+        if let Some(seat) = self.seat.take() {
+            self.actor.count_fuel(&seat);
+            self.actor.instances.give_back(seat);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! A component in the place of SQL databases: it exports `wattle:sql/database`.
+//!
+//! A database is opened for each statement by itself, as a bucket is for each request. A transaction keeps its instance.
+
+use std::sync::{Arc, LazyLock};
+
+use wasmtime::component::ResourceAny;
+use wattle_contracts::call::CallError;
+use wattle_contracts::id::ContractId;
+use wattle_contracts::provider::{SqlError, SqlReply, SqlRows, SqlStatement};
+
+use super::Actor;
+use super::session::Session;
+use crate::host::sql::{Answer, Error, Value};
+use crate::host_services::CallContext;
+
+static DATABASE: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wattle", "sql", "database"));
+
+/// The outer error is the component's failure, the inner one what it answers.
+type Outcome<T> = Result<Result<T, SqlError>, CallError>;
+
+/// A transaction that is open in an instance of a component. Dropped, that instance is thrown away.
+pub struct ComponentTransaction {
+    session: Session,
+    connection: ResourceAny,
+    transaction: ResourceAny,
+}
+
+impl Actor {
+    /// Runs a statement by itself in a database that the component exports.
+    pub async fn sql(
+        self: &Arc<Self>,
+        context: CallContext,
+        database: &str,
+        statement: SqlStatement,
+    ) -> Outcome<SqlReply> {
+        let (mut session, connection) = match self.connect(context, database).await? {
+            Ok(open) => open,
+            Err(error) => return Ok(Err(error)),
+        };
+        let functions = ["[method]connection.query", "[method]connection.execute"];
+        let reply = run(&mut session, connection, functions, statement).await?;
+        close(session, connection).await;
+        Ok(reply)
+    }
+
+    /// Begins a transaction there, which has until the deadline of `context`.
+    pub async fn begin_transaction(
+        self: &Arc<Self>,
+        context: CallContext,
+        database: &str,
+    ) -> Outcome<ComponentTransaction> {
+        let (mut session, connection) = match self.connect(context, database).await? {
+            Ok(open) => open,
+            Err(error) => return Ok(Err(error)),
+        };
+        let begun: Result<ResourceAny, Error> =
+            session.call((&DATABASE, "[method]connection.begin"), (connection,)).await?;
+        match begun {
+            Ok(transaction) => Ok(Ok(ComponentTransaction { session, connection, transaction })),
+            Err(error) => {
+                close(session, connection).await;
+                Ok(Err(error.into()))
+            }
+        }
+    }
+
+    async fn connect(
+        self: &Arc<Self>,
+        context: CallContext,
+        database: &str,
+    ) -> Outcome<(Session, ResourceAny)> {
+        let mut session = Session::begin(self, context)?;
+        let opened: Result<ResourceAny, Error> =
+            session.call((&DATABASE, "[static]connection.open"), (database.to_owned(),)).await?;
+        match opened {
+            Ok(connection) => Ok(Ok((session, connection))),
+            Err(error) => {
+                session.end();
+                Ok(Err(error.into()))
+            }
+        }
+    }
+}
+
+impl ComponentTransaction {
+    /// Runs a statement in it.
+    pub async fn run(&mut self, statement: SqlStatement) -> Outcome<SqlReply> {
+        self.session.renew();
+        let functions = ["[method]transaction.query", "[method]transaction.execute"];
+        run(&mut self.session, self.transaction, functions, statement).await
+    }
+
+    /// Has all of it done, or nothing.
+    pub async fn end(self, commit: bool) -> Outcome<()> {
+        let Self { mut session, connection, transaction } = self;
+        session.renew();
+        let function = match commit {
+            true => "[static]transaction.commit",
+            false => "[static]transaction.roll-back",
+        };
+        let ended: Result<(), Error> = session.call((&DATABASE, function), (transaction,)).await?;
+        close(session, connection).await;
+        Ok(ended.map_err(Into::into))
+    }
+}
+
+/// Runs a statement on a connection or in a transaction, which has these two functions.
+async fn run(
+    session: &mut Session,
+    handle: ResourceAny,
+    [query, execute]: [&str; 2],
+    statement: SqlStatement,
+) -> Outcome<SqlReply> {
+    let SqlStatement { text, parameters, returns_rows } = statement;
+    let parameters: Vec<Value> = parameters.into_iter().map(Into::into).collect();
+    let arguments = (handle, text, parameters);
+    let reply = if returns_rows {
+        let found: Result<Answer, Error> = session.call((&DATABASE, query), arguments).await?;
+        found.map(|Answer { columns, types, rows }| {
+            let rows = rows.into_iter().map(|row| row.into_iter().map(Into::into).collect());
+            SqlReply::Rows(SqlRows { columns, types, rows: rows.collect() })
+        })
+    } else {
+        let changed: Result<u64, Error> = session.call((&DATABASE, execute), arguments).await?;
+        changed.map(SqlReply::Changed)
+    };
+    Ok(reply.map_err(Into::into))
+}
+
+/// What was committed stays so where this fails: the component's log has that, and the caller its answer.
+async fn close(mut session: Session, connection: ResourceAny) {
+    _ = session.release(connection).await;
+    session.end();
+}
