@@ -39,7 +39,7 @@ fn send(size: usize) -> (Pieces, JoinHandle<()>) {
     (pieces, sending)
 }
 
-async fn put(node: &TestNode, name: &str, size: usize) -> u16 {
+pub(crate) async fn put(node: &TestNode, name: &str, size: usize) -> u16 {
     let (pieces, sending) = send(size);
     let mut connection = HttpConnection::open(node.http().await).await;
     let status = connection.send("PUT", "a", name, pieces).await.status().as_u16();
@@ -49,7 +49,7 @@ async fn put(node: &TestNode, name: &str, size: usize) -> u16 {
 }
 
 /// Reads an object to its end, and says how long it is. It must be made of the pattern.
-async fn get(node: &TestNode, name: &str) -> usize {
+pub(crate) async fn get(node: &TestNode, name: &str) -> usize {
     let (sender, pieces) = Pieces::new();
     drop(sender);
     let mut connection = HttpConnection::open(node.http().await).await;

@@ -31,13 +31,19 @@ fn mosquitto(mesh: &TestMesh, port: u16) -> Process {
 }
 
 /// Lets the announcer of `app` publish, and says what it was answered.
-async fn publish(node: &TestNode, app: &str, function: &str, subject: &str, text: &str) -> String {
+pub(crate) async fn publish(
+    node: &TestNode,
+    app: &str,
+    function: &str,
+    subject: &str,
+    text: &str,
+) -> String {
     let arguments = format!("\"{subject}\", \"{text}\"");
     node.call(&format!("{app}/announcer"), function, &arguments).await.unwrap()
 }
 
 /// Waits until the ledger of `app` has these messages, and no others.
-async fn has(node: &TestNode, app: &str, expected: &[&str]) {
+pub(crate) async fn has(node: &TestNode, app: &str, expected: &[&str]) {
     eventually(&format!("{app} has {expected:?}"), PATIENCE, async || {
         let entries = node.call(&format!("{app}/ledger"), "entries", "1, 100").await;
         let text = entries.map_err(|failure| failure.error)?;

@@ -3,6 +3,7 @@
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -12,9 +13,12 @@ use wattle_tests::command::wattle;
 use wattle_tests::http::{get, served};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
+use wattle_tests::process::Process;
 use wattle_tests::requirement::programs;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, TestNode, Up, paths};
+use wattle_tests::{TestMesh, TestNode, Up, paths, ports};
+
+use crate::{blobs, brokers};
 
 /// Somebody who counts on without a pause.
 struct Visitor {
@@ -102,9 +106,20 @@ async fn a_component_that_is_a_store_is_asked_on_another_node_when_one_ends() {
     .await;
 }
 
-/// The process of the provider `counter/counts`, as the log has it.
-async fn process(node: &TestNode) -> i32 {
-    let log = node.verb(["logs", "counter/counts"]).await.ok();
+/// Puts an example for Python beside the manifests, signed. Returns its publisher.
+async fn signed_example(mesh: &TestMesh, file: &str) -> String {
+    // A process of a node that runs as root is another user's, who must get through this folder.
+    fs::set_permissions(mesh.folder(), Permissions::from_mode(0o711)).unwrap();
+    let example = paths::in_repository(&format!("node/src/provider-sdk/python/{file}"));
+    let program = mesh.write(file, fs::read(example).unwrap());
+    let key = mesh.folder().join("publisher.key");
+    wattle(["sign".as_ref(), program.as_os_str(), "--key".as_ref(), key.as_os_str()]).await.ok();
+    mesh.publisher().public().to_owned()
+}
+
+/// The process of a provider, as the log has it.
+async fn process(node: &TestNode, provider: &str) -> i32 {
+    let log = node.verb(["logs", provider]).await.ok();
     let last = log.lines().rev().find_map(|line| line.split_once("started as process "));
     last.unwrap_or_else(|| panic!("{log}")).1.trim().parse().unwrap()
 }
@@ -154,11 +169,11 @@ async fn a_provider_in_python_is_started_again_with_its_data() {
     assert_eq!(served(http, "a", "/").await.number(), 1);
     let visitor = Visitor::start(http);
     visitor.counts_on().await;
-    let first = process(&store).await;
+    let first = process(&store, "counter/counts").await;
     // Until its node has waited for it, the number is nobody else's.
     kill_process(Pid::from_raw(first).unwrap(), Signal::KILL).unwrap();
     visitor.counts_on().await;
-    assert_ne!(process(&store).await, first);
+    assert_ne!(process(&store, "counter/counts").await, first);
     all_are_there(http, 1 + visitor.leave().await).await;
 }
 
@@ -168,15 +183,10 @@ async fn a_component_has_its_transactions_in_a_process_on_another_node() {
         return;
     }
     let mesh = TestMesh::new().await;
-    fs::set_permissions(mesh.folder(), Permissions::from_mode(0o711)).unwrap();
-    let publisher = mesh.publisher().public().to_owned();
+    let publisher = signed_example(&mesh, "databases.py").await;
     let store = mesh.node("store").args(["--allow-processes", &publisher]);
     let [front, store] = Up::start_all([mesh.node("front"), store]).await;
     meet(&[&front, &store], PATIENCE).await;
-    let example = paths::in_repository("node/src/provider-sdk/python/databases.py");
-    let program = mesh.write("databases.py", fs::read(example).unwrap());
-    let key = mesh.folder().join("publisher.key");
-    wattle(["sign".as_ref(), program.as_os_str(), "--key".as_ref(), key.as_os_str()]).await.ok();
     let sql = "contract = \"wattle:sql\"";
     let manifest = ManifestText::of_example("guestbook")
         .on("component.guestbook", "front")
@@ -189,4 +199,142 @@ async fn a_component_has_its_transactions_in_a_process_on_another_node() {
     assert_eq!(signed.trim(), "ok");
     let guests = front.verb(call.into_iter().chain(["guests"])).await.ok();
     assert_eq!(guests.trim(), r#"ok([("ben", 1), ("cleo", 1)])"#);
+}
+
+/// The guest `logbook` on two nodes, in front of providers on `front`.
+const LOGBOOK: &str = r#"
+app = "office"
+provider.guests = { contract = "wattle:sql", on = { role = "front" } }
+provider.news = { contract = "wattle:messaging", subjects = ["notes.>"] }
+provider.photos = { contract = "wasi:blobstore", on = { role = "front" } }
+http = [{ component = "album" }]
+link = [
+    { from = "album", contract = "wasi:blobstore", to = "logbook", containers = ["photos"] },
+    { from = "announcer", contract = "wattle:messaging", to = "logbook", subjects = ["notes.a", "other"] },
+    { from = "guestbook", contract = "wattle:sql", to = "logbook", databases = ["default"] },
+    { from = "logbook", contract = "wasi:blobstore", to = "photos" },
+    { from = "logbook", contract = "wattle:messaging", to = "news" },
+    { from = "logbook", contract = "wattle:sql", to = "guests" },
+]
+
+[component.album]
+wasm = "album.wasm"
+on = { role = "front" }
+
+[component.announcer]
+wasm = "announcer.wasm"
+on = { role = "front" }
+
+[component.guestbook]
+wasm = "guestbook.wasm"
+on = { role = "front" }
+
+[component.logbook]
+wasm = "logbook.wasm"
+replicas = 2
+on = { role = "between" }
+"#;
+
+/// Uses all three contracts through the component between. `round` names what is written.
+async fn uses_all(front: &TestNode, round: &str) {
+    let call = async |component: &str, function: &str, arguments: &str| {
+        let called = front.call(&format!("office/{component}"), function, arguments).await;
+        called.unwrap_or_else(|failure| failure.error)
+    };
+    eventually("a guest signs", PATIENCE, async || {
+        let said = call("guestbook", "sign", "\"anna\"").await;
+        holds(said.starts_with("ok("), said)
+    })
+    .await;
+    assert_eq!(call("guestbook", "sign-all", &format!("[\"{round}\", \"ben\"]")).await, "ok");
+    let refused = call("guestbook", "sign-all", "[\"dora\", \"\"]").await;
+    assert!(refused.starts_with("err("), "{refused}");
+    let guests = call("guestbook", "guests", "").await;
+    assert!(guests.contains(round) && !guests.contains("dora"), "{guests}");
+
+    assert_eq!(blobs::put(front, &format!("/{round}"), 3_000_000).await, 201);
+    assert_eq!(blobs::get(front, &format!("/{round}")).await, 3_000_000);
+    let names = served(front.http().await, "a", "/").await.text;
+    assert!(names.lines().any(|name| name == round), "{names}");
+
+    let keep =
+        async |subject: &str| call("announcer", "keep", &format!("\"{subject}\", \"x\"")).await;
+    assert!(keep("notes.a").await.starts_with("ok("));
+    assert_eq!(call("announcer", "announce", "\"notes.a\", \"x\"").await, "ok");
+    // The link to the component refuses the first, and the provider behind it the second.
+    for (subject, who) in [("notes.b", "office/announcer"), ("other", "office/logbook")] {
+        let said = keep(subject).await;
+        assert!(said.starts_with("err(\"not-allowed:") && said.contains(who), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_component_serves_sql_blobs_and_messages_from_any_node_that_runs_it() {
+    let mesh = TestMesh::new().await;
+    let nodes = Up::start_all([
+        mesh.node("front").http().label("role", "front"),
+        mesh.node("first").label("role", "between"),
+        mesh.node("second").label("role", "between"),
+    ]);
+    let [front, mut first, second] = nodes.await;
+    meet(&[&front, &first, &second], PATIENCE).await;
+    front.apply(&ManifestText::new(LOGBOOK).write(&mesh, "office.toml").await).await.ok();
+    front.sees_running("office/logbook", &[&first, &second]).await;
+    uses_all(&front, "both").await;
+    let log = front.verb(["logs", "office/logbook"]).await.ok();
+    for line in ["a transaction", "both", "notes.a"] {
+        assert!(log.contains(line), "{log}");
+    }
+
+    first.kill();
+    front.sees_running("office/logbook", &[&second]).await;
+    uses_all(&front, "one").await;
+
+    let here = ManifestText::new(LOGBOOK)
+        .with("replicas = 2\non = { role = \"between\" }", "on = { role = \"front\" }");
+    front.apply(&here.write(&mesh, "here.toml").await).await.ok();
+    front.sees_running("office/logbook", &[&front]).await;
+    uses_all(&front, "here").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_go_through_a_process_and_none_is_lost_when_it_is_killed() {
+    let test = "messages_go_through_a_process_and_none_is_lost_when_it_is_killed";
+    if !programs(test, &["python3", "redis-server"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let port = ports::tcp().port();
+    let mut redis = Command::new("redis-server");
+    redis.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir"]).arg(mesh.folder());
+    let _redis = Process::start(redis, &mesh.folder().join("redis.log"));
+    let publisher = signed_example(&mesh, "broker.py").await;
+    let node = mesh.node("a").args(["--allow-processes", &publisher]).start().await;
+    let provider =
+        format!("process = \"broker.py\"\nsettings = {{ host = \"127.0.0.1\", port = {port} }}");
+    let manifest = ManifestText::of_example("messages")
+        .with("component = \"ledger\"\n", "component = \"ledger\"\nfrom = \"news\"\n")
+        .with(
+            "wattle:messaging\"\nsubjects = [\"notes.>\"]",
+            &format!("wattle:messaging\"\n{provider}"),
+        );
+    node.run(&manifest.write(&mesh, "messages.toml").await, "messages/ledger", &node).await;
+    node.sees_running("messages/announcer", &[&node]).await;
+    let keep = async |text| brokers::publish(&node, "messages", "keep", "notes.a", text).await;
+    assert!(keep("one").await.starts_with("ok("));
+    brokers::has(&node, "messages", &["notes.a one"]).await;
+
+    // Until it is acknowledged, it would come again.
+    eventually("Redis has nothing pending", PATIENCE, async || {
+        let mut ask = Command::new("redis-cli");
+        ask.args(["-h", "127.0.0.1", "-p", &port.to_string(), "XINFO", "GROUPS", "wattle"]);
+        let groups = String::from_utf8(ask.output().unwrap().stdout).unwrap();
+        holds(groups.contains("pending\n0\n"), groups)
+    })
+    .await;
+    let first = process(&node, "messages/news").await;
+    kill_process(Pid::from_raw(first).unwrap(), Signal::KILL).unwrap();
+    assert!(keep("two").await.starts_with("ok("));
+    brokers::has(&node, "messages", &["notes.a one", "notes.a two"]).await;
+    assert_ne!(process(&node, "messages/news").await, first);
 }

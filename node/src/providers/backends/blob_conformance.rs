@@ -6,10 +6,29 @@ use BlobReply::{Container, Data, Done, Exists, Objects};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use wattle_contracts::provider::{BlobOperation as Op, BlobReply, BlobRequest, ObjectId};
-use wattle_runtime::BlobData;
+use wattle_runtime::{BlobAnswer, BlobData};
 
 use super::*;
 use crate::providers::blobstore::handle;
+
+/// What answers requests: a back end, or a component.
+pub(super) trait BlobStore {
+    async fn handle(
+        &self,
+        request: BlobRequest,
+        data: Option<BlobData>,
+    ) -> Result<BlobAnswer, String>;
+}
+
+impl BlobStore for dyn Containers + '_ {
+    async fn handle(
+        &self,
+        request: BlobRequest,
+        data: Option<BlobData>,
+    ) -> Result<BlobAnswer, String> {
+        handle(self, request, data).await
+    }
+}
 
 /// The containers of a provider on a back end, as a node opens them.
 pub(super) fn containers(kind: &Kind, files: &Path, settings: &Settings) -> Arc<dyn Containers> {
@@ -31,34 +50,41 @@ pub(super) fn data(size: usize) -> BlobData {
 }
 
 async fn ask(
-    containers: &dyn Containers,
+    containers: &(impl BlobStore + ?Sized),
     container: &str,
     operation: Op,
 ) -> Result<BlobReply, String> {
     let request = BlobRequest { container: container.into(), operation };
     request.check()?;
-    Ok(handle(containers, request, None).await?.reply)
+    match containers.handle(request, None).await? {
+        BlobAnswer { reply: Objects(mut names, next), data: Some(more) } => {
+            let lines = more.map(|part| part.unwrap().to_vec()).concat().await;
+            names.extend(String::from_utf8(lines).unwrap().lines().map(str::to_owned));
+            Ok(Objects(names, next))
+        }
+        answer => Ok(answer.reply),
+    }
 }
 
 pub(super) async fn write(
-    containers: &dyn Containers,
+    containers: &(impl BlobStore + ?Sized),
     object: &str,
     data: BlobData,
 ) -> Result<BlobReply, String> {
     let operation = Op::WriteData(object.into());
     let request = BlobRequest { container: "photos".into(), operation };
-    Ok(handle(containers, request, Some(data)).await?.reply)
+    Ok(containers.handle(request, Some(data)).await?.reply)
 }
 
 /// The bytes from `start` to `end`, both included.
 pub(super) async fn read(
-    containers: &dyn Containers,
+    containers: &(impl BlobStore + ?Sized),
     object: &str,
     (start, end): (u64, u64),
 ) -> Result<Vec<u8>, String> {
     let operation = Op::GetData { object: object.into(), start, end };
     let request = BlobRequest { container: "photos".into(), operation };
-    let answer = handle(containers, request, None).await?;
+    let answer = containers.handle(request, None).await?;
     let mut bytes = Vec::new();
     let mut data = answer.data.unwrap();
     while let Some(part) = data.next().await {
@@ -68,12 +94,12 @@ pub(super) async fn read(
     Ok(bytes)
 }
 
-async fn whole(containers: &dyn Containers, object: &str) -> Result<Vec<u8>, String> {
+async fn whole(containers: &(impl BlobStore + ?Sized), object: &str) -> Result<Vec<u8>, String> {
     read(containers, object, (0, u64::MAX)).await
 }
 
 /// All names, in their order.
-pub(super) async fn names(containers: &dyn Containers, container: &str) -> Vec<String> {
+pub(super) async fn names(containers: &(impl BlobStore + ?Sized), container: &str) -> Vec<String> {
     let (mut names, mut from) = (Vec::new(), None);
     loop {
         let page = ask(containers, container, Op::ListObjects(from)).await.unwrap();
@@ -88,7 +114,7 @@ pub(super) async fn names(containers: &dyn Containers, container: &str) -> Vec<S
 }
 
 /// Runs all of it on a blob store without containers.
-pub(super) async fn conforms(containers: &dyn Containers, name: &str) {
+pub(super) async fn conforms(containers: &(impl BlobStore + ?Sized), name: &str) {
     let say = async |container: &str, operation| ask(containers, container, operation).await;
     // Containers.
     assert_eq!(say("photos", Op::ContainerExists).await.unwrap(), Exists(false), "{name}");
@@ -149,7 +175,7 @@ pub(super) async fn conforms(containers: &dyn Containers, name: &str) {
 }
 
 /// How a container answers where back ends may differ. It has objects afterwards.
-async fn differences(containers: &dyn Containers) -> [&'static str; 2] {
+async fn differences(containers: &(impl BlobStore + ?Sized)) -> [&'static str; 2] {
     for number in (0..50).rev() {
         write(containers, &format!("{number:02}"), data(1)).await.unwrap();
     }
@@ -162,7 +188,7 @@ async fn differences(containers: &dyn Containers) -> [&'static str; 2] {
     ]
 }
 
-async fn ranges(containers: &dyn Containers, name: &str) {
+async fn ranges(containers: &(impl BlobStore + ?Sized), name: &str) {
     write(containers, "long", data(300_000)).await.unwrap();
     let all = whole(containers, "long").await.unwrap();
     assert_eq!(all.len(), 300_000, "{name}");
@@ -184,7 +210,7 @@ async fn ranges(containers: &dyn Containers, name: &str) {
     ask(containers, "photos", Op::DeleteObject("long".into())).await.unwrap();
 }
 
-async fn copies(containers: &dyn Containers, name: &str) {
+async fn copies(containers: &(impl BlobStore + ?Sized), name: &str) {
     let to = |container: &str, object: &str| ObjectId {
         container: container.into(),
         object: object.into(),

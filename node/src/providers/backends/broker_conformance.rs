@@ -4,6 +4,7 @@
 mod mosquitto;
 #[cfg(feature = "nats")]
 pub(super) mod nats_server;
+mod process;
 #[cfg(feature = "amqp")]
 mod rabbitmq;
 

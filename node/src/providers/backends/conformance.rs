@@ -3,7 +3,8 @@
 mod component;
 #[cfg(feature = "nats")]
 mod nats;
-mod process;
+mod passed_on;
+pub(super) mod process;
 #[cfg(feature = "redis")]
 mod redis;
 

@@ -146,6 +146,18 @@ pub(crate) const GUESTS: &[Guest] = &[
         exports: &["example:library/desk@0.1.0"],
     },
     Guest {
+        file: "logbook.wasm",
+        made_by: MadeBy::Rust("logbook"),
+        may_import: &["wasi:", "wattle:messaging/", "wattle:sql/database@"],
+        exports: &[
+            "wasi:blobstore/types@0.2.0-draft",
+            "wasi:blobstore/container@0.2.0-draft",
+            "wasi:blobstore/blobstore@0.2.0-draft",
+            "wattle:messaging/producer@0.1.0",
+            "wattle:sql/database@0.1.0",
+        ],
+    },
+    Guest {
         file: "misbehave.wasm",
         made_by: MadeBy::Rust("misbehave"),
         may_import: &["wasi:"],
@@ -162,6 +174,17 @@ pub(crate) const GUESTS: &[Guest] = &[
         made_by: MadeBy::Rust("relay"),
         may_import: &["wasi:clocks/monotonic-clock@", "wattle:bench/echo@0.1.0"],
         exports: &["wattle:bench/relay@0.1.0"],
+    },
+    Guest {
+        file: "shelf.wasm",
+        made_by: MadeBy::Rust("shelf"),
+        may_import: &["wasi:"],
+        exports: &[
+            "wasi:io/streams@0.2.12",
+            "wasi:blobstore/types@0.2.0-draft",
+            "wasi:blobstore/container@0.2.0-draft",
+            "wasi:blobstore/blobstore@0.2.0-draft",
+        ],
     },
     Guest {
         file: "streamer.wasm",

@@ -4,19 +4,54 @@ use std::future::ready;
 
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ContractId, Digest};
+use wattle_contracts::provider::{BlobRequest, SqlError};
 use wattle_runtime::{
-    Actor, ActorConfig, CallContext, Component, Destination, Engine, EngineConfig, HostServices,
-    HttpBody, HttpOutError, HttpTimeouts, ImportRoute, KeyValue, KeyValueError, Limits, LogLevel,
+    Actor, ActorConfig, BlobAnswer, BlobData, CallContext, Component, Destination, Engine,
+    EngineConfig, HostServices, HttpBody, HttpOutError, HttpTimeouts, ImportRoute, KeyValue,
+    KeyValueError, Limits, LogLevel, SqlDatabase,
 };
 
+use super::passed_on::Opened;
 use super::*;
+use crate::providers::blobstore::handle;
 
-/// What a component reaches here: a store, and nothing else.
+/// What a component reaches here.
 struct Host(Arc<Behind>);
 
-struct Behind {
-    tables: KeyValueTables,
-    provider: ComponentId,
+pub(super) struct Behind {
+    pub(super) tables: KeyValueTables,
+    pub(super) provider: ComponentId,
+    pub(super) databases: Option<Arc<dyn Databases>>,
+    pub(super) containers: Option<Arc<dyn Containers>>,
+}
+
+impl Behind {
+    /// A store, and nothing else.
+    pub(super) fn new(folder: &Path) -> Self {
+        let tables = KeyValueTables::new(Database::open(&folder.join("db")).unwrap());
+        Self { tables, provider: "shop/carts".parse().unwrap(), databases: None, containers: None }
+    }
+}
+
+/// A guest with an instance for each call, and with instances that are used again.
+pub(super) fn actors(guest: &str, behind: &Arc<Behind>) -> [Arc<Actor>; 2] {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../target/guests/{guest}.wasm"));
+    let bytes = std::fs::read(&file)
+        .unwrap_or_else(|error| panic!("{}: {error}; run `cargo xtask guests`", file.display()));
+    let engine = Engine::new(EngineConfig { instances: 10, ..EngineConfig::default() }).unwrap();
+    let component = Component::load(&engine, &Digest::of(&bytes), &bytes).unwrap();
+    [1, 1000].map(|reuse| {
+        let config = ActorConfig {
+            id: format!("shop/{guest}").parse().unwrap(),
+            config: BTreeMap::new(),
+            limits: Limits { reuse, ..Limits::default() },
+        };
+        Actor::new(&component, config, Arc::new(Host(behind.clone()))).unwrap()
+    })
+}
+
+pub(super) fn context() -> CallContext {
+    CallContext::new(Source::Operator, tokio::time::Instant::now() + Duration::from_secs(300))
 }
 
 impl KeyValue for Behind {
@@ -43,6 +78,20 @@ impl HostServices for Host {
         Ok(self.0.clone())
     }
 
+    fn sql(&self, _: &ComponentId, database: &str) -> Result<Arc<dyn SqlDatabase>, SqlError> {
+        Ok(Arc::new(Opened(self.0.databases.clone().unwrap(), database.into())))
+    }
+
+    fn blobs<'a>(
+        &'a self,
+        _: CallContext,
+        _: &'a ComponentId,
+        request: BlobRequest,
+        data: Option<BlobData>,
+    ) -> BoxFuture<'a, Result<BlobAnswer, String>> {
+        Box::pin(handle(self.0.containers.as_deref().unwrap(), request, data))
+    }
+
     fn log(&self, _: &ComponentId, _: TraceContext, _: LogLevel, _: &str, _: &str) {}
 
     fn send_http<'a>(
@@ -65,11 +114,7 @@ struct ComponentStore {
 
 impl Store for ComponentStore {
     fn handle(&self, request: KeyValueRequest) -> BoxFuture<'_, KeyValueReply> {
-        Box::pin(async move {
-            let until = tokio::time::Instant::now() + Duration::from_secs(30);
-            let context = CallContext::new(Source::Operator, until);
-            self.actor.key_value(context, request).await.unwrap()
-        })
+        Box::pin(async move { self.actor.key_value(context(), request).await.unwrap() })
     }
 
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage, String>> {
@@ -90,20 +135,9 @@ impl Store for ComponentStore {
 #[tokio::test]
 async fn a_component_answers_as_every_store_does() {
     let folder = tempfile::tempdir().unwrap();
-    let tables = KeyValueTables::new(Database::open(&folder.path().join("db")).unwrap());
-    let behind = Arc::new(Behind { tables, provider: "shop/carts".parse().unwrap() });
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/guests/cache.wasm");
-    let bytes = std::fs::read(&file)
-        .unwrap_or_else(|error| panic!("{}: {error}; run `cargo xtask guests`", file.display()));
-    let engine = Engine::new(EngineConfig { instances: 10, ..EngineConfig::default() }).unwrap();
-    let component = Component::load(&engine, &Digest::of(&bytes), &bytes).unwrap();
-    for reuse in [1, 1000] {
-        let config = ActorConfig {
-            id: "shop/cache".parse().unwrap(),
-            config: BTreeMap::new(),
-            limits: Limits { reuse, ..Limits::default() },
-        };
-        let actor = Actor::new(&component, config, Arc::new(Host(behind.clone()))).unwrap();
+    let behind = Arc::new(Behind::new(folder.path()));
+    for actor in actors("cache", &behind) {
+        let reuse = actor.limits().reuse;
         let store = Arc::new(ComponentStore { actor, behind: behind.clone() });
         let tested = Tested::Backend(store);
         tested.conforms(&format!("a component: `cache`, `reuse = {reuse}`")).await;

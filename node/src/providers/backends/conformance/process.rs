@@ -16,7 +16,7 @@ use crate::providers::processes::{Processes, Program};
 
 const EXAMPLE: &[u8] = include_bytes!("../../../provider-sdk/python/store.py");
 
-fn program(contract: &str, bytes: &[u8], log: &Arc<Mutex<Vec<String>>>) -> Program {
+pub(crate) fn program(contract: &str, bytes: &[u8], log: &Arc<Mutex<Vec<String>>>) -> Program {
     let backend = Backend {
         contract: contract.into(),
         name: Process::BACKEND.into(),
@@ -36,13 +36,13 @@ fn program(contract: &str, bytes: &[u8], log: &Arc<Mutex<Vec<String>>>) -> Progr
 }
 
 /// One through which others can pass: where the test runs as root, processes are others.
-fn folder() -> TempDir {
+pub(crate) fn folder() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     std::fs::set_permissions(folder.path(), Permissions::from_mode(0o711)).unwrap();
     folder
 }
 
-fn has_python() -> bool {
+pub(crate) fn has_python() -> bool {
     let is_there = Command::new("python3").arg("--version").output().is_ok();
     if !is_there {
         left_out("providers that are processes: this machine has no python3");
