@@ -45,7 +45,7 @@ macro_rules! with_memory {
 }
 
 /// All that were ever released, of those with the same exports the newest first.
-const BUILT_IN: [BuiltIn; 9] = [
+const BUILT_IN: [BuiltIn; 10] = [
     BuiltIn {
         digest: "31d2afa4f90a11dafcc56c64960b3fb34ca77922f44b3a4b7b6b02eb00d073e3",
         exports: &[
@@ -71,6 +71,43 @@ const BUILT_IN: [BuiltIn; 9] = [
         exports: &["fermyon:spin/key-value@2.0.0", "fermyon:spin/variables@2.0.0"],
         calls: &[],
         text: include_str!("adapters/fermyon-spin.wat"),
+    },
+    BuiltIn {
+        digest: "8c0a5ba7b14c4526c6ff5db36288392a5b5667f2179993febfdcc2571c4ed1bb",
+        exports: &[
+            "fermyon:spin/llm@2.0.0",
+            "fermyon:spin/mqtt@2.0.0",
+            "fermyon:spin/postgres@2.0.0",
+            "fermyon:spin/redis@2.0.0",
+            "fermyon:spin/sqlite@2.0.0",
+            "spin:postgres/postgres@3.0.0",
+            "spin:postgres/postgres@4.0.0",
+            "spin:sqlite/sqlite@3.0.0",
+        ],
+        calls: &[],
+        text: with_memory!(
+            "spin-text.wat",
+            "spin-sql.wat",
+            "spin-sqlite.wat",
+            "spin-sqlite-statements.wat",
+            "spin-sqlite-counters.wat",
+            "spin-sqlite-3.wat",
+            "spin-postgres.wat",
+            "spin-postgres-parameters.wat",
+            "spin-postgres-rows.wat",
+            "spin-postgres-connection.wat",
+            "spin-postgres-3.wat",
+            "spin-postgres-4.wat",
+            "spin-llm.wat",
+            "spin-messages.wat",
+            "spin-redis-bucket.wat",
+            "spin-redis-keys.wat",
+            "spin-redis-sets.wat",
+            "spin-redis-commands.wat",
+            "spin-redis-connection.wat",
+            "spin-redis-interface.wat",
+            "spin-mqtt.wat"
+        ),
     },
     BuiltIn {
         digest: "22ca0d17e53eebc213b54748042ccf8ea28ac2fdd91215614c4cd3fb2ebb653f",
@@ -136,11 +173,11 @@ const BUILT_IN: [BuiltIn; 9] = [
     },
 ];
 
-/// What nodes have nothing like, and what to do instead.
+/// What nodes have nothing like, or only in other versions, and what to do instead.
 const WITHOUT_MATCH: [(&str, &str); 3] = [
     ("fermyon:spin/mysql", "use `fermyon:spin/postgres` or `fermyon:spin/sqlite`"),
-    ("spin:postgres/postgres", "use `fermyon:spin/postgres`, which is `spin_sdk::pg`"),
-    ("spin:sqlite/sqlite", "use `fermyon:spin/sqlite`, which is `spin_sdk::sqlite`"),
+    ("spin:postgres/postgres", "use its version 3.0.0 or 4.0.0"),
+    ("spin:sqlite/sqlite", "use its version 3.0.0"),
 ];
 
 impl Adapter {

@@ -2,6 +2,9 @@
 
 mod databases;
 mod files;
+mod postgres;
+mod redis;
+mod rowids;
 mod wasmcloud;
 
 use std::sync::Arc;
@@ -16,6 +19,19 @@ fn adapted(engine: &Engine, bytes: &[u8]) -> Component {
     let adapters = Adapter::needed_by(bytes, &[]);
     Component::load_adapted(engine, &Digest::of(bytes), bytes, &adapters)
         .unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// A component of a text that follows the memory of adapters.
+fn with_heap(text: &str) -> Component {
+    let text = [include_str!("../../src/adapters/heap.wat"), text, ")"].concat();
+    adapted(&engine(), &wat::parse_str(text).unwrap())
+}
+
+/// Calls a function of such a component. Arguments and result are WAVE.
+async fn call(probe: &Actor, function: &str, arguments: &str) -> String {
+    let contract = contract("test:spin/probe");
+    let result = probe.call_wave(context(), Some(&contract), function, arguments).await;
+    result.unwrap_or_else(|error| panic!("{function}({arguments}): {error}"))
 }
 
 /// What a component calls. Interfaces without functions only name types.
@@ -70,9 +86,7 @@ async fn a_store_of_spin_is_a_bucket() {
 #[tokio::test]
 async fn redis_of_spin_is_a_bucket_and_its_channels_are_subjects() {
     let (node, probe) = probe();
-    let mut said = lines(ask(&probe, "spin-redis", &[]).await);
-    let refused = said.pop().unwrap();
-    assert!(refused.ends_with("use get, set, incr and del\"))"), "{refused}");
+    let said = lines(ask(&probe, "spin-redis", &[]).await);
     let expected = [
         "set: Ok(())",
         r#"get: Ok(Some("one"))"#,
@@ -80,6 +94,7 @@ async fn redis_of_spin_is_a_bucket_and_its_channels_are_subjects() {
         "del: Ok(2)",
         "get: Ok(None)",
         "publish: Ok(())",
+        "smembers: Ok([])",
     ];
     assert_eq!(said, expected);
     assert_eq!(*node.published.lock().unwrap(), [("orders.new".into(), b"7".to_vec())]);
@@ -178,6 +193,22 @@ fn a_component_imports_what_its_adapters_do_and_no_more() {
     )
     .unwrap();
     assert_eq!(imports(&adapted(&engine, &embedder)), ["wattle:inference/models@0.1.0"]);
+}
+
+#[tokio::test]
+async fn all_that_spin_has_of_servers_fits_into_one_adapter() {
+    let others = [
+        "fermyon:spin/llm@2.0.0",
+        "fermyon:spin/mqtt@2.0.0",
+        "fermyon:spin/postgres@2.0.0",
+        "fermyon:spin/sqlite@2.0.0",
+        "spin:postgres/postgres@3.0.0",
+        "spin:postgres/postgres@4.0.0",
+        "spin:sqlite/sqlite@3.0.0",
+    ];
+    let others = others.map(|name| format!("(import \"{name}\" (instance))")).concat();
+    let probe = actor(&with_heap(&(others + redis::PROBE)), "shop/probe", &Node::new());
+    assert_eq!(call(&probe, "sadd", r#""set", ["a"]"#).await, "ok(1)");
 }
 
 #[test]
