@@ -6,6 +6,7 @@ use wasmtime::{Config, OptLevel, PoolingAllocationConfig};
 
 use super::EngineConfig;
 use super::abi::Abi;
+use super::free_memory::free_memory;
 use super::functions::Functions;
 
 /// The native stack of one call. Host code runs on it too, and when a component calls another one
@@ -30,6 +31,19 @@ pub(crate) const TABLES_PER_COMPONENT: u32 = 8;
 /// How much of a freed memory or table is wiped in place rather than given back to the kernel:
 /// system calls and page faults cost more than clearing what a short call has touched.
 const KEEP_RESIDENT: usize = 256 << 10;
+
+/// The same for memories where the machine has room: it takes in all of a small component of Rust, whose data lie behind a
+/// stack of 1 MiB.
+const KEEP_MORE_RESIDENT: usize = 2 << 20;
+
+impl EngineConfig {
+    /// How much of a freed memory stays with the pool, in bytes, on a machine that has `free` bytes of memory. All slots
+    /// together may take half of that.
+    pub fn keep_resident(&self, free: Option<u64>) -> usize {
+        let all = u64::from(self.instances) * KEEP_MORE_RESIDENT as u64;
+        if free.is_some_and(|free| all <= free / 2) { KEEP_MORE_RESIDENT } else { KEEP_RESIDENT }
+    }
+}
 
 /// What holds with and without a pool, so that compiled code serves both.
 pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
@@ -108,7 +122,7 @@ pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmti
         .max_tables_per_module(TABLES_PER_COMPONENT)
         .max_memory_size(config.memory)
         .table_elements(TABLE_ELEMENTS)
-        .linear_memory_keep_resident(KEEP_RESIDENT)
+        .linear_memory_keep_resident(config.keep_resident(free_memory()))
         .table_keep_resident(KEEP_RESIDENT)
         // It would wipe only the pages that are present, and leave to the next instance what the kernel has swapped out or
         // is moving at that moment (docs/decisions/0001).
@@ -116,4 +130,18 @@ pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmti
     let mut config = common(config, abi);
     config.allocation_strategy(pool);
     wasmtime::Engine::new(&config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_machine_keeps_little_of_what_instances_have_used() {
+        let kept = |free| EngineConfig::default().keep_resident(free) >> 10;
+        assert_eq!(
+            [None, Some(512 << 20), Some(3 << 30), Some(4 << 30)].map(kept),
+            [256, 256, 256, 2048]
+        );
+    }
 }

@@ -1,13 +1,14 @@
 //! wasmtime alone, set up as `runtime/src/engine/settings.rs` sets up a node's.
 
 use wasmtime::{Config, Enabled, OptLevel, PoolingAllocationConfig, Result};
+use wattle_runtime::{EngineConfig, free_memory};
 
 /// The memory that an instance can be given.
 const MEMORY: usize = 64 << 20;
 
 const INSTANCES: u32 = 1_000;
 
-const KEEP_RESIDENT: usize = 256 << 10;
+const TABLE_KEEP_RESIDENT: usize = 256 << 10;
 
 /// Ticks after which a store is interrupted. Nothing ticks here, but the code looks.
 pub(crate) const NEVER: u64 = 1 << 60;
@@ -26,8 +27,8 @@ pub(crate) fn make() -> Result<wasmtime::Engine> {
         .max_tables_per_module(4)
         .max_memory_size(MEMORY)
         .table_elements(20_000)
-        .linear_memory_keep_resident(KEEP_RESIDENT)
-        .table_keep_resident(KEEP_RESIDENT)
+        .linear_memory_keep_resident(EngineConfig::default().keep_resident(free_memory()))
+        .table_keep_resident(TABLE_KEEP_RESIDENT)
         .pagemap_scan(Enabled::No);
     let mut config = Config::new();
     config
