@@ -1,5 +1,6 @@
 //! The one embedded database of a node (redb), and a writer that commits for many at once.
 
+mod batch;
 mod file;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,13 +14,12 @@ use anyhow::{Context as _, Result};
 use redb::{ReadableDatabase as _, WriteTransaction};
 use tokio::sync::oneshot;
 
+use self::batch::{Haste, Queued};
 use self::file::DatabaseFile;
 use super::reserve::Reserve;
 
 /// How many writes may wait for the disk before a writer has to.
 const QUEUE: usize = 4096;
-/// How many writes go into one transaction at the most.
-const MAX_BATCH: usize = 512;
 /// After so long without a write, the allocator state is saved for a quick repair.
 const IDLE_TIME: Duration = Duration::from_secs(1);
 
@@ -41,7 +41,7 @@ struct Inner {
     file: Arc<DatabaseFile>,
     reserve: Arc<Reserve>,
     // Dropped before the thread is joined, which ends it.
-    jobs: Option<SyncSender<Job>>,
+    jobs: Option<SyncSender<Queued<Job>>>,
     writer: Option<JoinHandle<()>>,
 }
 
@@ -100,8 +100,26 @@ impl Database {
         T: Send + 'static,
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
     {
+        self.write_with(Haste::Now, change).await
+    }
+
+    /// The same for a change that no caller waits for: it goes with the next one, if that comes soon, and costs that one
+    /// no sync to wait behind.
+    pub(crate) async fn write_soon<T, F>(&self, change: F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
+    {
+        self.write_with(Haste::Soon, change).await
+    }
+
+    async fn write_with<T, F>(&self, haste: Haste, change: F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
+    {
         let (done, told) = oneshot::channel();
-        self.submit(change, move |outcome| drop(done.send(outcome)))?;
+        self.submit(haste, change, move |outcome| drop(done.send(outcome)))?;
         told.await.context("the database's writer has stopped")?
     }
 
@@ -133,11 +151,11 @@ impl Database {
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
     {
         let (done, told) = sync_channel(1);
-        self.submit(change, move |outcome| drop(done.send(outcome)))?;
+        self.submit(Haste::Now, change, move |outcome| drop(done.send(outcome)))?;
         told.recv().context("the database's writer has stopped")?
     }
 
-    fn submit<T, F, D>(&self, change: F, done: D) -> Result<()>
+    fn submit<T, F, D>(&self, haste: Haste, change: F, done: D) -> Result<()>
     where
         T: Send + 'static,
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
@@ -155,7 +173,7 @@ impl Database {
         let jobs = self.inner.jobs.as_ref().context("the database is closed")?;
         // A full queue means a disk that can't keep up: say so at once, rather than holding up
         // the thread that asks.
-        jobs.try_send(job)
+        jobs.try_send((haste, job))
             .map_err(|_| anyhow::anyhow!("overloaded: {QUEUE} writes wait for the disk already"))
     }
 }
@@ -171,7 +189,7 @@ impl Drop for Inner {
     }
 }
 
-fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Job>) {
+fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Queued<Job>>) {
     let mut is_settled = true;
     loop {
         let first = match is_settled {
@@ -193,8 +211,7 @@ fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Job>) 
         if reserve.wants_room(|| file.size().unwrap_or(0)) {
             give_room_back(file, reserve);
         }
-        let batch: Vec<Job> =
-            std::iter::once(first).chain(queue.try_iter().take(MAX_BATCH - 1)).collect();
+        let batch = batch::gather(first, queue, batch::MAX_DELAY);
         // redb answers to some damage of its file with a panic. The writers of the batch are told
         // that it failed, by their channels; the others are not to lose their writer.
         let written = catch_unwind(AssertUnwindSafe(|| write_batch(file, batch)));

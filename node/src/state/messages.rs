@@ -292,11 +292,12 @@ impl MessageStore for MessageTables {
 
     fn settle(&self, settled: Vec<(Group, u64, Settled)>) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            self.write(move |transaction| {
+            // Neither publisher nor handler waits for this; what a crash loses of it, the receiver knows as handled.
+            let written = self.database.write_soon(move |transaction| {
                 let mut heads = transaction.open_table(HEADS)?;
                 settled.iter().try_for_each(|one| settle_one(transaction, &mut heads, one))
-            })
-            .await
+            });
+            written.await.map_err(failed)
         })
     }
 

@@ -1,0 +1,66 @@
+//! Which writes go into one transaction.
+
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+/// How many writes go into one transaction at the most.
+const MAX_BATCH: usize = 512;
+
+/// How long a write that is in no haste waits for one that is.
+pub(super) const MAX_DELAY: Duration = Duration::from_millis(2);
+
+/// When a write is to be on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Haste {
+    Now,
+    Soon,
+}
+
+pub(super) type Queued<T> = (Haste, T);
+
+/// `first` and what waits behind it, in their order. As long as none of them is in haste, more are waited for, `delay` at
+/// the most.
+pub(super) fn gather<T>(first: Queued<T>, queue: &Receiver<Queued<T>>, delay: Duration) -> Vec<T> {
+    let (mut haste, mut batch) = (first.0, vec![first.1]);
+    let until = Instant::now() + delay;
+    while haste == Haste::Soon && batch.len() < MAX_BATCH {
+        let Ok(next) = queue.recv_timeout(until.saturating_duration_since(Instant::now())) else {
+            break;
+        };
+        haste = next.0;
+        batch.push(next.1);
+    }
+    let room = MAX_BATCH - batch.len();
+    batch.extend(queue.try_iter().take(room).map(|(_, write)| write));
+    batch
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::Haste::{Now, Soon};
+    use super::*;
+
+    const FOR_EVER: Duration = Duration::from_secs(1_000_000);
+
+    #[test]
+    fn a_write_in_no_haste_goes_with_the_next_one_or_alone_after_a_while() {
+        let (writes, queue) = channel();
+        assert_eq!(gather((Now, 1), &queue, FOR_EVER), [1]);
+        assert_eq!(gather((Soon, 1), &queue, MAX_DELAY), [1]);
+        let later = std::thread::spawn(move || {
+            writes.send((Soon, 2)).unwrap();
+            writes.send((Now, 3)).unwrap();
+            writes
+        });
+        assert_eq!(gather((Soon, 1), &queue, FOR_EVER), [1, 2, 3]);
+
+        let writes = later.join().unwrap();
+        (1..=MAX_BATCH).for_each(|write| writes.send((Soon, write)).unwrap());
+        assert!(gather((Soon, 0), &queue, FOR_EVER).into_iter().eq(0..MAX_BATCH));
+        // A database that is closed writes what it has.
+        drop(writes);
+        assert_eq!(gather((Soon, 0), &queue, FOR_EVER), [0, MAX_BATCH]);
+    }
+}
