@@ -10,7 +10,7 @@ use crate::framed::Framed;
 use crate::nats::{self, Broker, Nats};
 use crate::node::{Node, Site};
 use crate::report::{Comparison, Report, Target};
-use crate::statistics::{Latencies, grouped, median, micros, rate};
+use crate::statistics::{Latencies, grouped, median, micros, percentile, rate};
 use crate::threads::Threads;
 
 /// Bytes in a payload.
@@ -22,6 +22,9 @@ const IN_FLIGHT: u32 = 64;
 /// A call into a component may make 10,000 calls out of it, and take 30 seconds.
 const MOST_CALLS: u32 = 1_500;
 const CAREFUL: Duration = Duration::from_secs(10);
+
+/// Calls in one turn of two links that are compared.
+const CALLS_IN_TURN: u32 = 100;
 
 const APP: &str = r#"app = "bench"
 
@@ -153,22 +156,17 @@ struct Sides {
 impl Sides {
     async fn one_in_flight(&self, options: &Options, report: &mut Report) -> Result<()> {
         let (rounds, calls) = options.pick((20, MOST_CALLS), (3, 500));
-        let [mut ours, mut granted, mut near, mut near_granted] =
-            [(); 4].map(|()| Latencies::default());
+        let [mut ours, mut near] = [(); 2].map(|()| Latencies::default());
         let mut others = [&self.usual, &self.thin]
             .map(|others| (others, Latencies::default(), Latencies::default()));
         for round in 0..=rounds {
             let far_times = self.timed("bench/relay", calls).await?;
-            let granted_times = self.timed("bench/granted-relay", calls).await?;
             let near_times = self.timed("bench/near-relay", calls).await?;
-            let near_granted_times = self.timed("bench/near-granted-relay", calls).await?;
             // The first round only warms up.
             let counts = round > 0;
             if counts {
                 ours.round(far_times);
-                granted.round(granted_times);
                 near.round(near_times);
-                near_granted.round(near_granted_times);
             }
             for (others, nats, framed) in &mut others {
                 let framed_times = others.framed.one_in_flight(calls, &self.payload).await?;
@@ -192,20 +190,18 @@ impl Sides {
             found: there.then(|| ours.p50() / nats.p50()),
             target: Target::AtMost(0.5),
         });
-        report.compare(Comparison {
-            what: "two nodes, 1 in flight, p50, function, rate and bytes granted (all granted)",
-            ours: micros(granted.p50()),
-            theirs: micros(ours.p50()),
-            found: Some(granted.p50() / ours.p50()),
-            target: Target::AtMost(1.05),
-        });
-        report.compare(Comparison {
-            what: "one node, 1 in flight, p50, function and rate granted (all granted)",
-            ours: micros(near_granted.p50()),
-            theirs: micros(near.p50()),
-            found: Some(near_granted.p50() / near.p50()),
-            target: Target::AtMost(1.05),
-        });
+        for (what, callers) in [
+            (
+                "two nodes, 1 in flight, p50, function, rate and bytes granted (all granted)",
+                ["bench/granted-relay", "bench/relay"],
+            ),
+            (
+                "one node, 1 in flight, p50, function and rate granted (all granted)",
+                ["bench/near-granted-relay", "bench/near-relay"],
+            ),
+        ] {
+            report.compare(self.granted(options, what, callers).await?);
+        }
         report.print("two nodes, 1 in flight, Wattle", ours.text());
         if there {
             report.print("two nodes, 1 in flight, NATS", nats.text());
@@ -215,6 +211,37 @@ impl Sides {
         report.print("two nodes, 1 in flight, quinn, framed, one thread each", thin_framed.text());
         report.print("both components on one of the nodes, 1 in flight, Wattle", near.text());
         Ok(())
+    }
+
+    /// A link that counts against one that grants all. They differ by less than the machine does from one second to the
+    /// next: so in short turns, either first, and with a ratio for each pair.
+    async fn granted(
+        &self,
+        options: &Options,
+        what: &'static str,
+        callers: [&str; 2],
+    ) -> Result<Comparison> {
+        let (mut counted, mut free, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+        for pair in 0..options.pick(300, 10) {
+            let mut turns = [(callers[0], 0.0), (callers[1], 0.0)];
+            turns.rotate_left(pair % 2);
+            for (caller, p50) in &mut turns {
+                *p50 = percentile(&mut self.timed(caller, CALLS_IN_TURN).await?, 0.5) as f64;
+            }
+            turns.rotate_right(pair % 2);
+            let [(_, ours), (_, theirs)] = turns;
+            counted.push(ours);
+            free.push(theirs);
+            ratios.push(ours / theirs);
+        }
+        let (ours, theirs) = (micros(median(&counted)), micros(median(&free)));
+        Ok(Comparison {
+            what,
+            ours,
+            theirs,
+            found: Some(median(&ratios)),
+            target: Target::AtMost(1.05),
+        })
     }
 
     async fn many_in_flight(&self, options: &Options, report: &mut Report) -> Result<()> {
