@@ -178,3 +178,32 @@ async fn a_component_for_wasi_0_3_is_served_by_every_node_with_its_store_on_anot
         assert_eq!(answer.text, format!("hello {}\n{hello}", visit + 1));
     }
 }
+
+#[tokio::test]
+async fn a_connection_of_spin_has_its_own_rowid_on_a_database_that_callers_share() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    let parts =
+        ["runtime/src/adapters/heap.wat", "runtime/tests/components/adapters/spin-sqlite-3.wat"];
+    let text = parts.map(|part| std::fs::read_to_string(paths::in_repository(part)).unwrap());
+    let built = mesh.write("probe.built", wat::parse_str(text.concat() + ")").unwrap());
+    mesh.publisher().sign(&built, &mesh.folder().join("probe.wasm")).await;
+    let manifest = "app = \"shop\"\n[component.probe]\nwasm = \"probe.wasm\"\n[provider.db]\ncontract = \"wattle:sql\"\n\
+        [[link]]\nfrom = \"probe\"\ncontract = \"wattle:sql\"\nto = \"db\"\n";
+    node.run(&mesh.write("app.toml", manifest), "shop/probe", &node).await;
+    // Each with its rows, and the rowid and the changes after it. An empty one opens another connection.
+    let cases = [
+        ("CREATE TABLE a (id integer PRIMARY KEY, n integer)", (0, 0, 0)),
+        ("CREATE TABLE b (id integer PRIMARY KEY)", (0, 0, 0)),
+        ("INSERT INTO a VALUES (6, 0), (7, 0)", (0, 7, 2)),
+        ("", (0, 0, 0)),
+        ("INSERT INTO a VALUES (6, 0) ON CONFLICT DO UPDATE SET n = 1", (0, 0, 1)),
+        ("INSERT INTO b VALUES (7)", (0, 7, 1)),
+        ("SELECT id FROM a WHERE id = last_insert_rowid()", (1, 7, 1)),
+        ("DELETE FROM a RETURNING id", (2, 7, 2)),
+        ("INSERT INTO b VALUES (7)", (-1, 7, 2)),
+    ];
+    let (statements, expected): (Vec<_>, Vec<_>) = cases.into_iter().unzip();
+    let said = node.call("shop/probe", "run", &format!("{statements:?}")).await.unwrap();
+    assert_eq!(said, format!("{expected:?}"));
+}
