@@ -128,3 +128,24 @@ fn a_gateway_calls_what_a_route_leads_to_and_only_as_http() {
     assert_eq!(call("shop/web", PRICING, Encoding::Message), Some(Rule::Route));
     assert_eq!(call("shop/web", incoming, Encoding::Values), Some(Rule::Route));
 }
+
+#[test]
+fn what_narrows_a_link_to_a_component_is_not_passed_by_a_call_with_values() {
+    let subjects = vec!["notes.a".parse().unwrap()];
+    for (contract, grant, rule) in [
+        ("wattle:messaging/producer", Grant { subjects, ..Grant::ALL }, Rule::Subject),
+        (
+            "wasi:blobstore/blobstore",
+            Grant { containers: vec!["photos".into()], ..Grant::ALL },
+            Rule::Container,
+        ),
+    ] {
+        let key: LinkKey = format!("shop/basket/{contract}/default").parse().unwrap();
+        let options = LinkOptions { grant, ..LinkOptions::default() };
+        let link = RecordBody::Link(Box::new(LinkRecord { to: id("shop/web"), options }));
+        let desired = DesiredState::new([&app(&[]), &record(RecordKey::Link(Box::new(key)), 2, link)]);
+        let call = |way| refused(&desired, "shop/basket", "shop/web", contract, way);
+        // A request is checked when it has been read.
+        assert_eq!([Encoding::Message, Encoding::Values].map(call), [None, Some(rule)]);
+    }
+}
