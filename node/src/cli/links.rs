@@ -85,12 +85,6 @@ struct GrantArgs {
     /// A pattern of subjects to publish to. May be said several times.
     #[arg(long = "subject", value_name = "SUBJECT")]
     subjects: Vec<SubjectPattern>,
-    /// An SQL database. May be said several times.
-    #[arg(long = "database", value_name = "DATABASE")]
-    databases: Vec<String>,
-    /// A container of a blob store. May be said several times.
-    #[arg(long = "container", value_name = "CONTAINER")]
-    containers: Vec<String>,
     /// How many calls in a second, of each node on which the source runs.
     #[arg(long, value_name = "NUMBER")]
     calls_per_second: Option<u32>,
@@ -111,8 +105,8 @@ impl From<GrantArgs> for Grant {
             hosts: args.hosts,
             methods: args.methods,
             subjects: args.subjects,
-            databases: args.databases,
-            containers: args.containers,
+            databases: Vec::new(),
+            containers: Vec::new(),
             calls_per_second: args.calls_per_second,
             bytes_per_second: args.bytes_per_second,
             bytes_per_call: args.bytes_per_call,

@@ -295,17 +295,6 @@ async fn a_component_serves_sql_blobs_and_messages_from_any_node_that_runs_it() 
     front.apply(&here.write(&mesh, "here.toml").await).await.ok();
     front.sees_running("office/logbook", &[&front]).await;
     uses_all(&front, "here").await;
-
-    for (from, contract, flag) in [
-        ("office/guestbook", "wattle:sql", "--database"),
-        ("office/album", "wasi:blobstore", "--container"),
-    ] {
-        front.verb(["link", "put", from, contract, "office/logbook", flag, "other"]).await.ok();
-    }
-    let guests = front.call("office/guestbook", "guests", "").await.unwrap();
-    assert!(guests.contains("(rule: database)"), "{guests}");
-    let names = get(front.http().await, "a", "/").await;
-    assert!(names.text.contains("(rule: container)"), "{names:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
