@@ -28,6 +28,8 @@ impl Host<u64> for HostState<'_> {
 
     fn ask_to_drain(&self, _: u64) {}
 
+    fn stop_calls(&self, _: u64) {}
+
     fn close_if_idle(&self, connection: u64) -> bool {
         self.0.is_idle(connection)
     }

@@ -18,6 +18,13 @@ const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long after a peer was asked to make no more calls some may still arrive, which it had sent before it read that.
 const DRAIN_DELAY: Duration = Duration::from_secs(1);
 
+/// A drained connection on which calls are still under way is closed after so long at last.
+const MAX_DRAIN_TIME: Duration = Duration::from_secs(30);
+
+/// The node with the higher id waits so much longer before it drains a connection. Where the two see different ones as
+/// superfluous, it has heard of the other's choice by then, and follows it.
+const FOLLOW_DELAY: Duration = Duration::from_millis(500);
+
 /// What only the driver knows, and is asked for while something is decided.
 pub trait Host<C> {
     /// Whether no call is under way on a connection.
@@ -28,6 +35,9 @@ pub trait Host<C> {
 
     /// Asks the peer to make no more calls on it.
     fn ask_to_drain(&self, connection: C);
+
+    /// Lets no call of this node begin on it any more.
+    fn stop_calls(&self, connection: C);
 
     /// If no call is under way on it, lets none begin any more. Whether none is.
     fn close_if_idle(&self, connection: C) -> bool;
@@ -55,8 +65,6 @@ struct Connection {
     is_usable: bool,
     /// Since when the peer is about to close it.
     closing: Option<Time>,
-    /// When the peer was asked to make no more calls on it, because another connection stays.
-    draining: Option<Time>,
 }
 
 /// The connection to a peer that is used for what is new.
@@ -73,11 +81,18 @@ pub(super) struct Connections<C> {
     used: BTreeMap<NodeId, Used<C>>,
     /// Whether the peer is about to close one of them.
     has_closing: bool,
+    /// Since when the peer is asked to make no more calls on them, because another one was to stay.
+    draining: BTreeMap<C, Time>,
 }
 
 impl<C> Default for Connections<C> {
     fn default() -> Self {
-        Self { all: BTreeMap::new(), used: BTreeMap::new(), has_closing: false }
+        Self {
+            all: BTreeMap::new(),
+            used: BTreeMap::new(),
+            has_closing: false,
+            draining: BTreeMap::new(),
+        }
     }
 }
 
@@ -89,7 +104,7 @@ impl<C: Copy + Ord> Connections<C> {
 
     /// Looks at them all the time while one is to be closed.
     pub(super) fn wake_at(&self) -> Time {
-        match self.has_closing || self.all.len() > self.used.len() {
+        match self.has_closing || !self.draining.is_empty() || self.all.len() > self.used.len() {
             true => Time::ZERO,
             false => Time::NEVER,
         }
@@ -101,12 +116,14 @@ impl<C: Copy + Ord> Connections<C> {
     }
 
     /// The connections to a peer, for the decision which one stays.
-    fn candidates(&self, peer: NodeId) -> Vec<Candidate<C>> {
+    fn candidates(&self, peer: NodeId, host: &impl Host<C>) -> Vec<Candidate<C>> {
         let candidate = |(id, one): (C, &Connection)| Candidate {
             id,
             dialler: one.dialler,
             since: one.since,
             heard: one.heard,
+            is_drained: self.draining.contains_key(&id)
+                || (one.is_usable && !host.accepts_calls(id)),
         };
         self.of(peer).map(candidate).collect()
     }
@@ -119,7 +136,7 @@ impl<C: Copy + Ord> Connections<C> {
         grace: Duration,
         host: &impl Host<C>,
     ) -> Option<Used<C>> {
-        let all = by_preference(&self.candidates(peer), now, grace);
+        let all = by_preference(&self.candidates(peer, host), now, grace);
         let usable = || {
             let used = |id: &C| {
                 let one = self.all.get(id).filter(|one| one.is_usable && one.closing.is_none())?;
@@ -156,19 +173,26 @@ impl<C: Copy + Ord> Connections<C> {
         self.all.iter().filter(is_over).map(|(id, _)| *id).collect()
     }
 
-    /// Asks the peer to make no more calls on a connection; whether it can be closed: the peer has had the time to read that,
-    /// and no call is under way.
-    fn is_drained(&mut self, id: C, now: Time, host: &impl Host<C>) -> bool {
-        let Some(one) = self.all.get_mut(&id) else { return false };
-        if !one.is_usable {
-            return true;
-        }
-        let Some(since) = one.draining else {
+    /// Asks the peer to make no more calls on a connection, once.
+    fn drain(&mut self, id: C, now: Time, host: &impl Host<C>) {
+        self.draining.entry(id).or_insert_with(|| {
             host.ask_to_drain(id);
-            one.draining = Some(now);
-            return false;
+            now
+        });
+    }
+
+    /// Those that are drained: the peer has had the time to read that, and no call is under way. Also the last one to a
+    /// peer, where the one that was to stay is lost: the peer would never call on it again, and a new one is dialled.
+    fn drained(&self, now: Time, host: &impl Host<C>) -> Vec<C> {
+        let is_over = |(id, since): &(&C, &Time)| {
+            let used = self.all.get(id).and_then(|one| self.used.get(&one.peer));
+            if used.is_some_and(|used| used.connection == **id) {
+                host.stop_calls(**id);
+            }
+            now >= since.plus(MAX_DRAIN_TIME)
+                || (now >= since.plus(DRAIN_DELAY) && host.close_if_idle(**id))
         };
-        now >= since.plus(DRAIN_DELAY) && host.close_if_idle(id)
+        self.draining.iter().filter(is_over).map(|(id, _)| *id).collect()
     }
 }
 
@@ -192,7 +216,6 @@ impl<C: Copy + Ord> Node<C> {
             heard: now,
             is_usable: false,
             closing: None,
-            draining: None,
         };
         self.connections.all.insert(connection, one);
         self.dialling.connected(now, peer, dialled);
@@ -242,6 +265,7 @@ impl<C: Copy + Ord> Node<C> {
         host: &impl Host<C>,
     ) {
         let Some(one) = self.connections.all.remove(&connection) else { return };
+        self.connections.draining.remove(&connection);
         let is_closing = |one: &Connection| one.closing.is_some();
         self.connections.has_closing = self.connections.all.values().any(is_closing);
         self.choose_connection(now, one.peer, host);
@@ -337,14 +361,16 @@ impl<C: Copy + Ord> Node<C> {
         let mut close = self.connections.left_over(now, host);
         for peer in self.connections.peers_with_several() {
             self.choose_connection(now, peer, host);
-            let candidates = self.connections.candidates(peer);
-            let overdue = superfluous(&candidates, now, grace, |_| false);
-            for id in superfluous(&candidates, now, grace, |_| true) {
-                if overdue.contains(&id) || self.connections.is_drained(id, now, host) {
-                    close.push(id);
+            let candidates = self.connections.candidates(peer, host);
+            let grace = if self.config.id > peer { grace + FOLLOW_DELAY } else { grace };
+            for id in superfluous(&candidates, now, grace) {
+                match self.connections.all.get(&id).is_some_and(|one| one.is_usable) {
+                    true => self.connections.drain(id, now, host),
+                    false => close.push(id),
                 }
             }
         }
+        close.extend(self.connections.drained(now, host));
         self.out.extend(close.into_iter().map(Output::Close));
     }
 

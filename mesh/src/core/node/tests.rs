@@ -1,3 +1,5 @@
+mod draining;
+
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
@@ -21,6 +23,8 @@ impl Host<u64> for Idle {
     }
 
     fn ask_to_drain(&self, _: u64) {}
+
+    fn stop_calls(&self, _: u64) {}
 
     fn close_if_idle(&self, _: u64) -> bool {
         true

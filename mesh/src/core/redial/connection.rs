@@ -7,9 +7,6 @@ use wattle_contracts::id::NodeId;
 
 use crate::time::Time;
 
-/// A superfluous connection on which calls are still under way is closed after so long at last.
-const MAX_DRAIN_TIME: Duration = Duration::from_secs(30);
-
 /// Between the decision which connection stays and the closing of the others: the peer decides
 /// the same, but a moment later.
 const CLOSE_DELAY: Duration = Duration::from_secs(1);
@@ -25,13 +22,15 @@ pub struct Connection<C> {
     pub since: Time,
     /// When anything was last heard on it.
     pub heard: Time,
+    /// Whether one of the two nodes has asked the other to make no more calls on it. That can't be taken back.
+    pub is_drained: bool,
 }
 
 /// Which of several connections to one peer stays, and since when that is settled: a `grace` after
 /// the newest came up, to know whether they answer.
 ///
-/// Both sides decide alike without talking: what answers goes before what does not, then what the
-/// lower node id dialled, then the newest. A node that was killed and came back dials again while
+/// Both sides decide alike without talking: what answers goes before what does not, then what is
+/// not drained, then what the lower node id dialled, then the newest. A node that was killed and came back dials again while
 /// its old connection still looks alive: what answers is that on which anything was heard since the
 /// newest came up.
 pub fn which_stays<C: Copy + Ord>(
@@ -43,7 +42,7 @@ pub fn which_stays<C: Copy + Ord>(
     let since = newest.plus(grace);
     let rank = |one: &&Connection<C>| {
         let answers = one.heard >= newest;
-        (Reverse(answers), one.dialler, Reverse(one.since), one.id)
+        (Reverse(answers), one.is_drained, one.dialler, Reverse(one.since), one.id)
     };
     let stays = connections.iter().min_by_key(rank)?;
     (now >= since).then_some((stays.id, since))
@@ -63,20 +62,17 @@ pub fn by_preference<C: Copy + Ord>(
     all.into_iter().map(|one| one.id).collect()
 }
 
-/// The connections that are to be closed now: all but the one that stays, once nothing is under way
-/// on them, or after some time at last.
+/// The connections that are to be drained and closed: all but the one that stays.
 pub fn superfluous<C: Copy + Ord>(
     connections: &[Connection<C>],
     now: Time,
     grace: Duration,
-    is_idle: impl Fn(C) -> bool,
 ) -> Vec<C> {
-    let Some((stays, since)) = which_stays(connections, now, grace) else { return Vec::new() };
-    let is_over = |id: C| {
-        now >= since.plus(MAX_DRAIN_TIME) || (now >= since.plus(CLOSE_DELAY) && is_idle(id))
+    let stays = which_stays(connections, now, grace);
+    let Some((stays, _)) = stays.filter(|(_, since)| now >= since.plus(CLOSE_DELAY)) else {
+        return Vec::new();
     };
-    let others = connections.iter().map(|one| one.id).filter(|id| *id != stays);
-    others.filter(|id| is_over(*id)).collect()
+    connections.iter().map(|one| one.id).filter(|id| *id != stays).collect()
 }
 
 #[cfg(test)]
@@ -96,7 +92,13 @@ mod tests {
     fn connection(id: u8, dialler: u8, second: u64, answers: bool) -> Connection<u8> {
         let since = at(second);
         let heard = if answers { since.plus(GRACE * 100) } else { since };
-        Connection { id, dialler: NodeId::from_bytes([dialler; 32]), since, heard }
+        Connection {
+            id,
+            dialler: NodeId::from_bytes([dialler; 32]),
+            since,
+            heard,
+            is_drained: false,
+        }
     }
 
     fn stays(connections: &[Connection<u8>]) -> Option<u8> {
@@ -121,12 +123,12 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_is_used_until_it_is_settled_and_what_is_left_over_is_closed_when_idle() {
+    fn the_newest_is_used_until_it_is_settled_and_what_is_left_over_is_superfluous() {
         let all = [connection(1, 4, 1, true), connection(2, 9, 3, true), connection(3, 9, 2, true)];
         assert_eq!(by_preference(&all, at(7), GRACE), [2, 3, 1]);
         assert_eq!(by_preference(&all, at(8), GRACE), [1, 2, 3]);
-        let close = |second| superfluous(&all, at(second), GRACE, |id| id == 3);
-        assert_eq!((close(8), close(9), close(38)), (vec![], vec![3], vec![2, 3]));
+        let close = |second| superfluous(&all, at(second), GRACE);
+        assert_eq!((close(8), close(9)), (vec![], vec![2, 3]));
     }
 
     proptest! {

@@ -75,6 +75,12 @@ impl Host<ConnectionId> for HostState<'_> {
         }
     }
 
+    fn stop_calls(&self, connection: ConnectionId) {
+        if let Some(link) = self.link(connection) {
+            link.start_draining();
+        }
+    }
+
     fn close_if_idle(&self, connection: ConnectionId) -> bool {
         self.link(connection).is_none_or(Link::drain_if_idle)
     }
