@@ -196,6 +196,7 @@ impl Share {
     ) -> BTreeMap<ComponentId, Assignment> {
         let view = mesh.view();
         node.departures().update(&view);
+        node.end_abandoned_transactions(&view);
         let mut declared: BTreeMap<ComponentId, Declaration> = BTreeMap::new();
         let mut current: BTreeMap<ComponentId, bool> = BTreeMap::new();
         for app in desired.apps() {

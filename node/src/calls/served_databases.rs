@@ -13,7 +13,7 @@ use wattle_contracts::provider::{
 };
 use wattle_contracts::record::{AccessRequest, Denial, Rule};
 use wattle_contracts::wire;
-use wattle_mesh::net::{BodyStream, Reply};
+use wattle_mesh::net::{BodyStream, NodeStatus, Reply, View};
 
 use super::component_databases::ComponentDatabases;
 use super::component_providers::Server;
@@ -69,6 +69,14 @@ impl Node {
             Err(SqlError::new(SqlErrorKind::Unavailable, why))
         };
         timeout_at(until, done).await.unwrap_or_else(|_| late()).unwrap_or_else(SqlReply::Failed)
+    }
+
+    /// Ends the transactions of components whose nodes have left, or are reached by no node.
+    pub(crate) fn end_abandoned_transactions(&self, view: &View) {
+        let is_gone = |status| matches!(status, NodeStatus::Unreachable | NodeStatus::Left);
+        self.transactions().end_all_of(|node| {
+            view.node(node).is_some_and(|node| !node.is_self && is_gone(node.status))
+        });
     }
 
     async fn open_databases(

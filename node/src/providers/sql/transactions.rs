@@ -107,6 +107,13 @@ impl Transactions {
         }
     }
 
+    /// Rolls back what components have begun on nodes that are gone: other callers wait for what it has changed.
+    pub(crate) fn end_all_of(&self, is_gone: impl Fn(NodeId) -> bool) {
+        let ended: Vec<_> = self.locked().extract_if(|_, open| is_gone(open.owner.node)).collect();
+        // Not under the lock: it may wait for the database.
+        drop(ended);
+    }
+
     fn locked(&self) -> MutexGuard<'_, Table> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -215,6 +222,17 @@ mod tests {
         tested.all.end(id, &owner(1), true).await.unwrap();
         assert_eq!(tested.counts(), [1, 1]);
         tested.all.end(id, &owner(1), true).await.unwrap_err();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_whose_node_is_gone_is_rolled_back_before_its_time() {
+        let tested = Tested::new();
+        let id = tested.begin();
+        tested.all.end_all_of(|node| node == owner(2).node);
+        assert_eq!(tested.run(id, "one").await, Ok(SqlReply::Changed(1)));
+        tested.all.end_all_of(|node| node == owner(1).node);
+        assert_eq!(tested.counts(), [0, 1]);
+        assert_eq!(tested.run(id, "one").await, Err(SqlErrorKind::RolledBack));
     }
 
     #[tokio::test(start_paused = true)]
