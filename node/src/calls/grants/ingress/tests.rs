@@ -140,10 +140,16 @@ fn what_narrows_a_link_to_a_component_is_not_passed_by_a_call_with_values() {
             Rule::Container,
         ),
     ] {
-        let key: LinkKey = format!("shop/basket/{contract}/default").parse().unwrap();
-        let options = LinkOptions { grant, ..LinkOptions::default() };
-        let link = RecordBody::Link(Box::new(LinkRecord { to: id("shop/web"), options }));
-        let desired = DesiredState::new([&app(&[]), &record(RecordKey::Link(Box::new(key)), 2, link)]);
+        let mut app = app(&[]).app().unwrap().clone();
+        app.links.push(LinkSpec {
+            from: "basket".parse().unwrap(),
+            contract: contract.parse().unwrap(),
+            name: Default::default(),
+            to: "web".parse().unwrap(),
+            options: LinkOptions { grant, ..LinkOptions::default() },
+        });
+        let key = RecordKey::App(app.name.clone());
+        let desired = DesiredState::new([&record(key, 2, RecordBody::of_app(app))]);
         let call = |way| refused(&desired, "shop/basket", "shop/web", contract, way);
         // A request is checked when it has been read.
         assert_eq!([Encoding::Message, Encoding::Values].map(call), [None, Some(rule)]);
