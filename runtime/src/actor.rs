@@ -372,20 +372,32 @@ impl Actor {
         export: &Export,
         called: Result<wasmtime::Result<T>, Elapsed>,
     ) -> Result<T, CallError> {
+        let results = self.or_failure(&seat, &export.name, called)?;
+        self.give_back(seat);
+        Ok(results)
+    }
+
+    /// What `function` has given; or why it has failed, which is counted and logged. Its seat is of no more use then.
+    fn or_failure<T>(
+        &self,
+        seat: &Seat,
+        function: &str,
+        called: Result<wasmtime::Result<T>, Elapsed>,
+    ) -> Result<T, CallError> {
+        let state = seat.store.data();
+        let error = match called {
+            Ok(Ok(results)) => return Ok(results),
+            Ok(Err(error)) => trap::failure(state, function, &error),
+            Err(_) => self.shared.too_late(),
+        };
+        self.count_fuel(seat);
+        Err(self.shared.failed(state.trace(), "wattle", error))
+    }
+
+    /// The call on a seat has ended well.
+    fn give_back(&self, seat: Seat) {
         self.count_fuel(&seat);
-        let trace = seat.store.data().trace();
-        match called {
-            Ok(Ok(results)) => {
-                self.instances.give_back(seat);
-                Ok(results)
-            }
-            Ok(Err(error)) => Err(self.shared.failed(
-                trace,
-                "wattle",
-                trap::failure(seat.store.data(), &export.name, &error),
-            )),
-            Err(_) => Err(self.shared.failed(trace, "wattle", self.shared.too_late())),
-        }
+        self.instances.give_back(seat);
     }
 }
 

@@ -15,7 +15,6 @@ use super::instances::Seat;
 use super::shared::InFlight;
 use crate::host_services::CallContext;
 use crate::state::{Call, State};
-use crate::trap;
 
 /// It counts as one call of the component. Dropped before [`Session::end`], its instance is thrown away with all that it
 /// has open.
@@ -112,23 +111,16 @@ impl Session {
             let instance = seat.instance(actor.instances.pre()).await?;
             work(&mut seat.store, instance).await
         });
-        let error = match done.await {
-            Ok(Ok(outcome)) => {
-                self.seat = Some(seat);
-                return Ok(outcome);
-            }
-            Ok(Err(error)) => trap::failure(seat.store.data(), name, &error),
-            Err(_) => actor.shared.too_late(),
-        };
-        actor.count_fuel(&seat);
-        Err(actor.shared.failed(self.context.trace, "wattle", error))
+        let done = done.await;
+        let outcome = actor.or_failure(&seat, name, done)?;
+        self.seat = Some(seat);
+        Ok(outcome)
     }
 
     /// All its handles are dropped: the instance may serve another call.
     pub(super) fn end(mut self) {
         if let Some(seat) = self.seat.take() {
-            self.actor.count_fuel(&seat);
-            self.actor.instances.give_back(seat);
+            self.actor.give_back(seat);
         }
     }
 }
