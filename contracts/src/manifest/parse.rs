@@ -277,8 +277,7 @@ impl Names<'_> {
     fn options(&self, raw: &RawLink, to: &LocalName) -> Result<LinkOptions, ManifestError> {
         let (idempotent, hedge_millis) = self.repeats(raw, to)?;
         let contract = parsed(self.at, &raw.contract)?;
-        let publishing = raw.subjects.as_ref().and_then(|_| ProviderKind::with_subjects(&contract));
-        let in_place = ProviderKind::in_whose_place(&contract).or(publishing);
+        let in_place = ProviderKind::in_whose_place(&contract, raw.subjects.is_some());
         let kind = self.providers.get(to).copied().or(in_place.as_ref());
         let weight = raw.weight.as_ref().map(|weight| *weight.get_ref());
         let options = LinkOptions {
@@ -302,7 +301,7 @@ impl Names<'_> {
         to: &LocalName,
     ) -> Result<(Vec<String>, Option<u32>), ManifestError> {
         let is_provider = self.providers.contains_key(to)
-            || ProviderKind::in_whose_place(&parsed(self.at, &raw.contract)?).is_some();
+            || ProviderKind::in_whose_place(&parsed(self.at, &raw.contract)?, false).is_some();
         for function in &raw.idempotent {
             if is_provider {
                 let message = format!("`{to}` is a provider; its calls are never made again");

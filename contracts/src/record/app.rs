@@ -169,17 +169,15 @@ impl ProviderKind {
     }
 
     /// The kind of provider in whose place a component serves `contract`, where that is one of resources: links to it
-    /// grant what links to such a provider do.
-    pub fn in_whose_place(contract: &ContractId) -> Option<Self> {
-        let package = format!("{}:{}", contract.namespace(), contract.package());
-        Self::embedded(&package).filter(|_| [KEY_VALUE, BLOBS, SQL].contains(&package.as_str()))
-    }
-
-    /// The same for a link that names subjects: it is one for publishing. Any other link of `wattle:messaging` may be
+    /// grant what links to such a provider do. So does a link of `wattle:messaging` that names subjects: any other may be
     /// one for a handler, which is called as any component is.
-    pub fn with_subjects(contract: &ContractId) -> Option<Self> {
+    pub fn in_whose_place(contract: &ContractId, names_subjects: bool) -> Option<Self> {
         let package = format!("{}:{}", contract.namespace(), contract.package());
-        Self::embedded(&package).filter(Self::is_messaging)
+        match package.as_str() {
+            KEY_VALUE | BLOBS | SQL => Self::embedded(&package),
+            MESSAGING if names_subjects => Self::embedded(&package),
+            _ => None,
+        }
     }
 
     /// Whether it provides `wasi:keyvalue`.

@@ -78,9 +78,7 @@ impl Node {
         }
         let desired = self.fresh_desired_state();
         let mut problems = Vec::new();
-        let publishing =
-            ProviderKind::with_subjects(contract).filter(|_| !options.grant.subjects.is_empty());
-        let in_place = ProviderKind::in_whose_place(contract).or(publishing);
+        let in_place = ProviderKind::in_whose_place(contract, !options.grant.subjects.is_empty());
         let kind = match desired.target(&to) {
             Ok(Target::Provider(spec)) => Some(Some(&spec.kind)),
             Ok(Target::Component(_)) => Some(in_place.as_ref()),
