@@ -1,6 +1,6 @@
 //! What this node's components reach beyond themselves, bound while they run.
 
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -26,7 +26,7 @@ use super::node::Node;
 use super::{spans, traced_store};
 use crate::apps::{DesiredState, Target};
 use crate::providers::http_client::{self, NoResponse};
-use crate::providers::http_message;
+use crate::providers::http_message::{self, OUTGOING};
 use crate::providers::keyvalue;
 use crate::providers::{outgoing, sql};
 use crate::telemetry::{end_span, trace_context};
@@ -34,10 +34,6 @@ use crate::telemetry::{end_span, trace_context};
 /// Another node has so much longer for a request than the component that makes it: were it late itself, that would be its
 /// fault, and not that of a silent host.
 const REMOTE_GRACE_TIME: Duration = Duration::from_secs(1);
-
-/// The contract of requests that components make.
-static OUTGOING_HANDLER: LazyLock<ContractId> =
-    LazyLock::new(|| ContractId::fixed("wasi", "http", "outgoing-handler"));
 
 /// The way out of every component on this node. Holds the node weakly: the node holds the
 /// components.
@@ -240,7 +236,7 @@ impl Node {
         timeouts: HttpTimeouts,
     ) -> Result<Response<HttpBody>, HttpOutError> {
         let desired = self.desired();
-        let contract = OUTGOING_HANDLER.clone();
+        let contract = OUTGOING.clone();
         let import =
             self.import(&desired, source, &contract).map_err(|error| match error.kind {
                 ErrorKind::NotLinked => HttpOutError::Denied,

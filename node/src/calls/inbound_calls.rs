@@ -249,8 +249,8 @@ impl Node {
                 }
                 // By another name of it, a wider link would be found than the one for these calls.
                 if header.route.contract != *OUTGOING {
-                    let what =
-                        format!("`{provider}` serves `{OUTGOING}`, and is called by that name");
+                    let name = &*OUTGOING;
+                    let what = format!("`{provider}` serves `{name}`, and is called by that name");
                     return Err(
                         self.deny_unserved(&header.route, &Denial::new(Rule::Contract, what))
                     );

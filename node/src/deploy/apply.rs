@@ -246,7 +246,7 @@ impl Node {
         for ImportSpec { contract, .. } in &link_check::imports(component) {
             let Some(import) = links.get(&id, contract) else {
                 // Compilers of some languages let every component import it. Its requests are denied.
-                if contract.unversioned().to_string() == http_message::OUTGOING {
+                if contract.unversioned() == *http_message::OUTGOING {
                     continue;
                 }
                 if let Some(instead) = wattle_runtime::instead_of(contract) {

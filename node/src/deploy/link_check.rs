@@ -23,8 +23,8 @@ pub(super) fn imports(component: &Component) -> Vec<ImportSpec> {
 /// An import as links name it. Both versions of WASI ask hosts outside through the same providers and grants.
 fn linked(import: &Interface) -> ImportSpec {
     let is_client = import.contract.unversioned().to_string() == CLIENT;
-    if let Some(contract) = is_client.then(|| OUTGOING.parse().ok()).flatten() {
-        return ImportSpec { contract, functions: vec!["handle".into()] };
+    if is_client {
+        return ImportSpec { contract: OUTGOING.clone(), functions: vec!["handle".into()] };
     }
     ImportSpec {
         contract: import.contract.clone(),

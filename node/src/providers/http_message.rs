@@ -3,6 +3,7 @@
 
 mod body;
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use wattle_contracts::call::{CallError, CallRoute, ErrorKind};
 use wattle_contracts::http::{
     DirectClient, HttpFailure, HttpReply, HttpRequestOptions, decode_request, encode_request,
 };
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::provider::{HttpRequestHead, HttpResponseHead};
 use wattle_contracts::wire;
 use wattle_mesh::net::{BodyStream, Reply};
@@ -23,7 +24,8 @@ use super::forwarding_headers;
 /// The contract of requests that come in.
 pub(crate) const INCOMING: &str = "wasi:http/incoming-handler";
 /// The contract of requests that go out of the mesh.
-pub(crate) const OUTGOING: &str = "wasi:http/outgoing-handler";
+pub(crate) static OUTGOING: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "http", "outgoing-handler"));
 
 fn malformed(error: impl std::fmt::Display) -> CallError {
     CallError::new(ErrorKind::Internal, format!("malformed HTTP message: {error}"))

@@ -100,7 +100,7 @@ fn the_error_of_a_host_outside_travels_in_both_versions() {
     let mut route = CallRoute {
         source: wattle_contracts::call::Source::Gateway,
         target: provider,
-        contract: OUTGOING.parse().unwrap(),
+        contract: OUTGOING.clone(),
         function: "handle".into(),
         encoding: wattle_contracts::call::Encoding::Message,
     };
