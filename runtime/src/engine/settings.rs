@@ -79,7 +79,7 @@ pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
         .cranelift_nan_canonicalization(config.deterministic)
         .relaxed_simd_deterministic(config.deterministic)
         .cranelift_opt_level(OptLevel::Speed)
-        // Places in the component's bytes, which nobody asks for: a tenth of the code on disk, and of the memory that
+        // Places in the component's bytes, which no backtrace shows: a tenth of the code on disk, and of the memory that
         // compiling takes. Functions have their names all the same.
         .generate_address_map(false)
         .memory_init_cow(true)
@@ -110,7 +110,7 @@ pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmti
     let instances = config.instances;
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(instances)
-        // Only counted: nothing is reserved for them, and so they are nobody's to use up.
+        // Only counted: nothing is reserved for them, so no component can use them up for another.
         .total_core_instances(instances.saturating_mul(CORE_INSTANCES_PER_COMPONENT))
         .total_memories(instances)
         .total_tables(instances.saturating_mul(2))
