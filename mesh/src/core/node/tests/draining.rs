@@ -7,16 +7,30 @@ use super::*;
 /// By the side that can't begin a call, and the connection.
 type Stopped = RefCell<BTreeSet<(usize, u64)>>;
 
-/// One node's driver. Where it `is_busy`, it has a call under way wherever it can begin one.
+/// Which calls a node has under way.
+#[derive(Clone, Copy)]
+enum Calls {
+    None,
+    /// One wherever it can begin one.
+    Short,
+    /// One that never ends, on this connection.
+    Endless(u64),
+}
+
+/// One node's driver.
 struct Side<'a> {
     side: usize,
-    is_busy: bool,
+    calls: Calls,
     stopped: &'a Stopped,
 }
 
 impl Host<u64> for Side<'_> {
     fn is_idle(&self, connection: u64) -> bool {
-        !self.is_busy || !self.accepts_calls(connection)
+        match self.calls {
+            Calls::None => true,
+            Calls::Short => !self.accepts_calls(connection),
+            Calls::Endless(on) => on != connection,
+        }
     }
 
     fn accepts_calls(&self, connection: u64) -> bool {
@@ -32,7 +46,7 @@ impl Host<u64> for Side<'_> {
     }
 
     fn close_if_idle(&self, connection: u64) -> bool {
-        let is_idle = !self.is_busy || !self.accepts_calls(connection);
+        let is_idle = self.is_idle(connection);
         if is_idle {
             self.stop_calls(connection);
         }
@@ -56,12 +70,12 @@ fn at(millis: u64) -> Time {
 /// both; each node sees them come up in its own order. `lost` names one that breaks, and when.
 fn left(
     orders: [[u64; 2]; 2],
-    is_busy: bool,
+    calls: Calls,
     lost: Option<(u64, u64)>,
     seconds: u64,
 ) -> Vec<(u64, bool)> {
     let (stopped, mut rng) = (Stopped::default(), SmallRng::seed_from_u64(1));
-    let sides = [0, 1].map(|side| Side { side, is_busy, stopped: &stopped });
+    let sides = [0, 1].map(|side| Side { side, calls, stopped: &stopped });
     let (mut nodes, peers, cell) = ([node(1), node(2)], [2, 1], CellName::default());
     for (side, node) in nodes.iter_mut().enumerate() {
         for (millis, connection) in (0..).zip(orders[side]) {
@@ -100,20 +114,29 @@ fn left(
 
 #[test]
 fn nodes_that_see_different_connections_as_the_newest_keep_one_on_which_both_can_call() {
-    for is_busy in [false, true] {
+    for calls in [Calls::None, Calls::Short] {
         for orders in [[[1, 2], [1, 2]], [[1, 2], [2, 1]]] {
-            assert_eq!(left(orders, is_busy, None, 10), [(2, true)], "{orders:?}");
+            assert_eq!(left(orders, calls, None, 10), [(2, true)], "{orders:?}");
         }
     }
 }
 
 #[test]
 fn a_drained_connection_does_not_stay_where_the_other_one_is_lost() {
-    for is_busy in [false, true] {
+    for calls in [Calls::None, Calls::Short] {
         for when in (5_000..9_000).step_by(100) {
-            let left = left([[1, 2], [1, 2]], is_busy, Some((2, when)), 12);
+            let left = left([[1, 2], [1, 2]], calls, Some((2, when)), 12);
             // Where none is left, a new one is dialled.
             assert!(left.iter().all(|(_, both_call)| *both_call), "lost at {when} ms: {left:?}");
         }
     }
+}
+
+#[test]
+fn what_is_left_over_is_closed_when_it_is_idle_or_after_some_time_at_last() {
+    let after = |calls, seconds| left([[1, 2], [1, 2]], calls, None, seconds);
+    assert_eq!(after(Calls::None, 6), [(1, true), (2, true)]);
+    assert_eq!(after(Calls::None, 8), [(2, true)]);
+    assert_eq!(after(Calls::Endless(1), 36), [(1, false), (2, true)]);
+    assert_eq!(after(Calls::Endless(1), 37), [(2, true)]);
 }
