@@ -26,5 +26,8 @@ pub const VERSION: u16 = 6;
 /// streams may carry messages and fields that it does not know.
 pub const OPEN_RECORDS: u16 = 7;
 
+/// The version of Wattle 0.3. Behaviour that a node of 0.2 would misread waits until every member reads this version.
+pub const RELEASE_0_3: u16 = 8;
+
 /// The newest version that this node reads.
-pub const NEWEST: u16 = OPEN_RECORDS;
+pub const NEWEST: u16 = RELEASE_0_3;

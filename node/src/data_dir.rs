@@ -20,7 +20,7 @@ pub(crate) use lines::{pairs, read_lines, write_pairs};
 pub(crate) use lock::{DataDirLock, Release};
 
 /// This version, as far as what is on disk depends on it.
-pub(crate) const RELEASE: Release = (0, 2);
+pub(crate) const RELEASE: Release = (0, 3);
 
 /// Where the node that is a service of the machine has its data, and where members of its group find its API.
 pub(crate) const SERVICE_DATA: &str = "/var/lib/wattle";
