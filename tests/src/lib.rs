@@ -14,6 +14,7 @@
 
 pub mod browser;
 pub mod certificate;
+pub mod clock;
 pub mod command;
 pub mod disk;
 pub mod http;

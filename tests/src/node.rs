@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::process::Command;
 
+use crate::clock::Clock;
 use crate::command::{self, Answer};
 use crate::paths;
 use crate::process::Process;
@@ -122,6 +123,16 @@ impl TestNode {
         I: IntoIterator<Item: AsRef<OsStr>>,
     {
         command::run(self.command(args)).await
+    }
+
+    /// Runs a verb that speaks to this node, from a machine with `clock`.
+    pub async fn verb_on<I>(&self, clock: &Clock, args: I) -> Answer
+    where
+        I: IntoIterator<Item: AsRef<OsStr>>,
+    {
+        let mut command = self.command(args);
+        clock.apply_to(command.as_std_mut());
+        command::run(command).await
     }
 
     /// A verb that speaks to this node, to be run.

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use crate::certificate::Certificate;
+use crate::clock::Clock;
 use crate::mesh::Site;
 use crate::network::Place;
 use crate::node::TestNode;
@@ -28,6 +29,7 @@ pub struct Up {
     trust: Vec<OsString>,
     more: Vec<OsString>,
     place: Option<Place>,
+    clock: Option<Clock>,
     program: PathBuf,
 }
 
@@ -46,6 +48,7 @@ impl Up {
             trust: Vec::new(),
             more: Vec::new(),
             place: None,
+            clock: None,
             program: paths::wattle(),
         };
         // By its label a node is known to have spoken, not only to be connected.
@@ -87,6 +90,13 @@ impl Up {
     #[must_use]
     pub fn program(mut self, program: &Path) -> Self {
         self.program = program.into();
+        self
+    }
+
+    /// Runs on `clock`. Commands that speak to the node don't, unless [`TestNode::verb_on`] runs them.
+    #[must_use]
+    pub fn clock(mut self, clock: &Clock) -> Self {
+        self.clock = Some(clock.clone());
         self
     }
 
@@ -225,6 +235,9 @@ impl Up {
             None => Command::new(&self.program),
         };
         command.arg("up").arg("--data").arg(&self.data);
+        if let Some(clock) = &self.clock {
+            clock.apply_to(&mut command);
+        }
         // Where nodes on one machine find each other when nothing is said.
         let machine = match self.place {
             Some(_) => format!("run-{}", self.name),

@@ -26,6 +26,7 @@ const NATS: &[(&str, &str)] = &[("nats-server", "nats-server")];
 const COUNTERPARTS: &[(&str, &str)] = &[
     ("chromium", "chromium"),
     ("curl", "curl"),
+    ("faketime", "faketime"),
     ("h2load", "nghttp2-client"),
     ("mosquitto", "mosquitto"),
     ("nats-server", "nats-server"),
