@@ -14,6 +14,7 @@ pub mod key;
 pub mod manifest;
 pub mod message;
 pub mod provider;
+pub mod quantity;
 pub mod record;
 pub mod schedule;
 pub mod seal;

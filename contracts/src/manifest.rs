@@ -12,6 +12,7 @@ mod model;
 mod parse;
 mod position;
 mod process;
+mod quantities;
 mod raw;
 mod replicas;
 mod route;

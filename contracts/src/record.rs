@@ -57,7 +57,6 @@ pub use revocation::{Revocation, Revoked};
 pub use secret::{SealedKey, Secret};
 pub use summary::{CellMember, Declaration, Summary};
 pub use timer::{CatchUp, DuringPartition, TimerSpec};
-pub(crate) use timer::{INTERVAL_UNITS, interval};
 pub use timer_runs::{TimerRun, TimerRuns};
 pub use update::{Update, UpdatePolicy};
 pub use update_verdicts::{UpdateFailure, UpdateVerdict, UpdateVerdicts};

@@ -50,6 +50,7 @@ mod store;
 mod survive;
 mod token;
 mod ui;
+mod units;
 mod up;
 mod versions;
 mod why;

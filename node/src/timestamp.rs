@@ -2,6 +2,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use wattle_contracts::quantity::{self, QuantityError};
+
 /// The first second of the year 10000, in milliseconds since the Unix epoch: RFC 3339 ends before it.
 const END: u64 = 253_402_300_800_000;
 
@@ -15,9 +17,26 @@ pub(crate) fn rfc3339(millis: u64) -> String {
     }
 }
 
+/// Parses an age. Earlier versions also took humantime's own spellings here, such as `3M` for months.
+pub(crate) fn parse_age(text: &str) -> Result<Duration, QuantityError> {
+    quantity::duration(text).or_else(|error| humantime::parse_duration(text).map_err(|_| error))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_age_means_what_it_meant_in_earlier_versions() {
+        for text in ["90s", "2h 37min", "1day", "1.5h", "2weeks", "3M", "1month", "1y", "5us", "0"]
+        {
+            assert_eq!(
+                parse_age(text).unwrap(),
+                humantime::parse_duration(text).unwrap(),
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn a_moment_has_its_date_and_one_beyond_all_dates_its_number() {

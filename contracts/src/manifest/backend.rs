@@ -48,14 +48,16 @@ pub(super) fn provider(
     if let Some(program) = &raw.process {
         settings.insert(Process::PROGRAM.to_owned(), program.get_ref().clone());
     }
-    let backend = Backend {
+    let mut backend = Backend {
         contract: contract.unversioned().to_string(),
         name: name.to_owned(),
         settings,
         secrets: values::secrets(at, &raw.secrets)?,
     };
-    let checked = backend.check().and_then(|()| Process::of(&backend).transpose().map(drop));
-    checked.map_err(|why| at.error(place, why))?;
+    let process = backend.check().and_then(|()| Process::of(&backend).transpose());
+    if let Some(process) = process.map_err(|why| at.error(place, why))? {
+        process.normalize(&mut backend);
+    }
     Ok(Some(backend))
 }
 

@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use toml::Spanned;
 
-use super::parse::{parsed, size};
+use super::parse::parsed;
 use super::position::{ManifestError, Text};
+use super::quantities::size;
 use super::raw::RawLink;
 use crate::record::{Grant, ProviderKind, Rule};
 
@@ -99,9 +100,7 @@ fn some(at: Text<'_>, raw: &Texts, what: &str) -> Result<(), ManifestError> {
 }
 
 fn bytes(at: Text<'_>, raw: Option<&Spanned<String>>) -> Result<Option<u64>, ManifestError> {
-    let Some(text) = raw else { return Ok(None) };
-    let wrong = || at.error(text.span(), "expected a size such as \"64KiB\" or \"500B\"");
-    size(text.get_ref()).map(Some).ok_or_else(wrong)
+    raw.map(|text| size(at, text)).transpose()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use toml::Spanned;
 
 use super::position::{ManifestError, Text};
+use super::quantities::{millis, size};
 use super::raw::{RawComponent, RawLimits, RawLink, RawManifest, RawProvider, RawRoute};
 use super::{Manifest, ManifestComponent, ManifestProvider};
 use super::{
@@ -132,50 +133,16 @@ fn limits(at: Text<'_>, raw: &RawLimits) -> Result<LimitSpec, ManifestError> {
         other => Ok(other.as_ref().map(|count| *count.get_ref())),
     };
     Ok(LimitSpec {
-        memory_bytes: raw
-            .memory
-            .as_ref()
-            .map(|text| {
-                size(text.get_ref())
-                    .ok_or_else(|| at.error(text.span(), "expected a size such as \"64MiB\""))
-            })
-            .transpose()?,
+        memory_bytes: raw.memory.as_ref().map(|text| size(at, text)).transpose()?,
         time: raw.time.as_ref().map(|text| time(at, text)).transpose()?,
         concurrency: positive(&raw.concurrency, "expected at least 1 call at once")?,
         reuse: positive(&raw.reuse, "expected at least 1 call for each instance")?,
     })
 }
 
+/// The duration of one call.
 fn time(at: Text<'_>, text: &Spanned<String>) -> Result<Duration, ManifestError> {
-    millis(text.get_ref())
-        .map(Duration::from_millis)
-        .ok_or_else(|| at.error(text.span(), "expected a time such as \"500ms\" or \"10s\""))
-        .and_then(|time| match time <= LimitSpec::MAX_TIME {
-            true => Ok(time),
-            false => {
-                let minutes = LimitSpec::MAX_TIME.as_secs() / 60;
-                let message = format!("expected a time of at most {minutes} min for one call");
-                Err(at.error(text.span(), message))
-            }
-        })
-}
-
-/// A positive time, in milliseconds.
-pub(super) fn millis(text: &str) -> Option<u64> {
-    quantity(text, &[("ms", 1), ("s", 1_000), ("min", 60_000)])
-}
-
-/// A positive number of bytes.
-pub(super) fn size(text: &str) -> Option<u64> {
-    quantity(text, &[("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)])
-}
-
-/// A positive whole number followed by a unit.
-pub(super) fn quantity(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at_checked(digits)?;
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim())?;
-    number.parse::<u64>().ok()?.checked_mul(*factor).filter(|amount| *amount > 0)
+    millis(at, text, LimitSpec::MAX_TIME).map(Duration::from_millis)
 }
 
 fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, ManifestError> {

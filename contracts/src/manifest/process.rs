@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use super::parse::{millis, size};
+use super::quantities::{parse_millis, parse_size};
 use crate::id::Digest;
+use crate::quantity::{format_millis, format_size};
 use crate::record::{Backend, LimitSpec};
 
 /// What a node has to know of such a provider.
@@ -82,13 +83,11 @@ impl Process {
         let said = |name: &str| backend.settings.get(name).map(String::as_str);
         let program = said(Self::PROGRAM).filter(|program| !program.is_empty());
         let program = program.ok_or("expected its program: process = \"provider.py\"")?;
-        let memory = said("memory").map(|text| {
-            size(text).ok_or("the setting `memory`: expected a size such as \"256MiB\"")
-        });
+        let memory = said("memory")
+            .map(|text| parse_size(text).map_err(|why| format!("the setting `memory`: {why}")));
         let time = said("time").map(|text| {
-            let time = millis(text).map(Duration::from_millis);
-            let time = time.filter(|time| *time <= LimitSpec::MAX_TIME);
-            time.ok_or("the setting `time`: expected a time such as \"500ms\" or \"10s\"")
+            let time = parse_millis(text, LimitSpec::MAX_TIME).map(Duration::from_millis);
+            time.map_err(|why| format!("the setting `time`: {why}"))
         });
         Ok(Self {
             contract,
@@ -99,6 +98,23 @@ impl Process {
             memory_bytes: memory.transpose()?.unwrap_or(Self::DEFAULT_MEMORY_BYTES),
             time: time.transpose()?.unwrap_or(Self::DEFAULT_TIME),
         })
+    }
+
+    /// Rewrites the limits in `backend` in units that all versions read: each node parses them from the record. Such
+    /// units are left as they are, since earlier command lines compare the record with their manifest.
+    pub(super) fn normalize(&self, backend: &mut Backend) {
+        let millis = u64::try_from(self.time.as_millis()).unwrap_or(u64::MAX);
+        let time = Some(format_millis(millis)).filter(|_| millis < 3_600_000);
+        for (name, units, normal) in [
+            ("memory", &["B", "KiB", "MiB", "GiB"][..], format_size(self.memory_bytes)),
+            ("time", &["ms", "s", "min"], time.unwrap_or_else(|| format!("{millis}ms"))),
+        ] {
+            if let Some(text) = backend.settings.get_mut(name)
+                && !units.contains(&text.trim_start_matches(|c: char| c.is_ascii_digit()).trim())
+            {
+                *text = normal;
+            }
+        }
     }
 
     /// The signed file with its program, once that was sent.

@@ -55,7 +55,7 @@ pub(super) struct RawComponent {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawScaling {
-    pub(super) target: Option<Spanned<u32>>,
+    pub(super) target: Option<Spanned<toml::Value>>,
     pub(super) cooldown: Option<Text>,
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use toml::{Spanned, Value};
 
-use super::parse::millis;
 use super::position::{ManifestError, Text};
+use super::quantities::{millis, parse_percent};
 use super::raw::{RawComponent, RawManifest, RawScaling};
 use super::{ManifestComponent, quoted, with_hint};
 use crate::id::LocalName;
@@ -72,19 +72,16 @@ fn range(text: &str) -> Option<(u32, u32)> {
 
 fn adjust(at: Text<'_>, raw: &RawScaling, range: &mut ReplicaRange) -> Result<(), ManifestError> {
     if let Some(target) = &raw.target {
-        if !(1..=100).contains(target.get_ref()) {
-            return Err(at.error(
-                target.span(),
-                "expected how busy replicas are to be, from 1 to 100 percent",
-            ));
-        }
-        range.target_percent = *target.get_ref();
+        let percent = match target.get_ref() {
+            Value::Integer(number) => u8::try_from(*number).ok().filter(|n| (1..=100).contains(n)),
+            Value::String(text) => parse_percent(text),
+            _ => None,
+        };
+        let message = "expected the target load of a replica, from 1 to 100 percent: \"70%\"";
+        range.target_percent = percent.ok_or_else(|| at.error(target.span(), message))?.into();
     }
     if let Some(text) = &raw.cooldown {
-        let most = ReplicaRange::MAX_COOLDOWN.as_millis();
-        let cooldown = millis(text.get_ref()).filter(|millis| u128::from(*millis) <= most);
-        let message = "expected a time such as \"30s\" or \"5min\", of at most 1440 min";
-        range.cooldown_millis = cooldown.ok_or_else(|| at.error(text.span(), message))?;
+        range.cooldown_millis = millis(at, text, ReplicaRange::MAX_COOLDOWN)?;
     }
     Ok(())
 }
@@ -179,8 +176,8 @@ mod tests {
             ("replicas = \"1..\"", "such as \"1..8\""),
             ("replicas = 2\nscaling = { target = 50 }", "goes with a range"),
             ("replicas = \"1..2\"\nscaling = { target = 0 }", "1 to 100 percent"),
-            ("replicas = \"1..2\"\nscaling = { cooldown = \"2 days\" }", "a time such as"),
-            ("replicas = \"1..2\"\nscaling = { cooldown = \"1441min\" }", "at most 1440 min"),
+            ("replicas = \"1..2\"\nscaling = { cooldown = \"soon\" }", "a time such as"),
+            ("replicas = \"1..2\"\nscaling = { cooldown = \"1441min\" }", "at most 1d"),
             ("spread = \"\"", "expected a label"),
             (
                 "replicas = \"0..2\"\n[[timer]]\ncomponent = \"till\"\nevery = \"1min\"",

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use toml::Spanned;
 
-use super::parse::{Names, parsed, quantity};
+use super::parse::{Names, parsed};
 use super::position::{ManifestError, Text};
+use super::quantities::millis;
 use super::quoted;
 use super::raw::{RawManifest, RawTimer};
 use crate::id::LocalName;
-use crate::record::{self, CatchUp, DuringPartition, INTERVAL_UNITS, TimerSpec};
+use crate::quantity::format_millis;
+use crate::record::{CatchUp, DuringPartition, TimerSpec};
 use crate::schedule::Schedule;
 use crate::trust::UnixMillis;
 
@@ -99,9 +101,7 @@ fn timer(
 }
 
 fn interval(at: Text<'_>, text: &Spanned<String>) -> Result<u64, ManifestError> {
-    let expected = "expected a time such as \"30s\", \"15min\" or \"6h\"";
-    let millis =
-        quantity(text.get_ref(), &INTERVAL_UNITS).ok_or_else(|| at.error(text.span(), expected))?;
+    let millis = millis(at, text, Duration::MAX)?;
     Schedule::every(Duration::from_millis(millis)).map_err(|why| at.error(text.span(), why))?;
     Ok(millis)
 }
@@ -130,7 +130,7 @@ pub(super) fn write(out: &mut String, spec: &TimerSpec) -> fmt::Result {
         writeln!(out, "name = {}", quoted(spec.name.as_str()))?;
     }
     if let Some(millis) = spec.every_millis {
-        writeln!(out, "every = \"{}\"", record::interval(millis))?;
+        writeln!(out, "every = \"{}\"", format_millis(millis))?;
     }
     for (key, text) in [("cron", &spec.cron), ("zone", &spec.zone)] {
         if let Some(text) = text {

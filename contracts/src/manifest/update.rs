@@ -1,15 +1,15 @@
 //! What a manifest says of updates: what a new version has to prove, and in which order nodes take it.
 
 use std::fmt::{self, Write as _};
-use std::time::Duration;
 
 use toml::Spanned;
 
-use super::parse::quantity;
 use super::position::{ManifestError, Text};
+use super::quantities::{millis, parse_percent};
 use super::quoted;
 use super::raw::RawUpdate;
-use crate::record::{self, HttpRoute, INTERVAL_UNITS, UpdatePolicy};
+use crate::quantity::format_millis;
+use crate::record::{HttpRoute, UpdatePolicy};
 
 /// What becomes of an update whose new version fails.
 const REVERT: [(&str, bool); 2] = [("auto", false), ("manual", true)];
@@ -79,24 +79,9 @@ fn check_probe(
     }
 }
 
-fn millis(at: Text<'_>, text: &Spanned<String>, longest: Duration) -> Result<u64, ManifestError> {
-    let expected = "expected a time such as \"500ms\", \"10s\" or \"15min\"";
-    let millis =
-        quantity(text.get_ref(), &INTERVAL_UNITS).ok_or_else(|| at.error(text.span(), expected))?;
-    match Duration::from_millis(millis) <= longest {
-        true => Ok(millis),
-        false => {
-            let hours = longest.as_secs() / 3600;
-            Err(at.error(text.span(), format!("expected a time of at most {hours}h")))
-        }
-    }
-}
-
 fn percent(at: Text<'_>, text: &Spanned<String>) -> Result<u8, ManifestError> {
-    let percent = quantity(text.get_ref(), &[("%", 1)]).filter(|percent| *percent <= 100);
-    percent
-        .and_then(|percent| u8::try_from(percent).ok())
-        .ok_or_else(|| at.error(text.span(), "expected a share from \"1%\" to \"100%\""))
+    let message = "expected a whole percentage from \"1%\" to \"100%\"";
+    parse_percent(text.get_ref()).ok_or_else(|| at.error(text.span(), message))
 }
 
 /// The table as a user would have written it; nothing, where all is as usual.
@@ -111,7 +96,7 @@ pub(super) fn write(out: &mut String, policy: &UpdatePolicy) -> fmt::Result {
         ("deadline", policy.deadline_millis, usual.deadline_millis),
     ] {
         if millis != usual {
-            writeln!(out, "{key} = \"{}\"", record::interval(millis))?;
+            writeln!(out, "{key} = \"{}\"", format_millis(millis))?;
         }
     }
     if let Some(path) = &policy.probe {
@@ -178,7 +163,7 @@ revert = "manual"
         for (from, to, place, part) in [
             ("\"10s\"", "\"soon\"", (11, 17), "\"500ms\""),
             ("\"10s\"", "\"2h\"", (11, 17), "before the deadline"),
-            ("\"1h\"", "\"8d\"", (12, 12), "at most 168h"),
+            ("\"1h\"", "\"8d\"", (12, 12), "at most 7d"),
             ("/shop/health", "shop", (13, 9), "starts with `/`"),
             ("/shop/health", "/bank", (13, 9), "no [[http]] route"),
             ("\"5%\"", "\"101%\"", (14, 14), "\"100%\""),

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::id::LocalName;
+use crate::quantity::format_millis;
 use crate::schedule::Schedule;
 
 /// A timer of an app. It stands in no record that the first version of Wattle reads.
@@ -64,7 +65,7 @@ impl TimerSpec {
     /// When it is due, for an operator.
     pub fn when(&self) -> String {
         match (self.every_millis, &self.cron) {
-            (Some(millis), None) => format!("every {}", interval(millis)),
+            (Some(millis), None) => format!("every {}", format_millis(millis)),
             (None, Some(pattern)) => {
                 format!("{pattern} {}", self.zone.as_deref().unwrap_or(Schedule::DEFAULT_ZONE))
             }
@@ -90,17 +91,6 @@ impl TimerSpec {
             _ => Err("this version of Wattle does not know when it is due".into()),
         }
     }
-}
-
-/// What an interval is counted in, in milliseconds.
-pub(crate) const INTERVAL_UNITS: [(&str, u64); 5] =
-    [("ms", 1), ("s", 1_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-
-/// An interval in the largest unit in which it is a whole number.
-pub(crate) fn interval(millis: u64) -> String {
-    let exact = INTERVAL_UNITS.iter().rev().find(|(_, factor)| millis.is_multiple_of(*factor));
-    let (unit, factor) = exact.copied().unwrap_or(("ms", 1));
-    format!("{}{unit}", millis / factor)
 }
 
 impl From<String> for DuringPartition {

@@ -22,6 +22,7 @@ pub mod name;
 pub mod node_certificate;
 #[path = "../place.rs"]
 mod place;
+pub mod quantity;
 pub mod record;
 pub mod secret;
 pub mod section;
@@ -48,6 +49,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "message", holds: message::holds, seeds: message::seeds },
     Target { name: "name", holds: name::holds, seeds: name::seeds },
     Target { name: "paper", holds: node_certificate::holds, seeds: node_certificate::seeds },
+    Target { name: "quantity", holds: quantity::holds, seeds: quantity::seeds },
     Target { name: "record", holds: record::holds, seeds: record::seeds },
     Target { name: "secret", holds: secret::holds, seeds: secret::seeds },
     Target { name: "section", holds: section::holds, seeds: section::seeds },

@@ -260,7 +260,7 @@ fn moment(text: &str) -> Result<u64, String> {
     let at = match humantime::parse_rfc3339_weak(text) {
         Ok(at) => at,
         Err(_) => {
-            let ago = humantime::parse_duration(text).map_err(|_| {
+            let ago = crate::timestamp::parse_age(text).map_err(|_| {
                 "expected a time ago such as 90s, 2h or 7d, or a moment such as \
                  2026-01-31T12:00:00Z"
                     .to_string()

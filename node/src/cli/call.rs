@@ -11,6 +11,7 @@ use wattle_mesh::net::WallClock;
 
 use super::NodeArgs;
 use super::output::{print, print_json};
+use super::units::{MILLISECONDS, whole};
 use crate::api::{
     CallReply, CallRequest, CallWay, CallWayReply, Client, ClientError, SignedCallRequest,
 };
@@ -28,8 +29,8 @@ pub(super) struct Call {
     /// The arguments in WAVE (WebAssembly Value Encoding), each by itself or separated by commas:
     /// '"text"' 7 '{sku: "a", quantity: 2}'.
     arguments: Vec<String>,
-    /// How long the call may take, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    /// How long the call may take, in milliseconds or with a unit (5s).
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = whole::<u64>(MILLISECONDS))]
     timeout: u64,
     #[command(flatten)]
     node: NodeArgs,

@@ -47,7 +47,7 @@ pub(super) struct Deploy {
     key: Option<PathBuf>,
     /// How long to wait until the components run, in seconds; 0 for not at all. If it is left out, 30 beside the time
     /// for which they are being compiled.
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = super::units::whole::<u64>(super::units::SECONDS))]
     wait: Option<u64>,
     #[command(flatten)]
     changes: Changes,

@@ -18,6 +18,7 @@ use wattle_mesh::net::{JoinTarget, WallClock};
 
 use super::node_args::socket_of;
 use super::output::{print, rfc3339};
+use super::units::lifetime;
 use super::up::label;
 use crate::api::{Client, NodeInfo, NodesReply};
 use crate::daemon::DEFAULT_PORT;
@@ -55,11 +56,11 @@ pub(super) struct Invite {
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(Invitation::MAX_USES)))]
     uses: u32,
     /// How long it can be used: 30m, 12h, 7d.
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = span)]
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = lifetime)]
     expires: Duration,
     /// How long the certificate of a node that it admits is valid: 12h, 90d. Without end, if it is
     /// left out; see: wattle mesh renewer.
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
     papers: Option<Duration>,
     /// A node to connect to first: HOST:PORT or a multiaddress. Repeatable. The node of this machine, if one of the
     /// mesh runs here. Not needed on a network with multicast.
@@ -196,37 +197,9 @@ pub(super) fn read_token(said: &str) -> Result<Token> {
     Ok(Token::from_text(&text)?)
 }
 
-/// A number with its unit: s, m, h or d.
-pub(super) fn span(text: &str) -> Result<Duration, String> {
-    let expected = || "expected a number and its unit: 30m, 12h, 7d".to_string();
-    let unit = text.chars().last().ok_or_else(expected)?;
-    let seconds = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 24 * 3600,
-        _ => return Err(expected()),
-    };
-    let number: u32 =
-        text.strip_suffix(unit).and_then(|number| number.parse().ok()).ok_or_else(expected)?;
-    match number {
-        0 => Err("nothing takes no time".into()),
-        _ => Ok(Duration::from_secs(u64::from(number) * seconds)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_time_has_its_unit() {
-        assert_eq!(span("90s"), Ok(Duration::from_secs(90)));
-        assert_eq!(span("7d"), Ok(Duration::from_secs(7 * 86_400)));
-        for bad in ["", "7", "d", "0h", "-1h", "1w", "99999999999d", "é"] {
-            assert!(span(bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn a_token_of_the_usual_size_has_a_picture() {

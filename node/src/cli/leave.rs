@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::NodeArgs;
 use super::output::{print, print_json};
+use super::units::{SECONDS, whole};
 use crate::api::{LeaveReply, NodesReply};
 
 /// Between two looks whether it is gone.
@@ -16,8 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Leave {
     #[command(flatten)]
     node: NodeArgs,
-    /// How long to wait until the node has left, in seconds. It goes on leaving after that.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    /// How long to wait until the node has left, in seconds or with a unit (5min). It goes on leaving after that.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = whole::<u64>(SECONDS))]
     timeout: u64,
 }
 

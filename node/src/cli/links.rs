@@ -11,6 +11,7 @@ use wattle_contracts::record::{Grant, Link, LinkKey, LinkOptions, RecordBody, Re
 
 use super::NodeArgs;
 use super::output::{changed, labels, print, print_json, rfc3339, table};
+use super::units::{MILLISECONDS, size, whole};
 use super::up::label;
 use crate::api::signing::Asked;
 use crate::api::{ChangeReply, Client, ClientError, LinkInfo, LinksReply, Names};
@@ -51,8 +52,8 @@ pub(super) struct Put {
     /// May be said several times.
     #[arg(long, value_name = "FUNCTION")]
     idempotent: Vec<String>,
-    /// Call a second node if such a call takes longer, in milliseconds.
-    #[arg(long, value_name = "MS")]
+    /// Call a second node if such a call takes longer, in milliseconds or with a unit (1s).
+    #[arg(long, value_name = "MS", value_parser = whole::<u32>(MILLISECONDS))]
     hedge: Option<u32>,
     #[command(flatten)]
     grant: GrantArgs,
@@ -89,10 +90,10 @@ struct GrantArgs {
     #[arg(long, value_name = "NUMBER")]
     calls_per_second: Option<u32>,
     /// How many bytes of arguments in a second, of each node on which the source runs.
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = size(1, 0..=u64::MAX))]
     bytes_per_second: Option<u64>,
     /// How many bytes of arguments in one call.
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = size(1, 0..=u64::MAX))]
     bytes_per_call: Option<u64>,
 }
 

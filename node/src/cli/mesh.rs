@@ -8,16 +8,14 @@ use clap::{Args, Subcommand};
 use wattle_contracts::id::{MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{RecordBody, RecordKey};
-use wattle_contracts::trust::{
-    AuthoritySigner as _, Delegation, DelegationBody, NodeCertificate, UnixMillis,
-};
+use wattle_contracts::trust::{AuthoritySigner as _, Delegation, DelegationBody, NodeCertificate};
 use wattle_mesh::net::WallClock;
 
 use super::NodeArgs;
-use super::invite::span;
 use super::operator::{causal_context, put};
 use super::output::{print, rfc3339};
 use super::rotate_mesh::Rotate;
+use super::units::{DAYS, duration, lifetime};
 use crate::api::signing::moment;
 use crate::api::{CertificateRequest, CertificatesReply, RecordReply};
 use crate::data_dir;
@@ -54,8 +52,8 @@ pub(super) struct Admit {
     #[arg(long, value_name = "FILE", default_value = "node.paper")]
     out: PathBuf,
     /// After how many days the certificate expires; never if it is left out.
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(1..=36_500))]
-    days: Option<u64>,
+    #[arg(long, value_name = "DAYS", value_parser = duration(DAYS, 1..=36_500))]
+    days: Option<Duration>,
 }
 
 #[derive(Args)]
@@ -66,8 +64,8 @@ pub(super) struct Renew {
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
     /// After how many days the new certificate expires; never if it is left out.
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(1..=36_500))]
-    days: Option<u64>,
+    #[arg(long, value_name = "DAYS", value_parser = duration(DAYS, 1..=36_500))]
+    days: Option<Duration>,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -80,10 +78,10 @@ pub(super) struct Renewer {
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
     /// How long a certificate is valid that it renews: 30d, 90d.
-    #[arg(long, value_name = "TIME", default_value = "90d", value_parser = span)]
+    #[arg(long, value_name = "TIME", default_value = "90d", value_parser = lifetime)]
     papers: Duration,
     /// How long it may renew certificates. A thief of its key can renew those of members as long.
-    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = span)]
+    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = lifetime)]
     expires: Duration,
     #[command(flatten)]
     node: NodeArgs,
@@ -117,8 +115,12 @@ impl Init {
 impl Admit {
     fn run(self) -> Result<()> {
         let (authority, now) = (data_dir::read_authority(&self.key)?, WallClock::default().now());
-        let certificate =
-            NodeCertificate::issue(&authority, self.node, now, until(now, self.days))?;
+        let certificate = NodeCertificate::issue(
+            &authority,
+            self.node,
+            now,
+            self.days.map(|days| now.plus(days)),
+        )?;
         std::fs::write(&self.out, certificate.to_text()?)
             .with_context(|| format!("can't write {}", self.out.display()))?;
         let out = self.out.display();
@@ -146,8 +148,12 @@ impl Renew {
         // By the node's clock, and behind what it knows already.
         let known = moment(&causal_context(&client, &RecordKey::Renewed(self.renewed)).await?)?;
         let now = known.plus(Duration::from_millis(1));
-        let certificate =
-            NodeCertificate::issue_again(&authority, &earlier, now, until(now, self.days))?;
+        let certificate = NodeCertificate::issue_again(
+            &authority,
+            &earlier,
+            now,
+            self.days.map(|days| now.plus(days)),
+        )?;
         let request = CertificateRequest { certificate: certificate.to_text()? };
         let _: RecordReply = client.post("/v1/papers", &request).await?;
         print(&format!("{} has a new certificate; it comes with the records\n", self.renewed))
@@ -175,8 +181,4 @@ impl Renewer {
             self.renewer, self.renewer
         ))
     }
-}
-
-fn until(now: UnixMillis, days: Option<u64>) -> Option<UnixMillis> {
-    days.map(|days| now.plus(Duration::from_secs(days * 24 * 3600)))
 }

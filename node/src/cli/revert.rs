@@ -34,7 +34,7 @@ pub(super) struct Revert {
     dry_run: bool,
     /// How long to wait until its components run, in seconds; 0 not to wait. If it is left out, 30
     /// and the time for which they are being compiled.
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = super::units::whole::<u64>(super::units::SECONDS))]
     wait: Option<u64>,
     #[command(flatten)]
     changes: Changes,

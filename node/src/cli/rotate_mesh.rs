@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use wattle_contracts::id::{AuthorityKey, NodeId};
 use wattle_contracts::key::SigningKey;
+use wattle_contracts::quantity;
 use wattle_contracts::record::{CausalContext, KeyRotationRecord, RecordBody, RecordKey};
 use wattle_contracts::trust::{
     Authority, AuthoritySigner as _, Delegation, DelegationBody, KeyRotationChain, NodeCertificate,
@@ -16,9 +17,9 @@ use wattle_contracts::trust::{
 use wattle_mesh::net::WallClock;
 
 use super::NodeArgs;
-use super::invite::span;
 use super::operator::{prints, put};
 use super::output::{print, rfc3339};
+use super::units::{ValueError, lifetime};
 use crate::api::signing::{moment, sign};
 use crate::api::{
     CausalContextReply, CertificateRequest, CertificatesReply, Client, OperatorsReply, RecordReply,
@@ -229,6 +230,6 @@ fn public(key: &SigningKey) -> AuthorityKey {
     AuthorityKey::from_bytes(key.public())
 }
 
-fn grace(text: &str) -> Result<Duration, String> {
-    if text == "0" { Ok(Duration::ZERO) } else { span(text) }
+fn grace(text: &str) -> Result<Duration, ValueError> {
+    if quantity::duration(text)?.is_zero() { Ok(Duration::ZERO) } else { lifetime(text) }
 }

@@ -15,6 +15,7 @@ use wattle_contracts::id::ComponentId;
 use super::NodeArgs;
 use super::call::sign;
 use super::plain_text::PlainText;
+use super::units::{MILLISECONDS, whole};
 use crate::api::{ClientError, CommandRequest};
 use crate::calls::{COMMAND, CommandLine, CommandStart, MAX_STDIN, RUN};
 use crate::data_dir;
@@ -42,8 +43,8 @@ pub(super) struct Run {
     /// An environment variable for it. Repeatable.
     #[arg(short, long = "env", value_name = "NAME=VALUE", value_parser = variable)]
     environment: Vec<(String, String)>,
-    /// How long it may take, in milliseconds; as long as its app allows, if it is left out.
-    #[arg(long, value_name = "MS")]
+    /// How long it may take, in milliseconds or with a unit (5min); as long as its app allows, if it is left out.
+    #[arg(long, value_name = "MS", value_parser = whole::<u64>(MILLISECONDS))]
     timeout: Option<u64>,
     #[command(flatten)]
     node: NodeArgs,

@@ -10,8 +10,8 @@ use wattle_contracts::id::{MeshId, NodeId, OperatorKey};
 use wattle_contracts::trust::{AccessBody, AccessToken};
 use wattle_mesh::net::WallClock;
 
-use super::invite::span;
 use super::output::{print, rfc3339};
+use super::units::lifetime;
 use crate::data_dir::{self, DataDir};
 use crate::user_keys::usual_operator_key;
 
@@ -24,7 +24,7 @@ pub(super) struct Token {
     #[arg(long, value_name = "FILE", env = "WATTLE_OPERATOR_KEY")]
     operator_key: Option<PathBuf>,
     /// How long it is valid: 30m, 8h, 7d; 30d at most. It is only revoked together with its key.
-    #[arg(long = "for", value_name = "TIME", default_value = "8h", value_parser = span)]
+    #[arg(long = "for", value_name = "TIME", default_value = "8h", value_parser = lifetime)]
     life: Duration,
     /// For reading only, whatever the key may do.
     #[arg(long)]

@@ -19,6 +19,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, ValueHint};
 use tokio::runtime::Handle;
 
+use super::units;
 use crate::daemon;
 use crate::data_dir::{DataDir, SERVICE_DATA};
 use crate::settings::{self, FILE, Kind, OFF, Said, Setting, Settings, SettingsFile, keeps_off};
@@ -106,7 +107,9 @@ impl Up {
         let (mut once, mut told) = (Vec::new(), Vec::new());
         for (name, values) in self.flags.iter().filter(|(name, _)| *name != "data") {
             match known.iter().find(|setting| setting.name == *name) {
-                Some(setting) => told.push((name.clone(), said(setting, values)?)),
+                Some(setting) => {
+                    told.push((name.clone(), without_units(command, name, said(setting, values)?)));
+                }
                 None if is_switch(command, name) => once.push(format!("--{name}").into()),
                 None => once.extend(values.iter().map(|value| flag(name, value))),
             }
@@ -269,6 +272,13 @@ fn said(setting: &Setting, values: &[OsString]) -> Result<Said> {
     }
 }
 
+/// The values of a flag as bare numbers, where the flag has a unit and that is exact.
+fn without_units(command: &Command, name: &str, values: Said) -> Said {
+    let arg = command.get_arguments().find(|arg| arg.get_long() == Some(name));
+    let Some([unit]) = arg.and_then(Arg::get_value_names) else { return values };
+    values.into_iter().map(|text| units::as_bare_number(unit, &text).unwrap_or(text)).collect()
+}
+
 /// The error of a value that stands in a file, with its place there.
 fn in_file(
     error: &clap::Error,
@@ -329,6 +339,27 @@ mod tests {
         let options = start(&[]);
         assert_eq!((options.gateway.http, options.labels.len(), options.mdns), (None, 0, true));
         assert_eq!(options.drain.as_secs(), 10);
+    }
+
+    #[test]
+    fn times_and_sizes_take_units_and_are_saved_as_earlier_versions_read_them() {
+        units::assert_flags_take_units(&command());
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join(FILE);
+        std::fs::write(&file, "http-idle = '1.5min'\nhttp-timeout = 2.5\n").unwrap();
+        let flags = ["--drain", "2min", "--outbox-age", "1w", "--audit-size", "1GiB"];
+        let complete = up(folder.path(), &flags).unwrap();
+        settings::remember(&file, complete.settings.told(&complete.known)).unwrap();
+        let saved = std::fs::read_to_string(&file).unwrap();
+        for line in ["drain = 120\n", "outbox-age = 168\n", "audit-size = 1024\n"] {
+            assert!(saved.contains(line), "{saved}");
+        }
+        let options = up(folder.path(), &[]).unwrap().options.read().unwrap();
+        assert_eq!((options.drain.as_secs(), options.audit_limit), (120, 1 << 30));
+        assert_eq!(
+            (options.gateway.idle.as_secs(), options.gateway.timeout.as_millis()),
+            (90, 2500)
+        );
     }
 
     #[test]

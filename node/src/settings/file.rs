@@ -94,6 +94,7 @@ fn said(setting: &Setting, item: &Item) -> Result<Said, String> {
     let scalar = |value: &Value| match value {
         Value::String(text) => Ok(text.value().clone()),
         Value::Integer(number) => Ok(number.value().to_string()),
+        Value::Float(number) => Ok(number.value().to_string()),
         _ => Err(format!("{name}: expected text or a number, not {}", value.type_name())),
     };
     match (setting.kind, item) {

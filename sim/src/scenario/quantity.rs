@@ -1,42 +1,28 @@
-//! Times, sizes and shares as people write them.
+//! Durations, sizes and shares in a scenario.
 
 use std::time::Duration;
 
 use toml::Spanned;
 use wattle_contracts::manifest::Text;
+use wattle_contracts::quantity;
 
 use super::ScenarioError;
 
 type Written = Spanned<String>;
 
-const TIMES: [(&str, u64); 8] = [
-    ("us", 1),
-    ("ms", 1_000),
-    ("s", 1_000_000),
-    ("min", 60_000_000),
-    ("m", 60_000_000),
-    ("h", 3_600_000_000),
-    ("d", 86_400_000_000),
-    ("w", 604_800_000_000),
-];
-
-const SIZES: [(&str, u64); 6] = [
-    ("B", 1),
-    ("kB", 1_000),
-    ("KiB", 1 << 10),
-    ("MB", 1_000_000),
-    ("MiB", 1 << 20),
-    ("GB", 1_000_000_000),
-];
+/// Upper bounds that keep the simulator's arithmetic in microseconds and bytes from overflowing.
+const MAX_TIME: Duration = Duration::from_secs(366 * 24 * 3600);
+const MAX_SIZE_BYTES: u64 = 20_000_000_000_000;
 
 /// A time such as `"500ms"` or `"2h"`.
 pub(super) fn time(at: Text<'_>, text: &Written) -> Result<Duration, ScenarioError> {
-    number(text.get_ref(), &TIMES).map(Duration::from_micros).ok_or_else(|| {
-        at.error(
-            text.span(),
-            "expected a time such as \"500ms\", \"10s\", \"5min\", \"2h\" or \"7d\"",
-        )
-    })
+    let time = quantity::duration(text.get_ref());
+    let time = time.map_err(|why| at.error(text.span(), why.to_string()))?;
+    if time > MAX_TIME {
+        return Err(at.error(text.span(), "expected a time of at most 366d"));
+    }
+    // Virtual time has microseconds.
+    Ok(Duration::new(time.as_secs(), time.subsec_micros() * 1000))
 }
 
 /// A time, or what is usual.
@@ -54,15 +40,16 @@ pub(super) fn offset(at: Text<'_>, text: &Written) -> Result<i64, ScenarioError>
         Some(rest) => (-1, rest),
         None => (1, text.get_ref().as_str()),
     };
-    let micros = number(amount, &TIMES).and_then(|micros| i64::try_from(micros).ok());
-    micros.map(|micros| sign * (micros / 1000)).ok_or_else(|| {
+    let time = quantity::duration(amount).ok().filter(|time| *time <= MAX_TIME);
+    let millis = time.and_then(|time| i64::try_from(time.as_millis()).ok());
+    millis.map(|millis| sign * millis).ok_or_else(|| {
         at.error(text.span(), "expected a time such as \"90s\" or, for behind, \"-1h\"")
     })
 }
 
 /// A size such as `"200B"` or `"64KiB"`.
 pub(super) fn size(at: Text<'_>, text: &Written) -> Result<u64, ScenarioError> {
-    number(text.get_ref(), &SIZES)
+    bytes(text.get_ref())
         .ok_or_else(|| at.error(text.span(), "expected a size such as \"200B\" or \"64KiB\""))
 }
 
@@ -70,18 +57,14 @@ pub(super) fn size(at: Text<'_>, text: &Written) -> Result<u64, ScenarioError> {
 pub(super) fn rate(at: Text<'_>, text: &Written) -> Result<u64, ScenarioError> {
     let amount = text.get_ref().strip_suffix("/s");
     amount
-        .and_then(|amount| number(amount, &SIZES))
+        .and_then(bytes)
         .filter(|rate| *rate > 0)
         .ok_or_else(|| at.error(text.span(), "expected a rate such as \"30kB/s\" or \"1MB/s\""))
 }
 
 /// A share such as `"0.5%"`, in millionths.
 pub(super) fn share(at: Text<'_>, text: &Written) -> Result<u32, ScenarioError> {
-    let amount = text.get_ref().strip_suffix('%').and_then(|text| decimal(text.trim(), 4));
-    amount
-        .and_then(|ppm| u32::try_from(ppm).ok())
-        .filter(|ppm| *ppm <= 1_000_000)
-        .ok_or_else(|| at.error(text.span(), "expected a share from \"0%\" to \"100%\""))
+    quantity::share(text.get_ref()).map_err(|why| at.error(text.span(), why.to_string()))
 }
 
 /// How fast a clock runs wrong, such as `"200ppm"` or `"-50ppm"`.
@@ -92,26 +75,8 @@ pub(super) fn drift(at: Text<'_>, text: &Written) -> Result<i64, ScenarioError> 
     })
 }
 
-fn number(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (amount, unit) = text.split_at_checked(end)?;
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim())?;
-    let micros = decimal(amount, 6)?.checked_mul(*factor)?;
-    Some(micros / 1_000_000)
-}
-
-/// A number with at most so many decimals, times ten to that power. Without floating point, so
-/// that it means the same everywhere.
-fn decimal(text: &str, decimals: u32) -> Option<u64> {
-    let (whole, part) = text.split_once('.').unwrap_or((text, ""));
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    let length = u32::try_from(part.len()).ok()?;
-    if !is_number(whole) || (text.contains('.') && !is_number(part)) || length > decimals {
-        return None;
-    }
-    let part: u64 = if part.is_empty() { 0 } else { part.parse().ok()? };
-    let whole: u64 = whole.parse().ok()?;
-    whole.checked_mul(10u64.pow(decimals))?.checked_add(part * 10u64.pow(decimals - length))
+fn bytes(text: &str) -> Option<u64> {
+    quantity::size(text).ok().filter(|bytes| *bytes <= MAX_SIZE_BYTES)
 }
 
 #[cfg(test)]

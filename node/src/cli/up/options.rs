@@ -16,6 +16,7 @@ use wattle_mesh::net::{HostDirectory, JoinTarget};
 use crate::api::HostName;
 use crate::apps::{Readers, ValueSources};
 use crate::cli::invite::read_token;
+use crate::cli::units::{HOURS, MIB, SECONDS, duration, size};
 use crate::daemon::UpOptions;
 use crate::data_dir::DataDir;
 use crate::exporters::{OtlpHeaders, OtlpSettings, OtlpUrl};
@@ -25,7 +26,7 @@ use crate::telemetry::{SampledShare, Sampling};
 
 /// Runs a node in the foreground. SIGINT or SIGTERM stops it, after the calls under way. It
 /// remembers its settings: later, `wattle up` is the same node. `off` removes a setting: --http
-/// off, --label off, --no-mdns=off.
+/// off, --label off, --no-mdns=off. Times and sizes also take a unit: 90s, 5min, 1.5h, 64MB, 1GiB.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Options {
     /// Make a mesh, or join one with --invite, and return when the node is ready. It goes on in the background: as a
@@ -98,10 +99,10 @@ pub(super) struct Options {
     #[arg(long = "values-for", value_name = "APP")]
     value_readers: Vec<Readers>,
     /// How long compiling one component may take, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    compile_time: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = duration(SECONDS, 1..=3600))]
+    compile_time: Duration,
     /// How much memory compiling one component may take, in MiB; three quarters of what is free, if it is left out.
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(64..=1_048_576))]
+    #[arg(long, value_name = "MIB", value_parser = size(MIB, 64..=1_048_576))]
     compile_memory: Option<u64>,
     /// Refuse operators' calls (`wattle call`) that come through other nodes.
     #[arg(long)]
@@ -127,11 +128,11 @@ pub(super) struct Options {
     https_key: Option<PathBuf>,
     /// How long a request from outside may stand still, in seconds: that nothing of it arrives, and nothing of its
     /// answer leaves.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    http_timeout: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = duration(SECONDS, 1..=3600))]
+    http_timeout: Duration,
     /// How long a connection is kept open for the next request, in seconds. Longer than a proxy in front keeps its own.
-    #[arg(long, value_name = "SECONDS", default_value_t = 180, value_parser = clap::value_parser!(u64).range(15..=86_400))]
-    http_idle: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "180", value_parser = duration(SECONDS, 15..=86_400))]
+    http_idle: Duration,
     /// The address or network of a proxy in front, as ADDRESS or ADDRESS/BITS: what it says of its clients (forwarded,
     /// x-forwarded-for) is passed on. Repeatable. One on this machine need not be named.
     #[arg(long = "trusted-proxy", value_name = "NETWORK", value_parser = network)]
@@ -155,22 +156,22 @@ pub(super) struct Options {
     #[arg(long)]
     trace_by_proxy: bool,
     /// How long calls under way may take to finish when the node stops, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(0..=3600))]
-    drain: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = duration(SECONDS, 0..=3600))]
+    drain: Duration,
     /// How much durable messages may take that wait for their subscribers, in MiB.
-    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=1_048_576))]
+    #[arg(long, value_name = "MIB", default_value = "256", value_parser = size(MIB, 1..=1_048_576))]
     outbox_size: u64,
     /// How many durable messages may wait.
     #[arg(long, value_name = "COUNT", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     outbox_messages: u32,
     /// How long a durable message may wait, in hours; then it is given up.
-    #[arg(long, value_name = "HOURS", default_value_t = 168, value_parser = clap::value_parser!(u64).range(1..=87_600))]
-    outbox_age: u64,
+    #[arg(long, value_name = "HOURS", default_value = "168", value_parser = duration(HOURS, 1..=87_600))]
+    outbox_age: Duration,
     /// How often a message's handler may fail before the message is parked.
     #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     outbox_tries: u32,
     /// How much of the audit log is kept, in MiB; the oldest entries go first.
-    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(16..=1_048_576))]
+    #[arg(long, value_name = "MIB", default_value = "256", value_parser = size(MIB, 16..=1_048_576))]
     audit_size: u64,
     /// Log in JSON.
     #[arg(long)]
@@ -219,8 +220,8 @@ impl Options {
             host_directory,
             labels: self.labels.into_iter().collect(),
             trust: self.trust,
-            compile_time: Duration::from_secs(self.compile_time),
-            compile_memory: self.compile_memory.map(|mebibytes| mebibytes << 20),
+            compile_time: self.compile_time,
+            compile_memory: self.compile_memory,
             process_publishers: self.process_publishers,
             remote_operators: !self.no_remote_operators,
             values: ValueSources {
@@ -233,18 +234,18 @@ impl Options {
             gateway: GatewayOptions {
                 http: self.http,
                 https,
-                timeout: Duration::from_secs(self.http_timeout),
-                idle: Duration::from_secs(self.http_idle),
+                timeout: self.http_timeout,
+                idle: self.http_idle,
                 proxies: self.trusted_proxies,
             },
             metrics: self.metrics,
             otlp,
-            drain: Duration::from_secs(self.drain),
-            audit_limit: self.audit_size << 20,
+            drain: self.drain,
+            audit_limit: self.audit_size,
             outbox: OutboxConfig {
-                max_bytes: self.outbox_size << 20,
+                max_bytes: self.outbox_size,
                 max_messages: usize::try_from(self.outbox_messages)?,
-                max_age: Duration::from_secs(self.outbox_age * 3600),
+                max_age: self.outbox_age,
                 tries: self.outbox_tries,
                 ..OutboxConfig::default()
             },

@@ -91,8 +91,7 @@ pub(super) fn open<S: Server>(
 }
 
 fn read_age(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
-        .map_err(|_| "expected a time such as \"30s\", \"10min\" or \"1day\"".into())
+    crate::timestamp::parse_age(text).map_err(|why| why.to_string())
 }
 
 /// A store on two servers.
