@@ -33,7 +33,8 @@ pub struct IdError {
 impl IdError {
     pub(crate) fn new(text: &str, expected: &'static str, why: impl Into<String>) -> Self {
         // An error goes to a terminal or a log: a megabyte of bad input must not.
-        let text = text.chars().take(80).collect();
+        let text: String = text.chars().take(80).collect();
+        let text = crate::redact::redact(&text).into_owned();
         Self { text, expected, why: why.into() }
     }
 }

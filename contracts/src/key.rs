@@ -8,6 +8,8 @@ use ring::rand::SystemRandom;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use serde::{Deserialize, Serialize};
 
+use crate::credential::{Credential, CredentialError};
+
 /// What a signature is for. Its text is the first part of every signed message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -79,6 +81,9 @@ pub enum KeyError {
     /// The text or bytes are not a key.
     #[error("not a key: {0}")]
     Malformed(String),
+    /// The text has no intact key.
+    #[error(transparent)]
+    Text(#[from] CredentialError),
 }
 
 /// A private Ed25519 key: a node's, a publisher's, an operator's, an invitation's or a mesh
@@ -104,16 +109,10 @@ impl SigningKey {
         Ok(Self { seed, pair })
     }
 
-    /// Reads what [`SigningKey::to_text`] wrote.
+    /// Finds the form of [`SigningKey::to_text`] in `text`.
     pub fn from_text(text: &str) -> Result<Self, KeyError> {
-        let body = text
-            .lines()
-            .map(str::trim)
-            .find(|line| !line.is_empty() && !line.starts_with('#'))
-            .ok_or_else(|| KeyError::Malformed("the file is empty".into()))?;
-        let encoded = body.strip_prefix("wattle-private-key:").ok_or_else(|| {
-            KeyError::Malformed("expected a line that starts with `wattle-private-key:`".into())
-        })?;
+        let line = Credential::PrivateKey.find(text)?;
+        let encoded = line.trim_start_matches(Credential::PrivateKey.prefix());
         let bytes = bs58::decode(encoded)
             .with_check(None)
             .into_vec()
@@ -128,7 +127,7 @@ impl SigningKey {
     /// noticed when it is read and not when a signature fails.
     pub fn to_text(&self) -> String {
         let body = bs58::encode(self.seed).with_check().into_string();
-        format!("wattle-private-key:{body}\n")
+        format!("{}{body}\n", Credential::PrivateKey.prefix())
     }
 
     /// The seed, for libraries that want the key in their own type.

@@ -29,7 +29,7 @@ pub use model::ModelFolder;
 pub use position::{ManifestError, Text};
 pub use process::{Process, ProcessContract};
 pub use write::{quoted, quoted_pairs};
-pub use written::{as_toml, decode, with_hint};
+pub use written::{MAX_TEXT_FILE, as_toml, decode, read_limited, too_large, with_hint};
 
 use crate::id::{AppName, Labels, LocalName, SubjectPattern};
 use crate::record::{

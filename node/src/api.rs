@@ -17,6 +17,7 @@ mod tls;
 mod trust;
 mod types;
 mod uploads;
+mod visibility;
 
 pub(crate) use calls::*;
 pub(crate) use client::{ApiTransport, Client, ClientError, NetworkAddress};

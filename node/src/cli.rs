@@ -178,7 +178,7 @@ enum Verb {
 /// Runs the verb that the process was started with.
 pub fn main() -> ExitCode {
     let matches = help::command().try_get_matches().unwrap_or_else(|error| help::explain(error));
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| help::explain(error));
     // Before there are threads: what it may use holds for all of them.
     if let Verb::Compile(verb) = &cli.verb {
         return verb.run();
@@ -192,7 +192,7 @@ pub fn main() -> ExitCode {
     match run(cli.verb) {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("wattle: {error:#}");
+            output::print_error(&error);
             ExitCode::FAILURE
         }
     }

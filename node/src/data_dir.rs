@@ -12,9 +12,13 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use wattle_contracts::credential::Credential;
 use wattle_contracts::id::{MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{Authority, NodeCertificate};
+use zeroize::Zeroizing;
+
+use crate::input;
 
 pub(crate) use lines::{pairs, read_lines, write_pairs};
 pub(crate) use lock::{DataDirLock, Release};
@@ -124,8 +128,8 @@ impl DataDir {
     /// The node's certificate, if one was kept.
     pub(crate) fn certificate(&self) -> Result<Option<NodeCertificate>> {
         let path = self.root.join(CERTIFICATE);
-        match fs::read_to_string(&path) {
-            Ok(text) => NodeCertificate::from_text(&text)
+        match input::credential_file(&path) {
+            Ok(text) => certificate_in(&text)
                 .map(Some)
                 .with_context(|| format!("can't use the certificate in {}", path.display())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -264,6 +268,11 @@ pub(crate) fn make_private_folder(path: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
+/// Parses the node's certificate in the text of a file.
+pub(crate) fn certificate_in(text: &str) -> Result<NodeCertificate> {
+    Ok(NodeCertificate::from_text(&Credential::Certificate.find(text)?)?)
+}
+
 /// Reads a private key, and refuses one that others on this machine can read.
 pub(crate) fn read_key(path: &Path) -> Result<SigningKey> {
     key_in(path, &private_text(path)?)
@@ -273,8 +282,8 @@ fn key_in(path: &Path, text: &str) -> Result<SigningKey> {
     SigningKey::from_text(text).with_context(|| format!("can't use the key {}", path.display()))
 }
 
-fn private_text(path: &Path) -> Result<String> {
-    let text = fs::read_to_string(path)
+fn private_text(path: &Path) -> Result<Zeroizing<String>> {
+    let text = input::credential_file(path)
         .with_context(|| format!("can't read the key {}", path.display()))?;
     let mode = fs::metadata(path)?.permissions().mode();
     // Service managers and orchestrators mount a key read-only, and readable by the service's group.

@@ -26,6 +26,7 @@ mod data_dir;
 mod deploy;
 mod exporters;
 mod gateway;
+mod input;
 mod memory;
 mod node_process;
 mod pace;

@@ -85,6 +85,14 @@ impl Settings {
         known.iter().filter_map(move |setting| Some((setting, &is_told(&setting.name)?.0)))
     }
 
+    /// The settings that are on because a file says so, with that file.
+    pub(crate) fn remembered(&self) -> impl Iterator<Item = (&str, &Said, &Path)> {
+        self.0.iter().filter_map(|(name, (said, origin))| match origin {
+            Origin::File(path) if !said.is_empty() => Some((name.as_str(), said, path.as_path())),
+            _ => None,
+        })
+    }
+
     /// Leaves out what files say of `names`.
     pub(crate) fn drop_from_files(&mut self, names: &[&str]) {
         self.0.retain(|name, (_, origin)| {

@@ -10,7 +10,7 @@ mod out;
 use std::sync::Arc;
 
 use wasmtime::component::types::{ComponentInstance, ComponentItem};
-use wasmtime::component::{InstancePre, Linker, LinkerInstance};
+use wasmtime::component::{InstancePre, Linker, LinkerInstance, ResourceType};
 use wattle_contracts::id::{ComponentId, ContractId};
 
 use crate::adapters::{adapted, instead_of};
@@ -105,13 +105,17 @@ pub(crate) fn bind(
     let failed = |error| BindError::Engine { id: id.clone(), error };
     let mut linker = Linker::<State>::new(engine);
     let mut defined: Vec<(&'static str, &'static str)> = Vec::new();
+    // A world or an interface that `use`s one of these only gives it another name.
+    let mut host_resources: Vec<ResourceType> = Vec::new();
     for (name, item) in component.wasmtime().component_type().imports(engine) {
         let (ComponentItem::ComponentInstance(instance), Ok(contract)) =
             (&item.ty, name.parse::<ContractId>())
         else {
             // A type that stands alone is bound by nobody and needs nobody.
-            if matches!(item.ty, ComponentItem::Type(_)) {
-                continue;
+            match &item.ty {
+                ComponentItem::Type(_) => continue,
+                ComponentItem::Resource(resource) if host_resources.contains(resource) => continue,
+                _ => {}
             }
             return Err(BindError::NotAnInterface { id: id.clone(), name: name.into() });
         };
@@ -122,12 +126,18 @@ pub(crate) fn bind(
                     host.add(&mut linker).map_err(failed)?;
                     defined.push((host.name, host.version));
                 }
+                host_resources.extend(instance.exports(engine).filter_map(
+                    |(_, item)| match item.ty {
+                        ComponentItem::Resource(resource) => Some(resource),
+                        _ => None,
+                    },
+                ));
             }
             Some(host) => {
                 let (id, contract) = (id.clone(), Box::new(contract));
                 return Err(BindError::Version { id, contract, available: host.version });
             }
-            None => dynamic(id, name, &contract, instance, engine, &mut linker)?,
+            None => dynamic(id, name, &contract, instance, &host_resources, engine, &mut linker)?,
         }
     }
     linker.instantiate_pre(component.wasmtime()).map_err(failed)
@@ -139,6 +149,7 @@ fn dynamic(
     name: &str,
     contract: &ContractId,
     instance: &ComponentInstance,
+    host_resources: &[ResourceType],
     engine: &wasmtime::Engine,
     linker: &mut Linker<State>,
 ) -> Result<(), BindError> {
@@ -169,6 +180,7 @@ fn dynamic(
                 define(&mut functions, Arc::new(import)).map_err(failed)?;
             }
             ComponentItem::Type(_) => {}
+            ComponentItem::Resource(resource) if host_resources.contains(resource) => {}
             ComponentItem::Resource(_) => {
                 return Err(refused(function, "it is a resource".into()));
             }

@@ -79,6 +79,14 @@ impl HostInterface {
     }
 }
 
+/// Whether the host implements, in any version, the interface that `contract` names or one of that package.
+pub fn is_host_contract(contract: &ContractId) -> bool {
+    let name = contract.unversioned().to_string();
+    let is_named =
+        |own: &str| own == name || own.split_once('/').is_some_and(|(own, _)| own == name);
+    HostInterface::all().any(|interface| is_named(interface.name))
+}
+
 /// Gives the `wasi:io` implementations the table that their resources live in, and nothing else:
 /// going through the whole WASI context would create one for each component that only streams.
 struct HasTable;

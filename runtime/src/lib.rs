@@ -37,7 +37,7 @@ pub use engine::{
     free_memory, serve_compiler,
 };
 pub use files::pack_folder;
-pub use host::CommandEvents;
+pub use host::{CommandEvents, is_host_contract};
 pub use host_services::{
     BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpOutError,
     HttpTimeouts, ImportRoute, IncomingMessage, KeyValue, KeyValueError, LocalSpan, LogLevel,

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, LocalName, Subject};
 pub use wattle_contracts::manifest::ManifestError as ScenarioError;
-use wattle_contracts::manifest::decode;
+use wattle_contracts::manifest::{MAX_TEXT_FILE, decode, read_limited};
 use wattle_contracts::record::{App, UpdatePolicy};
 
 pub use self::fault::{Fault, FaultKind};
@@ -187,13 +187,14 @@ impl Scenario {
     /// Reads a scenario, and the manifests that it names, relative to its folder.
     pub fn load(path: &Path) -> Result<Self, LoadError> {
         let file = path.display().to_string();
-        let bytes = std::fs::read(path);
+        let read_file = |path: &Path| read_limited(std::fs::File::open(path)?, MAX_TEXT_FILE);
+        let bytes = read_file(path);
         let bytes = bytes.map_err(|error| LoadError::Read { file: file.clone(), error })?;
         let text = decode(&file, &bytes)?;
         let folder = path.parent().unwrap_or(Path::new("."));
         let read = |name: &str| {
             let place = folder.join(name);
-            let (file, bytes) = (place.display().to_string(), std::fs::read(&place));
+            let (file, bytes) = (place.display().to_string(), read_file(&place));
             let bytes = bytes.map_err(|error| format!("can't read {file}: {error}"))?;
             decode(&file, &bytes).map(|text| (file, text)).map_err(|error| error.to_string())
         };

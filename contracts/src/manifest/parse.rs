@@ -60,6 +60,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
     }
     let http: Vec<HttpRoute> =
         raw.http.iter().map(|route| names.route(route)).collect::<Result<_, _>>()?;
+    route::check_reachable(at, &raw.http, &http)?;
     let subscriptions = messaging::subscriptions(&names, &raw)?;
     let bridges = bridge::bridges(&names, &raw, &subscriptions)?;
     let timers = timer::timers(&names, &raw)?;

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::ops::Range;
 
+use crate::redact::{REDACTED, find_secret_name, redact};
+
 /// What is wrong with a manifest, and where.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestError {
@@ -12,7 +14,7 @@ pub struct ManifestError {
     pub line: usize,
     /// The column in characters, from 1.
     pub column: usize,
-    /// The text of that line.
+    /// The text of that line, without values that may be secret.
     pub excerpt: String,
     /// What was found and what was expected.
     pub message: String,
@@ -55,13 +57,54 @@ impl Text<'_> {
     /// An error at `span`.
     pub fn error(&self, span: Range<usize>, message: impl Into<String>) -> ManifestError {
         let (line, column) = self.place(span.start);
-        let excerpt = self.text.lines().nth(line - 1).unwrap_or("");
+        let mut excerpt = self.text.lines().nth(line - 1).unwrap_or("").to_owned();
+        let mut message = message.into();
+        if let Some(start) = self.secret_value(line, &excerpt) {
+            for string in excerpt.split_off(start).split(['"', '\'']).skip(1).step_by(2) {
+                message = message.replace(&format!("\"{string}\""), REDACTED);
+            }
+            excerpt.extend([" ", REDACTED]);
+        }
         ManifestError {
             file: self.file.into(),
             line,
             column,
-            excerpt: excerpt.chars().take(200).collect(),
-            message: message.into(),
+            excerpt: redact(&excerpt).chars().take(200).collect(),
+            message: redact(&message).into_owned(),
+        }
+    }
+
+    /// The offset in `text`, which is line number `line`, from which it may be secret: the value after a name such as
+    /// `password`, or any value in a table of secrets.
+    fn secret_value(&self, line: usize, text: &str) -> Option<usize> {
+        let table =
+            self.text.lines().take(line).filter(|above| above.trim_start().starts_with('['));
+        let is_in_secrets = table.last().is_some_and(|header| header.contains("secrets]"));
+        let name = if is_in_secrets { 0 } else { find_secret_name(text)? };
+        let after_name = text.get(name..)?.trim_start_matches(|c: char| {
+            c.is_alphanumeric() || c.is_whitespace() || "_-.\"'".contains(c)
+        });
+        after_name.starts_with(['=', ':']).then(|| text.len() - after_name.len() + 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::manifest::Manifest;
+
+    #[test]
+    fn an_error_never_shows_a_secret_of_its_line() {
+        for lines in [
+            "secrets = { db = \"hunter2\" }",
+            "secrets = \"hunter2\"",
+            "[component.a.secrets]\ndb = hunter2",
+            "config = { DB_PASSWORD = hunter2 }",
+            "config = { url = \"redis://:hunter2@cache\", port = 1 }",
+            "wattle-private-key:hunter2",
+        ] {
+            let text = format!("app = \"a\"\n[component.a]\nwasm = \"a\"\n{lines}\n");
+            let error = Manifest::parse("a.toml", &text).unwrap_err().to_string();
+            assert!(error.contains("[redacted]") && !error.contains("hunter2"), "{error}");
         }
     }
 }

@@ -4,6 +4,8 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use toml::Spanned;
 
 use super::position::{ManifestError, Text};
+use super::raw::RawRoute;
+use crate::record::HttpRoute;
 
 /// What browsers encode in a path (the path percent-encode set of the URL standard).
 const ENCODED: &AsciiSet =
@@ -45,6 +47,28 @@ pub(super) fn host(at: Text<'_>, raw: &Spanned<String>) -> Result<Option<String>
     Ok(Some(format!("{any}{ascii}")))
 }
 
+/// Refuses a route that would get no request, because an earlier one takes them all to another component.
+pub(super) fn check_reachable(
+    at: Text<'_>,
+    raw: &[RawRoute],
+    routes: &[HttpRoute],
+) -> Result<(), ManifestError> {
+    for (raw, route) in raw.iter().zip(routes) {
+        if let Some(first) = route.shadowed_by(routes) {
+            let message = format!(
+                "the route `{}{}` leads to `{}` already, so `{}` would get no request: give it another `path` or `host` \
+                 (a path covers all paths below it)",
+                route.host.as_deref().unwrap_or_default(),
+                route.path,
+                first.component,
+                route.component,
+            );
+            return Err(at.error(raw.path.as_ref().unwrap_or(&raw.component).span(), message));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use crate::manifest::Manifest;
@@ -57,6 +81,23 @@ mod tests {
         let manifest = Manifest::parse("a.toml", &text).map_err(|error| error.to_string())?;
         let route = manifest.http[0].clone();
         Ok((route.host, route.path))
+    }
+
+    #[test]
+    fn two_components_can_not_have_one_route() {
+        let second = |line: &str| {
+            route(&format!("path = \"/x\"\n[component.b]\nwasm = \"b\"\n[[http]]\n{line}"))
+        };
+        for path in ["/x", "/x/", "/x/..."] {
+            let error = second(&format!("component = \"b\"\npath = \"{path}\"")).unwrap_err();
+            assert!(
+                error.starts_with("a.toml:11:8: ") && error.contains("leads to `a`"),
+                "{error}"
+            );
+        }
+        second("component = \"b\"\npath = \"/x/y\"").unwrap();
+        second("component = \"b\"\npath = \"/x\"\nhost = \"b.example\"").unwrap();
+        second("component = \"a\"\npath = \"/x\"").unwrap();
     }
 
     #[test]

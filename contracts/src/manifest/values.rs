@@ -22,7 +22,7 @@ pub(super) fn values(
     raw: &RawComponent,
 ) -> Result<(BTreeMap<String, String>, FromNode), ManifestError> {
     let (mut config, mut from_node) = (BTreeMap::new(), FromNode::default());
-    for (name, value) in &raw.config {
+    for (name, value) in &flattened(at, &raw.config)? {
         let known: ConfigName = parsed(at, name)?;
         match value.get_ref() {
             Value::String(text) => {
@@ -58,7 +58,31 @@ pub(super) fn secrets(
         }
         Ok((parsed(at, name)?, node_value(at, value)?))
     };
-    raw.iter().map(secret).collect()
+    flattened(at, raw)?.iter().map(secret).collect()
+}
+
+type Entries = BTreeMap<Spanned<String>, Spanned<Value>>;
+
+/// Joins the names that TOML has split at their dots: `env.MODE = "live"` means `"env.MODE" = "live"`.
+fn flattened(at: Text<'_>, raw: &Entries) -> Result<Entries, ManifestError> {
+    // `from-node` and `from_file` are mistakes, not parts of a name.
+    let is_source = |key: &String| key.len() > "from".len() && key.starts_with("from");
+    let (mut flat, mut left) = (Entries::new(), Vec::from_iter(raw.clone()));
+    while let Some((name, value)) = left.pop() {
+        match value.get_ref() {
+            Value::Table(table) if !table.is_empty() && !table.keys().any(is_source) => {
+                left.extend(table.iter().map(|(key, inner)| {
+                    let joined = Spanned::new(name.span(), format!("{}.{key}", name.get_ref()));
+                    (joined, Spanned::new(value.span(), inner.clone()))
+                }));
+            }
+            _ if flat.contains_key(&name) => {
+                return Err(at.error(name.span(), format!("`{}` is set twice", name.get_ref())));
+            }
+            _ => _ = flat.insert(name, value),
+        }
+    }
+    Ok(flat)
 }
 
 /// The name in `{ from_node = "NAME" }`.
@@ -66,8 +90,10 @@ fn node_value(at: Text<'_>, value: &Spanned<Value>) -> Result<NodeValueName, Man
     let table = value.get_ref().as_table().filter(|table| table.len() == 1);
     let name = table.and_then(|table| table.get(FROM_NODE)).and_then(Value::as_str);
     let name = name.ok_or_else(|| {
-        let message =
-            format!("expected a text, or the name of a node's value: {{ {FROM_NODE} = \"NAME\" }}");
+        let message = format!(
+            "expected a string, or the name of a node's value: {{ {FROM_NODE} = \"NAME\" }}; if this is a name with a \
+             dot, put it in quotes"
+        );
         at.error(value.span(), message)
     })?;
     name.parse().map_err(|error: crate::id::IdError| at.error(value.span(), error.to_string()))
@@ -126,6 +152,21 @@ mod tests {
     }
 
     #[test]
+    fn a_name_with_dots_needs_no_quotes() {
+        let quoted = parse(
+            r#"config = { "env.MODE" = "live", "env.HOST" = { from_node = "host" }, "mail.from" = "a" }
+            secrets = { "db.password" = { from_node = "db" } }"#,
+        );
+        let dotted = parse(
+            r#"config = { env.MODE = "live", env.HOST = { from_node = "host" }, mail.from = "a" }
+            secrets.db.password = { from_node = "db" }"#,
+        );
+        assert_eq!(dotted.unwrap(), quoted.unwrap());
+        let twice = parse(r#"config = { env.A = "1", "env.A" = "2" }"#).unwrap_err();
+        assert!(twice.contains("`env.A` is set twice"), "{twice}");
+    }
+
+    #[test]
     fn what_is_neither_is_shown_with_its_place_and_what_to_write() {
         for (values, place, part) in [
             ("config = { port = 8080 }", "4:19", "write it in quotes: \"8080\""),
@@ -147,7 +188,7 @@ mod tests {
                 error.contains(part) && error.contains(&format!("app.toml:{place}: ")),
                 "{error}"
             );
-            assert!(!error.lines().next().unwrap().contains("hush"), "{error}");
+            assert!(!error.contains("hush"), "{error}");
         }
     }
 }

@@ -2,8 +2,14 @@
 //! processors and chats, or copied with the fence of a Markdown page. What has one meaning only is read.
 
 use std::borrow::Cow;
+use std::io::{self, ErrorKind, Read};
 
 use super::position::{ManifestError, Text};
+use super::quoted as toml_string;
+use crate::quantity::format_size;
+
+/// The largest manifest, scenario or settings file, in bytes.
+pub const MAX_TEXT_FILE: usize = 8 << 20;
 
 /// Blanks that look like one, and are none in TOML.
 const BLANKS: [char; 7] =
@@ -11,6 +17,20 @@ const BLANKS: [char; 7] =
 
 /// Quotes that stand in pairs of some kind.
 const QUOTES: [char; 10] = ['“', '”', '„', '‟', '«', '»', '‘', '’', '‚', '‛'];
+
+/// Reads `reader` to its end, or fails once it has more than `max` bytes.
+pub fn read_limited(reader: impl Read, max: usize) -> io::Result<Vec<u8>> {
+    // Enough for any secret at once: growing would leave copies behind.
+    let mut bytes = Vec::with_capacity(max.min(64 << 10) + 1);
+    reader.take(max as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > max { Err(too_large(max)) } else { Ok(bytes) }
+}
+
+/// The error for input of more than `max` bytes.
+pub fn too_large(max: usize) -> io::Error {
+    let message = format!("it is larger than the limit of {}", format_size(max as u64));
+    io::Error::new(ErrorKind::FileTooLarge, message)
+}
 
 /// The text of a file: UTF-8, or UTF-16 as some editors save it. Lines may end with a carriage return alone.
 pub fn decode(file: &str, bytes: &[u8]) -> Result<String, ManifestError> {
@@ -138,10 +158,15 @@ pub fn with_hint(message: &str) -> String {
         () if message.contains("expected a map") => {
             "; a label has a name: write { role = \"store\" }".into()
         }
-        () if message.contains("expected a string") => {
-            let value = found("`", '`').unwrap_or("true");
-            format!("; write it in quotes: \"{value}\"")
+        () if message.contains("sequence, expected a string") => {
+            "; write one value, without brackets".into()
         }
+        () if message.contains("map, expected a string") => {
+            "; write one value, and put a name with a dot in quotes: \"a.b\" = \"value\"".into()
+        }
+        () if message.contains("expected a string") => found("`", '`')
+            .map(|value| format!("; write it in quotes: {}", toml_string(value)))
+            .unwrap_or_default(),
         () if message.contains("expected u32") => match found("string \"", '"') {
             Some(number) if number.parse::<u32>().is_ok() => {
                 format!("; write {number} without quotes")
@@ -203,6 +228,8 @@ mod tests {
         for (message, hint) in [
             ("invalid type: map, expected a sequence", "[[http]]"),
             ("invalid type: integer `8080`, expected a string", "\"8080\""),
+            ("invalid type: sequence, expected a string", "one value, without brackets"),
+            ("invalid type: map, expected a string", "\"a.b\" = \"value\""),
             ("invalid type: string \"2\", expected u32", "write 2 without quotes"),
             ("invalid type: string \"laptop\", expected a map", "{ role = \"store\" }"),
         ] {

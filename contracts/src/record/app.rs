@@ -321,6 +321,12 @@ impl HttpRoute {
         (host, self.path.trim_end_matches('/').len())
     }
 
+    /// The route among an app's `routes` that takes all requests of this one to another component.
+    pub fn shadowed_by<'a>(&self, routes: &'a [Self]) -> Option<&'a Self> {
+        let first = routes.iter().find(|other| other.is_same_as(self));
+        first.filter(|first| first.component != self.component)
+    }
+
     /// Whether it is for the same requests as another one.
     pub fn is_same_as(&self, other: &Self) -> bool {
         let host = |route: &Self| route.host.as_deref().map(str::to_ascii_lowercase);

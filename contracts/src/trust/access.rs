@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{NodeCertificate, UnixMillis};
+use crate::credential::Credential;
 use crate::id::{MeshId, NodeId, OperatorKey};
 use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire;
@@ -69,7 +70,7 @@ impl AccessToken {
     /// The longest text form, in bytes.
     pub const MAX_TEXT: usize = 512;
 
-    const PREFIX: &'static str = "wattle-token:";
+    const PREFIX: &'static str = Credential::Token.prefix();
 
     /// Signs one with the key of the operator in `body`.
     pub fn sign(key: &SigningKey, body: AccessBody) -> Result<Self, AccessError> {

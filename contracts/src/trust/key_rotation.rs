@@ -10,6 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{UnixMillis, retained_digest};
+use crate::credential::{Credential, CredentialError};
 use crate::id::{AuthorityKey, Digest, Fingerprint, MeshId};
 use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire::{self, WireError};
@@ -187,7 +188,7 @@ impl AuthoritySigner for Authority {
 }
 
 impl Authority {
-    const PREFIX: &'static str = "wattle-handovers:";
+    const PREFIX: &'static str = Credential::KeyRotations.prefix();
 
     /// The authority of the mesh that has its first key.
     pub fn first(key: SigningKey) -> Self {
@@ -236,10 +237,15 @@ impl Authority {
 
     /// Reads what [`Authority::to_text`] wrote beside `key`.
     pub fn from_text(key: SigningKey, text: &str) -> Result<Self, KeyRotationError> {
-        let line = text.lines().find_map(|line| line.trim().strip_prefix(Self::PREFIX));
-        let Some(line) = line else { return Ok(Self::first(key)) };
         let malformed = |why: String| KeyRotationError::Malformed(why);
-        let bytes = bs58::decode(line).with_check(None).into_vec();
+        let line = match Credential::KeyRotations.find(text) {
+            Ok(line) => line,
+            Err(CredentialError::Missing(_) | CredentialError::OtherKind { .. }) => {
+                return Ok(Self::first(key));
+            }
+            Err(error) => return Err(malformed(error.to_string())),
+        };
+        let bytes = bs58::decode(line.trim_start_matches(Self::PREFIX)).with_check(None).into_vec();
         let bytes = bytes.map_err(|error| malformed(format!("bad base58: {error}")))?;
         let (mesh, key_rotations): (MeshId, KeyRotationChain) = wire::decode(&bytes)?;
         let leads_to = key_rotations.authority(mesh)?;

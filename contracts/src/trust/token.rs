@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Invitation, InvitationError};
+use crate::credential::Credential;
 use crate::key::{KeyError, SigningKey};
 use crate::wire;
 
@@ -38,7 +39,7 @@ impl Token {
     /// The longest address, in bytes.
     pub const MAX_ADDRESS: usize = 128;
 
-    const PREFIX: &'static str = "wattle-invite:";
+    const PREFIX: &'static str = Credential::Invitation.prefix();
 
     /// A token of `invitation`, whose private key is `key`.
     pub fn new(

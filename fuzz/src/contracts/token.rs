@@ -1,7 +1,9 @@
 //! The line that carries an invitation, and private keys as they stand in files.
 
+use wattle_contracts::credential::Credential;
 use wattle_contracts::id::InviteKey;
 use wattle_contracts::key::SigningKey;
+use wattle_contracts::redact::redact;
 use wattle_contracts::trust::{Invitation, InvitationBody, Token};
 use wattle_contracts::wire;
 
@@ -18,6 +20,13 @@ pub fn holds(data: &[u8]) {
         if let Ok(token) = Token::from_text(text) {
             is_good(&token);
         }
+        for kind in Credential::ALL {
+            if let Ok(found) = kind.find(text) {
+                assert_eq!(kind.find(&found).as_ref(), Ok(&found));
+            }
+        }
+        let line = serde_json::to_string(text).unwrap();
+        serde_json::from_str::<String>(&redact(&line)).unwrap();
         if let Ok(key) = SigningKey::from_text(text) {
             let again = SigningKey::from_text(&key.to_text()).unwrap();
             assert_eq!((again.seed(), again.public()), (key.seed(), key.public()));

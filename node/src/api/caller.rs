@@ -40,6 +40,16 @@ impl Caller {
         }
     }
 
+    /// Whether they may see and call all apps.
+    pub(super) fn covers_all(&self) -> bool {
+        !matches!(self, Caller::Operator { role, .. } if !role.covers_all())
+    }
+
+    /// Whether they may only read.
+    pub(super) fn is_viewer(&self) -> bool {
+        matches!(self, Caller::Operator { role: Role::Viewer, .. })
+    }
+
     /// Whether the node signs nothing for them: they sign themselves.
     pub(super) fn signs(&self) -> bool {
         matches!(self, Caller::Operator { .. })

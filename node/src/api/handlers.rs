@@ -17,6 +17,7 @@ use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::{AppName, ComponentId, Digest};
 use wattle_contracts::record::RecordKey;
+use wattle_contracts::redact::redact;
 use wattle_runtime::CallContext;
 
 use super::caller::Caller;
@@ -89,12 +90,13 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
 }
 
 pub(super) fn failure(status: StatusCode, error: impl ToString) -> Response {
-    (status, Json(ApiError { error: error.to_string(), kind: None })).into_response()
+    let error = redact(&error.to_string()).into_owned();
+    (status, Json(ApiError { error, kind: None })).into_response()
 }
 
-async fn nodes(State(shared): State<Shared>) -> Response {
+async fn nodes(State(shared): State<Shared>, Extension(caller): Extension<Caller>) -> Response {
     match describe::nodes(&shared.node) {
-        Some(reply) => Json(reply).into_response(),
+        Some(reply) => Json(caller.filter_nodes(reply)).into_response(),
         None => failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting"),
     }
 }
@@ -106,8 +108,11 @@ async fn apps(
     Json(describe::apps(&shared.node, &caller))
 }
 
-async fn metrics(State(shared): State<Shared>) -> Json<MetricsReply> {
-    Json(describe::metrics(&shared.node))
+async fn metrics(
+    State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
+) -> Json<MetricsReply> {
+    Json(describe::metrics(&shared.node, &caller))
 }
 
 /// The same for Prometheus.
@@ -198,7 +203,10 @@ async fn changes(
             let why = format!("this token is not one of a deployer of `{}`", about.component.app);
             failure(StatusCode::FORBIDDEN, why)
         }
-        Ok(key) => Json(history::history(&shared.node, &key).await).into_response(),
+        Ok(key) => {
+            let reply = history::history(&shared.node, &key).await;
+            Json(caller.filter_history(&key, reply)).into_response()
+        }
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }

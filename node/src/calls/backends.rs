@@ -116,8 +116,8 @@ impl Node {
         settings.extend(from_node);
         for name in of.secrets.keys() {
             let Some(value) = self.secret_of(provider, name).await? else { continue };
-            let value = String::from_utf8(value)
-                .map_err(|_| format!("secret `{provider}/{name}` is no text"))?;
+            let value = crate::input::secret_text(&value)
+                .map_err(|why| format!("secret `{provider}/{name}`: {why}"))?;
             settings.insert(name.clone(), value.trim_end_matches(['\r', '\n']).to_owned());
         }
         if let Some(digest) = ModelFolder::digest(backend) {

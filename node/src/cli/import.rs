@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use wattle_contracts::manifest::MAX_TEXT_FILE;
 
 use super::output::print;
+use crate::input::read_file;
 
 /// Make a manifest of one for Spin or wasmCloud 1.
 ///
@@ -20,7 +22,8 @@ pub(super) struct Import {
 impl Import {
     pub(super) fn run(self) -> Result<()> {
         let name = self.file.display().to_string();
-        let bytes = std::fs::read(&self.file).with_context(|| format!("can't read {name}"))?;
+        let bytes =
+            read_file(&self.file, MAX_TEXT_FILE).with_context(|| format!("can't read {name}"))?;
         let imported = wattle_project::import(&name, &bytes)?;
         print(&imported.manifest.to_string())?;
         for note in imported.notes {

@@ -1,7 +1,7 @@
 //! `wattle invite`, and how a token is read.
 
-use std::io::{IsTerminal as _, Read as _};
-use std::path::{Path, PathBuf};
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -9,6 +9,7 @@ use clap::{Args, ValueEnum};
 use qrcode::render::unicode::Dense1x2;
 use qrcode::{EcLevel, QrCode};
 use tokio::time::timeout;
+use wattle_contracts::credential::Credential;
 use wattle_contracts::id::{AppName, InviteKey, Labels, MeshId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{
@@ -23,6 +24,7 @@ use super::up::label;
 use crate::api::{Client, NodeInfo, NodesReply};
 use crate::daemon::DEFAULT_PORT;
 use crate::data_dir::{self, DataDir};
+use crate::input::credential_argument;
 use crate::user_keys::usual_mesh_key;
 
 /// So long the node of this machine may take to say where it is reached.
@@ -181,20 +183,7 @@ fn drawn(text: &str) -> Result<String> {
 
 /// A token that is said itself, or is in a file, or (`-`) on standard input.
 pub(super) fn read_token(said: &str) -> Result<Token> {
-    let text = match said {
-        "-" => {
-            let mut text = String::new();
-            let mut input = std::io::stdin().lock().take(64 * 1024);
-            input
-                .read_to_string(&mut text)
-                .context("can't read the invitation from standard input")?;
-            text
-        }
-        _ if said.starts_with("wattle-invite:") => said.into(),
-        path => std::fs::read_to_string(Path::new(path))
-            .with_context(|| format!("`{path}` is neither an invitation nor a file with one"))?,
-    };
-    Ok(Token::from_text(&text)?)
+    Ok(Token::from_text(&credential_argument(Credential::Invitation, said)?)?)
 }
 
 #[cfg(test)]

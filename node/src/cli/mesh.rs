@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
+use serde_json::json;
 use wattle_contracts::id::{MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{RecordBody, RecordKey};
@@ -13,7 +14,7 @@ use wattle_mesh::net::WallClock;
 
 use super::NodeArgs;
 use super::operator::{causal_context, put};
-use super::output::{print, rfc3339};
+use super::output::{print, print_outcome, rfc3339};
 use super::rotate_mesh::Rotate;
 use super::units::{DAYS, duration, lifetime};
 use crate::api::signing::moment;
@@ -156,7 +157,12 @@ impl Renew {
         )?;
         let request = CertificateRequest { certificate: certificate.to_text()? };
         let _: RecordReply = client.post("/v1/papers", &request).await?;
-        print(&format!("{} has a new certificate; it comes with the records\n", self.renewed))
+        let until = certificate.validity().map(|validity| validity.until.0);
+        print_outcome(
+            self.node.json,
+            &json!({ "node": self.renewed, "until": until }),
+            &format!("{} has a new certificate; it comes with the records\n", self.renewed),
+        )
     }
 }
 
@@ -171,14 +177,19 @@ impl Renewer {
             issued,
             expires: issued.plus(self.expires),
         };
+        let outcome = json!({ "renewer": self.renewer, "until": body.expires.0 });
         let until = rfc3339(body.expires.0);
         let delegation = RecordBody::Renewer(Box::new(Delegation::sign(&authority, body)?));
         let key = RecordKey::Renewer(self.renewer);
         put(&self.node.client()?, authority.key(), key, delegation).await?;
-        print(&format!(
-            "{} renews the certificates of those who belong, until {until}; to take that back: wattle \
+        print_outcome(
+            self.node.json,
+            &outcome,
+            &format!(
+                "{} renews the certificates of those who belong, until {until}; to take that back: wattle \
              revoke renewer/{}\n",
-            self.renewer, self.renewer
-        ))
+                self.renewer, self.renewer
+            ),
+        )
     }
 }

@@ -3,9 +3,10 @@
 use anyhow::Result;
 use clap::Args;
 use wattle_mesh::core::membership::duplicates::REMEDY;
+use wattle_mesh::net::JoinTarget;
 
 use super::NodeArgs;
-use super::output::{labels, print, print_json, rfc3339, table};
+use super::output::{labels, print, print_json, rfc3339, table, terminal_width};
 use crate::api::{Difference, Names, NodeInfo, NodesReply, RefusalInfo};
 
 #[derive(Args)]
@@ -20,12 +21,8 @@ impl Nodes {
         if self.node.json {
             return print_json(&reply);
         }
-        let names = reply.names();
-        let rows: Vec<_> = reply.nodes.iter().map(|node| row(node, &names)).collect();
-        let header =
-            ["NODE", "NAME", "CELL", "STANDING", "RTT", "LABELS", "RUNS", "HTTP", "ADDRESS"];
-        let (table, reach, certificates) =
-            (table(header, &rows), reach(&reply), certificates(&reply));
+        let table = if terminal_width().is_some() { overview(&reply) } else { details(&reply) };
+        let (reach, certificates) = (reach(&reply), certificates(&reply));
         let clock = reply.clock_off.as_ref().map(|off| format!("\n{off}: set it right\n"));
         let (versions, clock) = (versions(&reply), clock.unwrap_or_default());
         let (duplicates, refusals) = (duplicates(&reply), refusals(&reply));
@@ -34,6 +31,34 @@ impl Nodes {
             reply.mesh
         ))
     }
+}
+
+/// The nodes by cell and name.
+fn sorted(reply: &NodesReply) -> Vec<&NodeInfo> {
+    let mut nodes: Vec<&NodeInfo> = reply.nodes.iter().collect();
+    nodes.sort_by_key(|node| (node.cell.to_string(), node.name.is_none(), node.name.clone()));
+    nodes
+}
+
+/// The table for pipes and files. Scripts depend on its columns.
+fn details(reply: &NodesReply) -> String {
+    let names = reply.names();
+    let rows: Vec<_> = sorted(reply).into_iter().map(|node| row(node, &names)).collect();
+    table(["NODE", "NAME", "CELL", "STANDING", "RTT", "LABELS", "RUNS", "HTTP", "ADDRESS"], &rows)
+}
+
+/// The table for terminals.
+fn overview(reply: &NodesReply) -> String {
+    let names = reply.names();
+    let row = |node: &NodeInfo| {
+        let [_, name, _, status, rtt, labels, _, _, address] = row(node, &names);
+        let cell = format!("{}{}", node.cell, if node.bridge { " (bridge)" } else { "" });
+        let address = address.parse::<JoinTarget>().map_or(address, |to| to.host_and_port());
+        [name, node.id.short(), cell, status, rtt, node.runs.len().to_string(), address, labels]
+    };
+    let rows: Vec<_> = sorted(reply).into_iter().map(row).collect();
+    table(["NAME", "ID", "CELL", "STATUS", "RTT", "RUNS", "ADDRESS", "LABELS"], &rows)
+        + "(full ids, components and HTTP addresses: wattle nodes | cat, or --json)\n"
 }
 
 /// Which members of the mesh refuse the node that answers, and why.
@@ -159,4 +184,42 @@ fn row(node: &NodeInfo, names: &Names) -> [String; 9] {
         dash(node.http.clone().unwrap_or_default()),
         dash(node.addresses.first().cloned().unwrap_or_default()),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use wattle_contracts::id::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_terminal_gets_names_first_and_a_pipe_the_released_columns() {
+        let [till, office] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
+        let node = |id: NodeId, name: &str| {
+            json!({
+                "id": id, "name": name, "self": false, "cell": "default", "told": false, "ambassador": false,
+                "standing": "alive", "connected": true, "one_way": false, "sees": {}, "rtt_micros": 1200,
+                "addresses": ["/ip4/192.0.2.1/udp/4747/quic-v1"], "found_by": "peer", "labels": { "role": "store" },
+                "version": "0.3.0", "http": "0.0.0.0:8080", "runs": ["shop/basket"], "busy": 0, "memory_bytes": 0,
+            })
+        };
+        let nodes = [node(till, "till"), node(office, "office")];
+        let reply = json!({ "mesh": "", "nodes": nodes, "differs": [], "renewers": [] });
+        let reply: NodesReply = serde_json::from_value(reply).unwrap();
+        let first_row = |text: &str| {
+            text.lines().nth(1).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
+        };
+
+        let text = overview(&reply);
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+        let short = office.short();
+        assert_eq!(
+            first_row(&text),
+            format!("office {short} default alive 1.2 ms 1 192.0.2.1:4747 role=store")
+        );
+        let [id, name, cell, ..] = row(&reply.nodes[1], &reply.names());
+        assert_eq!([id, name, cell], [office.to_string(), "office".into(), "default".into()]);
+        assert!(details(&reply).starts_with("NODE "));
+    }
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
+use serde_json::json;
 use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
@@ -15,7 +16,7 @@ use wattle_contracts::trust::Invited;
 
 use super::NodeArgs;
 use super::invite::read_token;
-use super::output::{print, print_json, rfc3339, table};
+use super::output::{print, print_json, print_outcome, rfc3339, table};
 use crate::api::{
     CausalContextReply, Client, FingerprintsReply, OperatorInfo, OperatorsReply, RecordReply,
     RecordRequest, signing,
@@ -167,12 +168,13 @@ impl Add {
             .await?;
             note = "from now on only operators declare; what was declared before stays\n";
         }
-        let what = match role {
-            As::Viewer => "a viewer",
-            As::Deployer => "an operator",
-            As::Admin => "an admin",
+        let (role, what) = match role {
+            As::Viewer => ("viewer", "a viewer"),
+            As::Deployer => ("operator", "an operator"),
+            As::Admin => ("admin", "an admin"),
         };
-        print(&format!("{} is {what}\n{note}", self.key))
+        let outcome = json!({ "key": self.key.to_string(), "role": role, "apps": self.apps });
+        print_outcome(self.node.json, &outcome, &format!("{} is {what}\n{note}", self.key))
     }
 
     fn role(&self) -> Result<As> {
@@ -239,7 +241,13 @@ impl Accept {
             true => "a viewer".into(),
             false => format!("an operator of {}", apps.join(", ")),
         };
-        print(&format!("you are {id}, {what}; your private key is in {}\n", out.display()))
+        let (role, out) = (if apps.is_empty() { "viewer" } else { "operator" }, out.display());
+        let outcome = json!({ "key": id.to_string(), "role": role, "apps": apps, "key_file": out.to_string() });
+        print_outcome(
+            self.node.json,
+            &outcome,
+            &format!("you are {id}, {what}; your private key is in {out}\n"),
+        )
     }
 }
 

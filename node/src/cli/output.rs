@@ -2,13 +2,14 @@
 
 mod table;
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::{IsTerminal as _, Write};
 
 use anyhow::Result;
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use wattle_contracts::redact::redact;
 
 use super::Verb;
 use crate::api::ChangeReply;
@@ -28,7 +29,7 @@ pub(super) fn start_log(verb: &Verb) {
     let json = matches!(verb, Verb::Up(up) if up.log_json());
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| RedactedStderr)
         .with_ansi(std::io::stderr().is_terminal());
     match json {
         true => log.json().finish().with(NodeLogExport).init(),
@@ -36,9 +37,31 @@ pub(super) fn start_log(verb: &Verb) {
     }
 }
 
-/// Writes `text` as it is. A reader that went away (`| head`) is no error.
+/// Standard error without secrets. The subscriber writes each log line with one call.
+struct RedactedStderr;
+
+impl Write for RedactedStderr {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        std::io::stderr().write_all(redact(&String::from_utf8_lossy(line)).as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        std::io::stderr().flush()
+    }
+}
+
+/// Prints an error to standard error, without secrets or control characters.
+pub(super) fn print_error(error: &anyhow::Error) {
+    eprintln!("wattle: {}", for_terminal(&redact(&format!("{error:#}"))));
+}
+
+/// Writes `text` to standard output: unchanged to a pipe or a file, with control characters escaped to a terminal. A
+/// reader that went away (`| head`) is no error.
 pub(super) fn print(text: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
+    let escaped = out.is_terminal().then(|| for_terminal(text));
+    let text = escaped.as_deref().unwrap_or(text);
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         other => Ok(other?),
@@ -47,10 +70,30 @@ pub(super) fn print(text: &str) -> Result<()> {
 
 /// Text from elsewhere, without telling the terminal anything: control characters are shown, not obeyed.
 pub(super) fn shown(text: &str) -> String {
-    let is_plain = |c: char| !c.is_control() || c == '\t';
-    text.chars()
-        .map(|c| if is_plain(c) { c.to_string() } else { c.escape_default().to_string() })
-        .collect()
+    escape(text, &['\t'])
+}
+
+fn for_terminal(text: &str) -> String {
+    escape(text, &['\t', '\n'])
+}
+
+/// Escapes the characters that move the cursor, command the terminal or reorder text, except those in `kept`.
+fn escape(text: &str, kept: &[char]) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        let is_layout = matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if (c.is_control() || is_layout) && !kept.contains(&c) {
+            escaped.extend(c.escape_default());
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
+}
+
+/// Writes the outcome of a command: `value` if JSON was requested, else `text`.
+pub(super) fn print_outcome(json: bool, value: &serde_json::Value, text: &str) -> Result<()> {
+    if json { print_json(value) } else { print(text) }
 }
 
 /// Writes `value` as JSON.

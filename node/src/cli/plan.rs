@@ -75,7 +75,7 @@ impl PlanVerb {
         match self.show().await {
             Ok(status) => ExitCode::from(status),
             Err(error) => {
-                eprintln!("wattle: {error:#}");
+                super::output::print_error(&error);
                 ExitCode::from(FAILED)
             }
         }

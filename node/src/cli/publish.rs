@@ -7,10 +7,13 @@ use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use wattle_contracts::manifest::{read_limited, too_large};
+use wattle_contracts::message::MAX_BODY;
 
 use super::NodeArgs;
 use super::output::{print, print_json};
 use crate::api::{PublishReply, PublishRequest};
+use crate::input::read_file;
 
 /// Publishes a message to the subscribers of its subject.
 #[derive(Args)]
@@ -38,22 +41,33 @@ pub(super) struct Publish {
 impl Publish {
     pub(super) async fn run(self) -> Result<()> {
         if self.lines {
-            for line in std::io::stdin().lock().lines() {
-                self.publish(line?.as_bytes()).await?;
-            }
-            return Ok(());
+            return self.publish_lines().await;
         }
         let body = match (&self.message, &self.file) {
             (Some(message), _) => message.clone().into_bytes(),
-            (None, Some(file)) => std::fs::read(file)
+            (None, Some(file)) => read_file(file, MAX_BODY)
                 .with_context(|| format!("can't read the message {}", file.display()))?,
-            (None, None) => {
-                let mut body = Vec::new();
-                std::io::stdin().lock().read_to_end(&mut body)?;
-                body
-            }
+            (None, None) => read_limited(std::io::stdin().lock(), MAX_BODY)
+                .context("can't read the message from standard input")?,
         };
         self.publish(&body).await
+    }
+
+    async fn publish_lines(&self) -> Result<()> {
+        loop {
+            let mut line = Vec::new();
+            let limit = (MAX_BODY + "\r\n".len()) as u64;
+            if std::io::stdin().lock().take(limit).read_until(b'\n', &mut line)? == 0 {
+                return Ok(());
+            }
+            let body = line.strip_suffix(b"\r\n").or_else(|| line.strip_suffix(b"\n"));
+            let body = body.unwrap_or(&line);
+            if body.len() > MAX_BODY {
+                return Err(too_large(MAX_BODY)).context("can't publish a line of standard input");
+            }
+            str::from_utf8(body).context("--lines needs text in UTF-8")?;
+            self.publish(body).await?;
+        }
     }
 
     async fn publish(&self, body: &[u8]) -> Result<()> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use serde_json::json;
 use wattle_contracts::id::{AuthorityKey, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::quantity;
@@ -18,7 +19,7 @@ use wattle_mesh::net::WallClock;
 
 use super::NodeArgs;
 use super::operator::{prints, put};
-use super::output::{print, rfc3339};
+use super::output::{print_outcome, rfc3339};
 use super::units::{ValueError, lifetime};
 use crate::api::signing::{moment, sign};
 use crate::api::{
@@ -93,25 +94,44 @@ impl Rotate {
             })?;
         }
         let renewers = delegate(&client, &new, &known).await?;
-        self.report(&new, given, renewers)?;
+        self.report(&new, given, renewers, &missed)?;
         match missed.is_empty() {
             true => Ok(()),
             false => bail!("no new certificate for these:\n  {}", missed.join("\n  ")),
         }
     }
 
-    fn report(&self, new: &Authority, given: usize, renewers: usize) -> Result<()> {
+    fn report(
+        &self,
+        new: &Authority,
+        given: usize,
+        renewers: usize,
+        missed: &[String],
+    ) -> Result<()> {
         let until = new.key_rotations().last().map_or(0, |last| last.body.until.0);
         let (mesh, key, out) = (new.mesh(), public(new.key()), self.out.display());
-        print(&format!(
-            "the authority of {mesh} is {key} from now on; its private key is in {out}\n\
+        let outcome = json!({
+            "mesh": mesh.to_string(),
+            "authority": key.to_string(),
+            "key_file": out.to_string(),
+            "certificates": given,
+            "renewers": renewers,
+            "grace_until": until,
+            "missed": missed,
+        });
+        print_outcome(
+            self.node.json,
+            &outcome,
+            &format!(
+                "the authority of {mesh} is {key} from now on; its private key is in {out}\n\
              {given} nodes have a certificate by it, and {renewers} the right to renew certificates\n\
              who is an admin or an operator stays that: see wattle operator ls\n\
              what the old key signed for nodes is taken until {}. Who comes by that meanwhile, or is not \
              known to this node, needs a certificate before then: run this again, also on the machine of a \
              node of each other cell, or: wattle mesh renew NODE --key {out}\n",
-            rfc3339(until)
-        ))
+                rfc3339(until)
+            ),
+        )
     }
 
     /// The new key, where an earlier call has made it.

@@ -55,7 +55,7 @@ impl Run {
         match self.to_its_end().await {
             Ok(status) => ExitCode::from(status),
             Err(error) => {
-                eprintln!("wattle: {error:#}");
+                super::output::print_error(&error);
                 ExitCode::from(NOT_RUN)
             }
         }

@@ -88,7 +88,8 @@ impl Put {
         let about = ConfigKey { component, name };
         let value = match file {
             Some(path) => Zeroizing::new(
-                std::fs::read(&path).with_context(|| format!("can't read {}", path.display()))?,
+                crate::input::read_file(&path, Secret::MAX_VALUE)
+                    .with_context(|| format!("can't read {}", path.display()))?,
             ),
             None => from_input(&about)?,
         };

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use tempfile::NamedTempFile;
-use wattle_contracts::artifact;
+use wattle_contracts::artifact::{self, MAX_ARTIFACT};
 use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_contracts::manifest::ModelFolder;
 use wattle_project::componentize;
@@ -17,6 +17,7 @@ use wattle_runtime::pack_folder;
 
 use super::output::print;
 use crate::data_dir;
+use crate::input::read_file;
 use crate::user_keys::usual_publisher_key;
 
 #[derive(Args)]
@@ -69,8 +70,9 @@ impl Sign {
 
 /// What is in a file; of a folder, all files, or what a node needs of the model in it.
 fn contents(path: &Path) -> Result<Vec<u8>> {
-    let read =
-        |path: &Path| std::fs::read(path).with_context(|| format!("can't read {}", path.display()));
+    let read = |path: &Path| {
+        read_file(path, MAX_ARTIFACT).with_context(|| format!("can't read {}", path.display()))
+    };
     if !path.is_dir() {
         return read(path);
     }
@@ -153,7 +155,7 @@ pub(super) fn read(component: &Path) -> Result<Vec<u8>> {
     let name = component.display();
     let bytes = as_component(contents(component)?).with_context(|| format!("can't use {name}"))?;
     let detached = beside(component);
-    match std::fs::read(&detached) {
+    match read_file(&detached, MAX_ARTIFACT) {
         Ok(signature) => artifact::attach(&bytes, &signature)
             .with_context(|| format!("{} does not go with {name}", detached.display())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(bytes),

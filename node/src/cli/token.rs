@@ -1,11 +1,11 @@
 //! `wattle token`, and how one is read.
 
-use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use wattle_contracts::credential::Credential;
 use wattle_contracts::id::{MeshId, NodeId, OperatorKey};
 use wattle_contracts::trust::{AccessBody, AccessToken};
 use wattle_mesh::net::WallClock;
@@ -13,6 +13,7 @@ use wattle_mesh::net::WallClock;
 use super::output::{print, rfc3339};
 use super::units::lifetime;
 use crate::data_dir::{self, DataDir};
+use crate::input::credential_argument;
 use crate::user_keys::usual_operator_key;
 
 /// Makes a token whose bearer counts as an operator at a node's API, for a while. Needs the
@@ -92,16 +93,6 @@ impl Token {
 
 /// A token that is said itself, or is in a file, or (`-`) on standard input; in its text form.
 pub(super) fn read(said: &str) -> Result<String> {
-    let text = match said {
-        "-" => {
-            let mut text = String::new();
-            let mut input = std::io::stdin().lock().take(AccessToken::MAX_TEXT as u64 + 1);
-            input.read_to_string(&mut text).context("can't read the token from standard input")?;
-            text
-        }
-        _ if said.starts_with("wattle-token:") => said.into(),
-        path => std::fs::read_to_string(Path::new(path))
-            .with_context(|| format!("`{path}` is neither a token nor a file with one"))?,
-    };
+    let text = credential_argument(Credential::Token, said)?;
     Ok(AccessToken::from_text(&text).context("this token can't be used")?.to_text()?)
 }

@@ -91,7 +91,7 @@ impl Up {
             Ok(options) => options,
             Err(error) => match in_file(&error, &settings, &files) {
                 Some(error) => return Err(error),
-                None => error.exit(),
+                None => super::help::explain(error),
             },
         };
         if let Some((one, other)) = missing(&settings) {
@@ -140,6 +140,10 @@ impl Up {
             let _ = rustix::process::setsid();
         }
         let Complete { options, settings, known } = complete;
+        for (name, values, file) in settings.remembered() {
+            let (value, file) = (values.join(" "), file.display());
+            tracing::info!(value, %file, "using the remembered setting --{name}; `--{name}=off` removes it");
+        }
         let options = options.read()?;
         let file = options.data.join(FILE);
         daemon::run(work, options, || {

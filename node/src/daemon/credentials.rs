@@ -58,9 +58,9 @@ pub(super) fn load_credentials(
         options.join.extend(token.join.iter().filter_map(|address| address.parse().ok()));
         by_invitation(data_dir, &token, key, now)?.into()
     } else if let Some(path) = &options.certificate {
-        let text = std::fs::read_to_string(path)
+        let text = crate::input::credential_file(path)
             .with_context(|| format!("can't read the certificate {}", path.display()))?;
-        let certificate = NodeCertificate::from_text(&text)
+        let certificate = data_dir::certificate_in(&text)
             .with_context(|| format!("can't use the certificate {}", path.display()))?;
         // The same flags on every start: it may have been renewed since.
         let goes_on = |old: &NodeCertificate| {

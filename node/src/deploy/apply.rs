@@ -11,7 +11,7 @@ use wattle_contracts::record::{
     App, Hlc, HttpRoute, ImportSpec, ProviderKind, RecordBody, RecordKey, Version,
 };
 use wattle_mesh::core::links::Links;
-use wattle_runtime::{Actor, ActorConfig, Component};
+use wattle_runtime::{Actor, ActorConfig, Component, is_host_contract};
 
 use super::AppFiles;
 use super::component_loader::{Adapters, limits, load};
@@ -254,6 +254,12 @@ impl Node {
                         "it imports `{contract}`, which nodes don't serve: {instead}"
                     ));
                 }
+                if contract.namespace() == "wasi" && !is_host_contract(contract) {
+                    return Err(format!(
+                        "it imports `{contract}`, which nodes don't serve: build it without that, or link it to a \
+                         component that exports it"
+                    ));
+                }
                 return Err(format!(
                     "it imports `{contract}`, and no [[link]] says where that goes; the app \
                      declares {}",
@@ -262,7 +268,15 @@ impl Node {
             };
             // Overrides were checked when they were put, and may be another app's.
             for target in import.targets().iter().filter(|target| target.to.app == app.name) {
-                let Some(found) = app.components.get(&target.to.name) else { continue };
+                let Some(found) = app.components.get(&target.to.name) else {
+                    if contract.namespace() == "wasi" && !is_host_contract(contract) {
+                        let provider = &target.to.name;
+                        return Err(format!(
+                            "it imports `{contract}`, which provider `{provider}` does not serve"
+                        ));
+                    }
+                    continue;
+                };
                 if !found.exports.iter().any(|export| export.covers(contract)) {
                     return Err(format!(
                         "it imports `{contract}` and is linked to `{}`, which does not export it; \
@@ -365,10 +379,10 @@ pub(super) fn is_built_in(contract: &ContractId) -> bool {
         "wasi" => match contract.package() {
             "keyvalue" => false,
             "blobstore" | "http" => contract.interface() == Some("types"),
-            _ => true,
+            _ => is_host_contract(contract),
         },
         // Secrets are put for one component by name.
-        "wattle" => contract.package() == "secrets",
+        "wattle" => contract.package() == "secrets" && is_host_contract(contract),
         _ => false,
     }
 }

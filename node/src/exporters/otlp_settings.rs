@@ -76,7 +76,7 @@ impl OtlpHeaders {
     /// The headers as they are now.
     pub(super) fn read(&self) -> Result<HeaderMap> {
         if let Some(file) = &self.file {
-            let text = std::fs::read_to_string(file)
+            let text = crate::input::credential_file(file)
                 .with_context(|| format!("can't read --otlp-headers {}", file.display()))?;
             let lines = text.lines().map(str::trim);
             let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));

@@ -1,24 +1,24 @@
 //! The certificate of the HTTPS server and its private key, as files have them.
 
 use std::fs;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, InconsistentKeys};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
+use crate::input::pem::{self, PemError};
+use crate::input::read_file;
 use crate::timestamp;
 
 /// No file with certificates or a key is larger, in bytes.
-const MAX_FILE: u64 = 1 << 20;
+const MAX_FILE: usize = 1 << 20;
 
 /// A certificate is to be replaced when so much of its time is left, or a fifth of it where that is less.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -86,33 +86,19 @@ impl CertificateFiles {
     }
 
     fn chain(&self, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
-        let path = self.certificate.display();
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(pem)
-            .collect::<Result<_, _>>()
-            .with_context(|| format!("{path} is not a PEM file"))?;
-        ensure!(
-            !chain.is_empty(),
-            "there is no certificate in {path}; it must be PEM (-----BEGIN CERTIFICATE-----)"
-        );
-        Ok(chain)
+        pem::certificates(pem)
+            .with_context(|| format!("there is no certificate in {}", self.certificate.display()))
     }
 
     fn key(&self, pem: &[u8]) -> Result<PrivateKeyDer<'static>> {
         let path = self.key.display();
-        // PKCS #8 says so in its label, and what OpenSSL wrote before that in a header.
-        let is_encrypted = |mark: &&[u8]| pem.windows(mark.len()).any(|part| part == *mark);
-        if [&b"BEGIN ENCRYPTED PRIVATE KEY"[..], b"Proc-Type: 4,ENCRYPTED"].iter().any(is_encrypted)
-        {
-            bail!(
+        match pem::private_key(pem) {
+            Err(PemError::Encrypted) => bail!(
                 "the private key in {path} is encrypted; write it without a password: \
                  openssl pkey -in {path} -out PLAIN.key"
-            );
+            ),
+            key => key.with_context(|| format!("there is no private key in {path}")),
         }
-        PrivateKeyDer::from_pem_slice(pem).with_context(|| {
-            format!(
-                "there is no private key in {path}; it must be PEM (-----BEGIN PRIVATE KEY-----)"
-            )
-        })
     }
 }
 
@@ -142,10 +128,7 @@ impl Certificate {
 /// Only from a file: a pipe would have something else to say each time, or nothing.
 fn read(path: &Path) -> Result<Vec<u8>> {
     ensure!(fs::metadata(path)?.is_file(), "it is not a file");
-    let mut bytes = Vec::new();
-    fs::File::open(path)?.take(MAX_FILE + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() as u64 <= MAX_FILE, "it has more than {MAX_FILE} bytes");
-    Ok(bytes)
+    Ok(read_file(path, MAX_FILE)?)
 }
 
 fn validity(certificate: &CertificateDer<'_>) -> Result<(SystemTime, SystemTime)> {

@@ -15,6 +15,7 @@ use wattle_contracts::manifest::{
     Manifest, ManifestComponent, ManifestError, ManifestProvider, Text, as_toml, decode,
 };
 use wattle_contracts::record::{Grant, HttpRoute, LimitSpec, LinkOptions, LinkSpec, ProviderKind};
+use wattle_contracts::redact::redact;
 
 /// The longest name of an app or a component, in bytes.
 const MAX_NAME: usize = 63;
@@ -33,9 +34,25 @@ pub fn import(file: &str, bytes: &[u8]) -> Result<Imported, ManifestError> {
     let text = decode(file, bytes)?;
     let is_yaml = Path::new(file).extension().is_some_and(|end| end == "yaml" || end == "yml");
     let mut imported = if is_yaml { of_yaml(file, &text) } else { of_toml(file, &as_toml(&text)) }?;
-    // As it will be read: routes, for instance, are written in more than one way.
-    imported.manifest = Manifest::parse(file, &imported.manifest.to_string())?;
-    Ok(imported)
+    // As it will be read: routes, for instance, are written in more than one way. Each is parsed alone, since a conflict
+    // between two is for the user to resolve in the new manifest.
+    let routes = std::mem::take(&mut imported.manifest.http);
+    let mut manifest = Manifest::parse(file, &imported.manifest.to_string())?;
+    for route in routes {
+        imported.manifest.http = vec![route];
+        manifest.http.extend(Manifest::parse(file, &imported.manifest.to_string())?.http);
+    }
+    for route in &manifest.http {
+        if let Some(first) = route.shadowed_by(&manifest.http) {
+            imported.notes.push(format!(
+                "component `{}`: it has the route `{}`, as `{}` has, which `wattle apply` refuses: give one of them \
+                 another `path` or `host`",
+                route.component, route.path, first.component
+            ));
+        }
+    }
+    let notes = imported.notes.iter().map(|note| redact(note).into_owned()).collect();
+    Ok(Imported { manifest, notes })
 }
 
 fn of_toml(file: &str, text: &str) -> Result<Imported, ManifestError> {
@@ -55,7 +72,7 @@ fn of_yaml(file: &str, text: &str) -> Result<Imported, ManifestError> {
     let at = Text { file, text };
     let application = serde_saphyr::from_str(text).map_err(|error| {
         let place = error.location().map_or(0, |location| location.span().offset() as usize);
-        at.error(place..place, error.to_string())
+        at.error(place..place, error.without_snippet().to_string())
     })?;
     wadm::import(application).map_err(|why| at.error(0..0, why))
 }

@@ -25,7 +25,7 @@ pub use part::{BuildLine, Built, Part};
 pub use template::{Created, Template, create};
 pub use wit::Interfaces;
 
-use wattle_contracts::manifest::{Manifest, as_toml, decode};
+use wattle_contracts::manifest::{MAX_TEXT_FILE, Manifest, as_toml, decode, read_limited};
 
 /// What a project's manifest is called.
 pub const MANIFEST: &str = "app.toml";
@@ -52,7 +52,9 @@ impl Project {
             .map(|folder| folder.join(MANIFEST))
             .find(|path| path.is_file())
             .ok_or_else(|| ProjectError::NotFound { start: start.clone() })?;
-        let bytes = std::fs::read(&manifest).map_err(unreadable(&manifest))?;
+        let bytes =
+            std::fs::File::open(&manifest).and_then(|file| read_limited(file, MAX_TEXT_FILE));
+        let bytes = bytes.map_err(unreadable(&manifest))?;
         let name = manifest.display().to_string();
         let parsed = Manifest::parse(&name, &as_toml(&decode(&name, &bytes)?))?;
         let folder = manifest.parent().unwrap_or(Path::new("/"));

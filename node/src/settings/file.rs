@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
 use toml_edit::{Document, Item, Value};
-use wattle_contracts::manifest::{Text, as_toml, decode};
+use wattle_contracts::manifest::{MAX_TEXT_FILE, Text, as_toml, decode};
 
 use super::{Kind, OFF, Said, Setting};
+use crate::input::read_file;
 
 /// What a file says, with the place of each value in it.
 #[derive(Debug)]
@@ -22,7 +23,7 @@ pub(crate) struct SettingsFile {
 impl SettingsFile {
     /// Reads a file. One that is not there says nothing.
     pub(crate) fn read(path: &Path, known: &[Setting]) -> Result<Self> {
-        let bytes = match std::fs::read(path) {
+        let bytes = match read_file(path, MAX_TEXT_FILE) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             bytes => bytes.with_context(|| format!("can't read {}", path.display()))?,
         };

@@ -8,6 +8,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
+use wattle_contracts::redact::redact;
 
 use super::outlet::Outlet;
 
@@ -76,9 +77,10 @@ impl Visit for Fields {
         let mut text = Bounded(String::new());
         // Only what is too long is an error.
         _ = write!(text, "{value:?}");
+        let text = redact(&text.0).into_owned();
         match field.name() {
-            "message" => self.message = text.0,
-            name => self.others.push((name, text.0)),
+            "message" => self.message = text,
+            name => self.others.push((name, text)),
         }
     }
 }

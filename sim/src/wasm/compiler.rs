@@ -1,9 +1,12 @@
 //! From the files of a scenario to components that can be called.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::PathBuf;
 
+use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::manifest::read_limited;
 use wattle_contracts::record::ComponentSpec;
 use wattle_runtime::{Adapter, Component, Engine, EngineConfig};
 
@@ -52,7 +55,9 @@ impl Compiler {
             let failed = |error| CodeError::Read { id: id.clone(), file: file.clone(), error };
             match file.is_dir() {
                 true => wattle_runtime::pack_folder(file).map_err(failed),
-                false => std::fs::read(file).map_err(failed),
+                false => File::open(file)
+                    .and_then(|file| read_limited(file, MAX_ARTIFACT))
+                    .map_err(failed),
             }
         };
         let file = declared.files.get(&id.name).cloned().unwrap_or_default();

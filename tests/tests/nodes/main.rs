@@ -36,6 +36,7 @@ mod http_clients;
 mod http_proxy;
 mod https;
 mod inference;
+mod input;
 mod key_rotation;
 mod languages;
 mod lifecycle;

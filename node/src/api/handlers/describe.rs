@@ -123,14 +123,7 @@ pub(super) fn apps(node: &Node, caller: &Caller) -> AppsReply {
     let mut apps: Vec<AppInfo> = desired.apps().map(with_timers).collect();
     for app in &mut apps {
         app.may_ask = caller.covers(&app.name);
-        if !app.may_ask {
-            // A component may say anything in it, as in its log.
-            let components = app.components.iter_mut();
-            let stats = components.flat_map(|component| component.calls.values_mut());
-            stats.for_each(|stats| stats.last_failure = None);
-            let runs = app.timers.iter_mut().filter_map(|timer| timer.last.as_mut());
-            runs.for_each(|run| run.failure = None);
-        }
+        caller.filter_app(app);
     }
     let here = node.compiling().list().into_iter().map(|(component, time)| CompilingInfo {
         component,
@@ -320,12 +313,13 @@ fn failing(view: &View, desired: &DesiredState, id: &ComponentId) -> BTreeMap<No
     view.alive().filter_map(failed).collect()
 }
 
-pub(super) fn metrics(node: &Node) -> MetricsReply {
+pub(super) fn metrics(node: &Node, caller: &Caller) -> MetricsReply {
     MetricsReply {
         uptime_seconds: node.uptime().as_secs(),
         memory_bytes: resident_memory(),
         allocator: match node.engine().allocator() {
             Allocator::Pooling { instances } => format!("pooling ({instances} instances)"),
+            Allocator::OnDemand { .. } if caller.is_viewer() => "on demand".into(),
             Allocator::OnDemand { why } => format!("on demand: {why}"),
         },
         counters: exporters::counters(&exporters::families(node)),

@@ -1,12 +1,11 @@
 //! Messages: publishing them, and what waits for whom.
 
-use axum::Json;
-use axum::Router;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
+use axum::{Extension, Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use wattle_contracts::call::{ErrorKind, TraceContext};
@@ -15,6 +14,7 @@ use wattle_mesh::net::{Messenger, StoreError};
 use wattle_runtime::PublishError;
 
 use super::{Shared, failure};
+use crate::api::caller::Caller;
 use crate::api::types::*;
 use crate::calls::messaging::Publication;
 
@@ -65,7 +65,7 @@ fn starting() -> Response {
     failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting")
 }
 
-async fn outbox(State(shared): State<Shared>) -> Response {
+async fn outbox(State(shared): State<Shared>, Extension(caller): Extension<Caller>) -> Response {
     let Some(messenger) = shared.node.messenger() else { return starting() };
     let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let groups = messenger.status().into_iter().map(|status| OutboxGroup {
@@ -78,10 +78,11 @@ async fn outbox(State(shared): State<Shared>) -> Response {
         node: status.node,
         problem: status.problem,
     });
-    Json(OutboxReply { groups: groups.collect() }).into_response()
+    Json(OutboxReply { groups: groups.map(|group| caller.filter_outbox(group)).collect() })
+        .into_response()
 }
 
-async fn parked(State(shared): State<Shared>) -> Response {
+async fn parked(State(shared): State<Shared>, Extension(caller): Extension<Caller>) -> Response {
     let Some(messenger) = shared.node.messenger() else { return starting() };
     let messages = messenger.parked().into_iter().map(|message| ParkedInfo {
         group: message.group,
@@ -90,6 +91,7 @@ async fn parked(State(shared): State<Shared>) -> Response {
         age_millis: u64::try_from(message.age.as_millis()).unwrap_or(u64::MAX),
         why: message.why,
     });
+    let messages = messages.map(|message| caller.filter_parked(message));
     Json(ParkedReply { messages: messages.collect() }).into_response()
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use wattle_contracts::id::AppName;
-use wattle_contracts::manifest::{Manifest, as_toml, decode};
+use wattle_contracts::manifest::{MAX_TEXT_FILE, Manifest, as_toml, decode};
 
 use crate::api::AppsReply;
 use crate::cli::NodeArgs;
@@ -62,7 +62,8 @@ impl FirstCalls {
 
 /// The app that a manifest names. Errors in it are reported where it is sent.
 fn app_of(manifest: &Path) -> Option<AppName> {
-    let (file, bytes) = (manifest.display().to_string(), std::fs::read(manifest).ok()?);
+    let (file, bytes) =
+        (manifest.display().to_string(), crate::input::read_file(manifest, MAX_TEXT_FILE).ok()?);
     let text = decode(&file, &bytes).ok()?;
     Some(Manifest::parse(&file, &as_toml(&text)).ok()?.app)
 }

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use http::Method;
 use wattle_contracts::id::{Digest, LocalName};
-use wattle_contracts::manifest::{Manifest, ModelFolder, Process, as_toml, decode};
+use wattle_contracts::manifest::{MAX_TEXT_FILE, Manifest, ModelFolder, Process, as_toml, decode};
 use wattle_contracts::record::ProviderKind;
 
 use super::Changes;
@@ -16,6 +16,7 @@ use crate::api::{ApplyReply, ArtifactReply, Client};
 use crate::cli::sign;
 use crate::cli::versions::{self, NOT_COUNTED};
 use crate::deploy::{AppFiles, ApplyRequest};
+use crate::input::read_file;
 
 /// A manifest with the components that it names.
 pub(crate) struct SignedApp {
@@ -23,12 +24,8 @@ pub(crate) struct SignedApp {
     file: String,
     /// What an operator has written.
     written: Manifest,
-    /// Their text.
-    text: String,
     /// Which files it is made of.
     files: AppFiles,
-    /// Whether programs or models of providers are among them, which nodes know by their signed files.
-    has_provider_files: bool,
     /// All of them.
     signed: Vec<SignedFile>,
 }
@@ -47,7 +44,7 @@ impl SignedApp {
         signed: impl Fn(bool, Vec<u8>) -> Result<Vec<u8>>,
     ) -> Result<Self> {
         let file = path.display().to_string();
-        let bytes = std::fs::read(path).with_context(|| format!("can't read {file}"))?;
+        let bytes = read_file(path, MAX_TEXT_FILE).with_context(|| format!("can't read {file}"))?;
         let text = as_toml(&decode(&file, &bytes)?).into_owned();
         let mut written = Manifest::parse(&file, &text)?;
         let folder = path.parent().unwrap_or(Path::new("."));
@@ -75,7 +72,6 @@ impl SignedApp {
                 files.adapters.insert(name.clone(), adapters);
             }
         }
-        let mut has_provider_files = false;
         for (name, provider) in &mut written.providers {
             let ProviderKind::Backend(backend) = &mut provider.kind else { continue };
             let (line, column) = provider.position;
@@ -110,9 +106,8 @@ impl SignedApp {
                     _ = backend.settings.insert(Process::PROGRAM.to_owned(), digest.to_string())
                 }
             }
-            has_provider_files = true;
         }
-        Ok(Self { file, written, text, files, has_provider_files, signed: all })
+        Ok(Self { file, written, files, signed: all })
     }
 
     /// The manifest as it is written, with the signed files of programs and models.
@@ -133,20 +128,8 @@ impl SignedApp {
         changes: Changes,
         sent: &mut BTreeSet<Digest>,
     ) -> Result<ApplyReply> {
-        let is_local = self.has_provider_files
-            || self
-                .written
-                .components
-                .values()
-                .any(|one| one.source.is_some() || one.build.is_some());
-        match is_local {
-            // Nodes of version 0.1 would not know what is only for who builds.
-            true => self.apply_as(self.written.clone(), client, changes, sent).await,
-            false => {
-                let (manifest, text) = (self.written.clone(), self.text.clone());
-                Ok(self.send(manifest, text, client, changes, sent).await?)
-            }
-        }
+        // In canonical form: earlier nodes know neither the newer spellings nor the keys for building.
+        self.apply_as(self.written.clone(), client, changes, sent).await
     }
 
     /// Declares `manifest` in the place of the written one, with the same components.

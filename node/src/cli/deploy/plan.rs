@@ -138,7 +138,8 @@ pub(in crate::cli) fn manifest_of(app: &App) -> Manifest {
         components: components.collect(),
         providers: providers.collect(),
         links: app.links.clone(),
-        http: app.http.clone(),
+        // Earlier versions accepted routes that get no request.
+        http: app.http.iter().filter(|one| one.shadowed_by(&app.http).is_none()).cloned().collect(),
         subscriptions: app.subscriptions.clone(),
         bridges: app.bridges.clone(),
         timers: app.timers.clone(),

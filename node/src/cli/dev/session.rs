@@ -100,7 +100,8 @@ impl Session {
             Some(running) => format!("{} goes on as it was", running.app),
             None => "waiting for an edit".into(),
         };
-        eprintln!("wattle: {error:#}\n{rest}");
+        crate::cli::output::print_error(error);
+        eprintln!("{rest}");
     }
 
     /// Builds what was edited, and runs what came of it.

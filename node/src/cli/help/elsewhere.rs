@@ -2,6 +2,9 @@
 //! told what to type.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use wattle_contracts::redact::{REDACTED, redact};
+
+use crate::input::may_be_secret;
 
 /// The word, and what leads to the same here.
 const ELSEWHERE: &[(&[&str], &str)] = &[
@@ -41,7 +44,7 @@ const ELSEWHERE: &[(&[&str], &str)] = &[
 pub(in crate::cli) fn explain(error: clap::Error) -> ! {
     let word = match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(word)) if error.kind() == ErrorKind::InvalidSubcommand => word,
-        _ => error.exit(),
+        _ => exit(&error),
     };
     // `wattle mesh init` is a verb, `wattle mesh plan` a mistake of another kind.
     let is_first = std::env::args().nth(1).as_ref() == Some(word);
@@ -50,8 +53,31 @@ pub(in crate::cli) fn explain(error: clap::Error) -> ! {
             eprintln!("wattle: there is no verb `{word}`. {instead}");
             std::process::exit(2)
         }
-        None => error.exit(),
+        None => exit(&error),
     }
+}
+
+/// Like `error.exit()`, without secrets: clap repeats arguments in errors, and environment variables in help.
+fn exit(error: &clap::Error) -> ! {
+    let text = error.render().to_string();
+    let mut redacted = redact(&text).into_owned();
+    // A wrapped credential that is pasted without quotes falls apart into several arguments.
+    if let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg)
+        && error.kind() == ErrorKind::UnknownArgument
+        && argument.chars().all(|c| c.is_ascii_alphanumeric())
+        && may_be_secret(argument)
+    {
+        redacted = redacted.replace(argument, REDACTED);
+    }
+    if redacted == text {
+        error.exit()
+    }
+    if error.use_stderr() {
+        eprint!("{redacted}");
+    } else {
+        _ = crate::cli::output::print(&redacted);
+    }
+    std::process::exit(error.exit_code())
 }
 
 fn known(word: &str) -> Option<&'static str> {

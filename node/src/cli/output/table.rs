@@ -17,12 +17,15 @@ const ID_LENGTH: usize = 40;
 const WHOLE: &str =
     "(ids are shortened to fit; with --json, or in a pipe such as | cat, they are whole)\n";
 
-/// Lines up `rows` under `header`, in at most `limit` columns of a terminal if there is one.
+/// Lines up `rows` under `header`, in at most `limit` columns of a terminal if there is one. Control characters
+/// in cells are escaped, tabs and line breaks included.
 pub(super) fn lay_out<const N: usize>(
     header: [&str; N],
     rows: &[[String; N]],
     limit: Option<usize>,
 ) -> String {
+    let escaped = |row: &[String; N]| row.each_ref().map(|cell| super::escape(cell, &[]));
+    let rows: Vec<[String; N]> = rows.iter().map(escaped).collect();
     let columns: Vec<Column<'_>> = header
         .iter()
         .enumerate()
@@ -187,6 +190,20 @@ mod tests {
     fn columns_line_up() {
         let rows = [row(["é", "2"]), row(["long one", "3"])];
         assert_eq!(lay_out(["A", "B"], &rows, None), "A         B\né         2\nlong one  3\n");
+    }
+
+    #[test]
+    fn a_cell_can_not_command_the_terminal_or_forge_a_row() {
+        let rows = [row(["a\u{1b}[2J\nb\t\u{9b}\u{202e}", "c"])];
+        for limit in [None, Some(20), Some(10)] {
+            let text = lay_out(["A", "B"], &rows, limit);
+            assert!(
+                text.chars().all(|c| c == '\n' || c == ' ' || c.is_ascii_graphic()),
+                "{text:?}"
+            );
+        }
+        let text = lay_out(["A", "B"], &rows, None);
+        assert_eq!(text.lines().nth(1), Some(r"a\u{1b}[2J\nb\t\u{9b}\u{202e}  c"));
     }
 
     #[test]

@@ -113,6 +113,13 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
         let is_new = admission.is_new_mesh;
         admission.is_new_mesh = ownership::claim(&client, authority, &user_keys, is_new).await?;
     }
+    // Leaving a flag out does not remove its setting.
+    let has_flags = complete.settings.told(&complete.known).next().is_some();
+    let kept: Vec<_> =
+        complete.settings.remembered().map(|(name, ..)| format!("--{name}")).collect();
+    if has_flags && !kept.is_empty() {
+        eprintln!("it also uses the remembered {}; `--NAME=off` removes one", kept.join(", "));
+    }
     print(&report(&nodes, &admission, &background, &data)?)
 }
 

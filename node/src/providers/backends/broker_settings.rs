@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use http::Uri;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
 use wattle_contracts::id::ComponentId;
 
 use super::{NOT_PUBLIC, Setting, Settings};
+use crate::input::pem;
 use crate::providers::authorities;
 
 pub(super) const URL: &str = "url";
@@ -137,10 +137,8 @@ pub(super) fn tls(settings: &Settings) -> Result<ClientConfig, String> {
             .with_root_certificates(authorities);
     match (settings.get(CERTIFICATE), settings.get(KEY)) {
         (Some(chain), Some(key)) => {
-            let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
-                format!(
-                    "the secret `{KEY}` is no private key in PEM (-----BEGIN PRIVATE KEY-----) without a password"
-                )
+            let key = pem::private_key(key.as_bytes()).map_err(|why| {
+                format!("the secret `{KEY}` is no private key in PEM without a password: {why}")
             })?;
             let chain = certificates(CERTIFICATE, chain)?;
             builder.with_client_auth_cert(chain, key).map_err(unusable)
@@ -154,11 +152,8 @@ pub(super) fn tls(settings: &Settings) -> Result<ClientConfig, String> {
 }
 
 fn certificates(name: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    match read {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        _ => Err(format!("`{name}` is no certificate in PEM (-----BEGIN CERTIFICATE-----)")),
-    }
+    pem::certificates(pem.as_bytes())
+        .map_err(|why| format!("`{name}` is no certificate in PEM: {why}"))
 }
 
 #[cfg(test)]

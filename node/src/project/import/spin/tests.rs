@@ -9,6 +9,24 @@ fn has(imported: &Imported, what: &str) {
 }
 
 #[test]
+fn two_routes_that_become_one_are_kept_with_a_note() {
+    let trigger = |route: &str, name: &str| {
+        format!(
+            "[[trigger.http]]\nroute = '{route}'\ncomponent = '{name}'\n[component.{name}]\nsource = 'a.wasm'\n"
+        )
+    };
+    let text = format!(
+        "spin_manifest_version = 2\n[application]\nname = 'a'\n{}{}",
+        trigger("/", "start"),
+        trigger("/...", "rest")
+    );
+    let imported = crate::import("spin.toml", text.as_bytes()).unwrap();
+    assert_eq!(imported.manifest.http.len(), 2);
+    let note = imported.notes.last().unwrap();
+    assert!(note.starts_with("component `rest`: it has the route `/`, as `start` has"), "{note}");
+}
+
+#[test]
 fn an_app_becomes_a_manifest_and_what_has_no_match_is_told() {
     let imported = imported(
         r#"

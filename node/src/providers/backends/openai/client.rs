@@ -8,6 +8,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::sleep;
+use wattle_contracts::redact::REDACTED;
 use wattle_runtime::value::inference::InferenceError;
 use wattle_runtime::{HttpBody, HttpOutError, HttpTimeouts};
 
@@ -27,6 +28,9 @@ const MAX_ANSWER: usize = 16 << 20;
 
 /// How much of what the server says of an error is passed on, in characters.
 const MAX_REASON: usize = 500;
+
+/// A shorter key is a placeholder for a server that needs none, and may be part of any word.
+const MIN_SECRET_KEY: usize = 6;
 
 pub(super) struct Client {
     http: HttpClient,
@@ -100,6 +104,10 @@ impl Client {
     }
 
     fn failure(&self, kind: fn(String) -> InferenceError, why: &str) -> Failure {
+        // Some servers repeat the key that they refuse.
+        let key = self.key.as_ref().and_then(|key| key.to_str().ok()?.strip_prefix("Bearer "));
+        let key = key.filter(|key| key.len() >= MIN_SECRET_KEY);
+        let why = key.map_or_else(|| why.to_owned(), |key| why.replace(key, REDACTED));
         let why: String = why.chars().take(MAX_REASON).collect();
         let error = kind(format!("the server at {}: {why}", self.base));
         Failure { error, parameter: None, again: None }

@@ -35,6 +35,10 @@ impl Address {
         let (login, rest) = rest.split_once('@').unwrap_or(("", rest));
         let (place, parameters) = rest.split_once('?').unwrap_or((rest, ""));
         let (hosts, database) = place.split_once('/').unwrap_or((place, ""));
+        // The rest of a password would be taken for the host, and appear in errors.
+        if login.contains(':') && database.contains('@') {
+            return Err("write an `@` in a user's name, password or database as `%40`".into());
+        }
         let mut parameters: Vec<&str> =
             parameters.split('&').filter(|all| !all.is_empty()).collect();
         // The library knows three of libpq's modes, and leaves certificates to its user.
@@ -204,7 +208,10 @@ mod tests {
             let why = Address::parse(url).unwrap_err();
             assert!(why.contains(part), "{url}: {why}");
         }
-        let why = Address::parse("postgres://shop:se@cret@db.example/shop").unwrap_err();
-        assert!(why.contains("%40") && !why.contains("cret"), "{why}");
+        for password in ["se@cret", "se@cret/1"] {
+            let why =
+                Address::parse(&format!("postgres://shop:{password}@db.example/shop")).unwrap_err();
+            assert!(why.contains("%40") && !why.contains("cret"), "{why}");
+        }
     }
 }
