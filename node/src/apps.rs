@@ -17,7 +17,7 @@ mod versions;
 pub(crate) use compiling::Compiling;
 pub(crate) use desired_state::{AppUpdate, DesiredState, Target, app_of, artifacts_of};
 pub(crate) use node_values::{ComponentConfig, NodeValues, Readers, ValueSources, values_digest};
-pub(crate) use replicas::{Replicas, WaitingCall};
+pub(crate) use replicas::{Backlog, Replicas, WaitingCall};
 pub(crate) use running_components::{Running, Status};
 pub(crate) use secret_keys::Secrets;
 pub(crate) use signer::signer;

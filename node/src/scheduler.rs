@@ -4,13 +4,13 @@
 mod load;
 mod probe;
 mod runs;
+mod start;
 mod values;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,23 +19,19 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
 use wattle_mesh::core::placement::{Assignment, Assignments, ReplicaState};
 use wattle_mesh::net::{Declaration, Mesh, Runs};
-use wattle_runtime::{Actor, ActorConfig};
 
 use self::load::{LOAD_CHECK_INTERVAL, LoadReporter, MEASURE_INTERVAL};
-use self::probe::probe;
 use self::runs::runs;
+use self::start::{Start, Started, Starter, Wanted};
 pub(crate) use self::values::follow_values;
-use crate::apps::{ComponentConfig, DesiredState, Status};
-use crate::calls::{MAX_INSTANCES_PER_COMPONENT, Node, NodeHostServices, homes};
-use crate::deploy::{FailedSources, limits, obtain};
+use crate::apps::{DesiredState, Status, Target};
+use crate::calls::{Node, homes};
 use crate::pace::Pace;
 
 /// What failed for the first time is tried again after so long: an artifact may be on its way.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// What failed again waits longer.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How many components are fetched, compiled and started at once. What stops waits for none of them.
-const MAX_CONCURRENT_STARTS: usize = 4;
 
 /// How often artifacts that no app needs are looked for, and how long each is kept all the same.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
@@ -54,7 +50,7 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
     loop {
         let settle = || {
             while let Some(started) = share.starts.try_join_next() {
-                share.started(&node, started);
+                share.started(&node, &mesh, started);
             }
             share.settle(&node, &mesh, &reporter);
         };
@@ -79,7 +75,7 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
                 () = node.woken() => break,
                 () = &mut retry => break,
                 Some(started) = share.starts.join_next() => {
-                    share.started(&node, started);
+                    share.started(&node, &mesh, started);
                     break;
                 }
                 _ = load.tick() => reporter.say(&node, &mesh),
@@ -117,24 +113,17 @@ struct Share {
     assignments: Assignments,
     /// What is being started, as it is declared, by tasks of their own.
     starts: JoinSet<Start>,
-    starting: BTreeMap<ComponentId, (ComponentSpec, AbortHandle)>,
-    places: Arc<Semaphore>,
-    /// From whom nothing came when it was asked for an artifact, and how often: asked last.
-    failed_sources: Arc<FailedSources>,
+    starting: BTreeMap<ComponentId, (Wanted, AbortHandle)>,
+    /// The starts of previous versions in the place of new ones that fail.
+    fallbacks: BTreeMap<ComponentId, (ComponentSpec, AbortHandle)>,
+    starter: Arc<Starter>,
     /// What could not be started, as it was declared then, and when it is tried again. The mesh
     /// may change every second; a component that fails is not to be fetched as often.
-    failed: BTreeMap<ComponentId, (ComponentSpec, Instant)>,
+    failed: BTreeMap<ComponentId, (Wanted, Instant)>,
     /// What the others were told last.
     said: Option<Runs>,
     /// When that is to be tried again, if it did not go out.
     say_again: Option<Instant>,
-}
-
-/// What came of starting a component.
-struct Start {
-    id: ComponentId,
-    spec: ComponentSpec,
-    outcome: Result<(), String>,
 }
 
 impl Share {
@@ -143,8 +132,8 @@ impl Share {
             assignments: Assignments::default(),
             starts: JoinSet::new(),
             starting: BTreeMap::new(),
-            places: Arc::new(Semaphore::new(MAX_CONCURRENT_STARTS)),
-            failed_sources: Arc::default(),
+            fallbacks: BTreeMap::new(),
+            starter: Arc::new(Starter::new()),
             failed: BTreeMap::new(),
             said: None,
             say_again: None,
@@ -175,12 +164,20 @@ impl Share {
             }
             stays
         });
+        self.fallbacks.retain(|id, (spec, task)| {
+            let stays = assignments.get(id) == Some(&Assignment::Run)
+                && desired.fallback(id) == Some(&*spec);
+            if !stays {
+                task.abort();
+            }
+            stays
+        });
         for (id, _) in
             assignments.into_iter().filter(|(_, assignment)| *assignment == Assignment::Run)
         {
-            let app = desired.app(&id.app);
-            if let Some(spec) = app.and_then(|app| app.components.get(&id.name)) {
-                self.ensure(node, mesh, id, spec);
+            if let Some(wanted) = Wanted::of(&desired, &id) {
+                self.ensure(node, mesh, &desired, id.clone(), wanted);
+                self.ensure_fallback(node, mesh, &desired, id);
             }
         }
         self.say(mesh, runs(node, &desired));
@@ -228,32 +225,46 @@ impl Share {
         self.assignments.handle_load(now, desired.apps(), &homes, report);
         let numbers = self.assignments.scaling().numbers();
         node.replicas().set(numbers.map(|(id, number)| (id.clone(), number)).collect());
-        self.assignments.update(now, node.id(), desired.apps(), &homes, state)
+        let mut assignments =
+            self.assignments.update(now, node.id(), desired.apps(), &homes, state);
+        let may_run = |id: &ComponentId| matches!(desired.target(id), Ok(Target::Component(spec)) if node.carries(&spec.on));
+        let pinned = desired.updates().flat_map(|update| update.pinned()).filter(may_run);
+        assignments.extend(pinned.map(|id| (id, Assignment::Run)));
+        assignments
     }
 
     /// Starts a component, unless it runs already or failed a moment ago.
-    fn ensure(&mut self, node: &Arc<Node>, mesh: &Mesh, id: ComponentId, spec: &ComponentSpec) {
-        if let Err(why) = node.may_run_as(&node.desired(), &id, spec) {
+    fn ensure(
+        &mut self,
+        node: &Arc<Node>,
+        mesh: &Mesh,
+        desired: &DesiredState,
+        id: ComponentId,
+        wanted: Wanted,
+    ) {
+        if let Err(why) = node.may_run_as(desired, &id, &wanted.spec) {
             // Nothing to be tried again before a record changes.
             self.failed.remove(&id);
-            if node.desired().is_on_trial(&id) && node.running().actor(&id).is_some() {
-                // The version before may go on, until the mesh has gone back to it.
-                self.failed.insert(id.clone(), (spec.clone(), Instant::now() + RETRY_DELAY));
-                node.running().set_status(id, Status::Failed(why));
-                node.updates().wake();
-                return;
+            if let Some((_, task)) = self.starting.remove(&id) {
+                task.abort();
             }
-            node.forbid(&id, spec, &why);
+            if desired.is_pending(&id) && node.running().actor(&id).is_some() {
+                // The previous version keeps serving.
+                self.failed.insert(id.clone(), (wanted, Instant::now() + RETRY_DELAY));
+                node.running().set_status(id, Status::Failed(why));
+            } else {
+                node.forbid(&id, &wanted.spec, &why);
+            }
+            node.updates().wake();
             return;
         }
-        let waits =
-            |(failed, at): &(ComponentSpec, Instant)| failed == spec && Instant::now() < *at;
-        if self.starting.get(&id).is_some_and(|(starting, _)| starting == spec) {
+        if self.starting.get(&id).is_some_and(|(starting, _)| *starting == wanted) {
             return;
         }
         // It is being started as it is no more declared.
         let given_up = self.starting.remove(&id).inspect(|(_, task)| task.abort()).is_some();
-        if node.running().is_current(&id, spec) && !node.values().are_replaced(&id) {
+        let is_current = node.running().is_current(&id, &wanted.spec) && wanted.update().is_none();
+        if is_current && !node.values().are_replaced(&id) {
             // Perhaps a declaration that failed, or was being started, was removed: nothing is left
             // to be tried.
             if self.failed.remove(&id).is_some() || given_up {
@@ -261,65 +272,81 @@ impl Share {
             }
             return;
         }
+        let waits = |(failed, at): &(Wanted, Instant)| *failed == wanted && Instant::now() < *at;
         if self.failed.get(&id).is_some_and(waits) {
             return;
         }
         node.running().set_status(id.clone(), Status::Starting);
-        let (node, mesh, spec) = (Arc::clone(node), mesh.clone(), spec.clone());
-        let (places, failed_sources) = (Arc::clone(&self.places), Arc::clone(&self.failed_sources));
-        let (starts, declared) = (id.clone(), spec.clone());
-        let task = self.starts.spawn(async move {
-            let config = values::wait_for(&node, &starts, &spec).await;
-            let _place = places.acquire_owned().await;
-            let outcome = start(&node, &mesh, &failed_sources, &starts, &spec, config).await;
-            Start { id: starts, spec, outcome }
-        });
-        self.starting.insert(id, (declared, task));
+        let task = self.starts.spawn(self.starter.start(node, mesh, id.clone(), wanted.clone()));
+        self.starting.insert(id, (wanted, task));
     }
 
-    /// Takes note of what came of starting a component.
-    fn started(&mut self, node: &Arc<Node>, started: Result<Start, JoinError>) {
-        let Start { id, spec, outcome } = match started {
-            Ok(started) => started,
+    /// Starts the previous version of a component whose new version fails while nothing serves: it slept, or the node restarted.
+    fn ensure_fallback(
+        &mut self,
+        node: &Arc<Node>,
+        mesh: &Mesh,
+        desired: &DesiredState,
+        id: ComponentId,
+    ) {
+        let Some(spec) = desired.fallback(&id) else { return };
+        let is_needed = matches!(node.running().status(&id), Some(Status::Failed(_)))
+            && node.running().actor(&id).is_none()
+            && self.fallbacks.get(&id).is_none_or(|(_, task)| task.is_finished());
+        if is_needed && node.carries(&spec.on) && node.may_run_as(desired, &id, spec).is_ok() {
+            let start = self.starter.start_fallback(node, mesh, id.clone(), spec.clone());
+            self.fallbacks.insert(id, (spec.clone(), self.starts.spawn(start)));
+        }
+    }
+
+    /// Puts a started component into service, or notes why it failed.
+    fn started(&mut self, node: &Arc<Node>, mesh: &Mesh, started: Result<Start, JoinError>) {
+        let (id, wanted, outcome) = match started {
+            Ok(Start::Declared { id, wanted, outcome }) => (id, wanted, outcome),
+            Ok(Start::Fallback { id, spec, started }) => {
+                return fall_back(node, &id, spec, started);
+            }
             Err(error) if error.is_cancelled() => return,
             Err(error) => {
                 let mut starting = self.starting.iter();
                 let faulty = starting.find(|(_, (_, task))| task.id() == error.id());
-                let Some((id, (spec, _))) = faulty else { return };
-                let outcome = Err(format!("this node has a fault: {error}"));
-                Start { id: id.clone(), spec: spec.clone(), outcome }
+                let Some((id, (wanted, _))) = faulty else { return };
+                (id.clone(), wanted.clone(), Err(format!("this node has a fault: {error}")))
             }
         };
-        // Of one that was begun again since, the older comes to nothing.
-        if self.starting.get(&id).is_none_or(|(starting, _)| *starting != spec) {
+        // Ignore the result of a superseded start.
+        if self.starting.get(&id).is_none_or(|(starting, _)| *starting != wanted) {
             return;
         }
         self.starting.remove(&id);
+        if Wanted::of(&node.desired(), &id).as_ref() != Some(&wanted) {
+            // Makes the next check correct the status.
+            self.failed.insert(id, (wanted, Instant::now()));
+            return;
+        }
         match outcome {
-            Ok(()) => {
+            Ok(started) => {
                 self.failed.remove(&id);
-                tracing::info!(component = %id, digest = %spec.digest, "started");
-                let (digest, publisher) = (spec.digest, spec.publisher);
-                node.audit().note(AuditEvent::ComponentStarted {
-                    component: id,
-                    digest,
-                    publisher,
-                });
+                if let Some(update) = wanted.update() {
+                    node.updates().with(|rollouts| rollouts.handle_passed(&id, update));
+                    node.reconsider_desired_state(mesh);
+                }
+                started.serve(node, &id, wanted.spec);
             }
             Err(why) => {
                 tracing::warn!(component = %id, why, "can't start; trying again");
                 node.audit().note(AuditEvent::ComponentFailed {
                     component: id.clone(),
-                    digest: spec.digest,
+                    digest: wanted.spec.digest,
                     why: why.clone(),
                 });
                 node.running().set_status(id.clone(), Status::Failed(why));
                 // Soon at first, since what is missing may be on its way; then less often.
                 let again = match self.failed.get(&id) {
-                    Some((failed, _)) if *failed == spec => RETRY_DELAY,
+                    Some((failed, _)) if *failed == wanted => RETRY_DELAY,
                     _ => FIRST_RETRY_DELAY,
                 };
-                self.failed.insert(id, (spec, Instant::now() + again));
+                self.failed.insert(id, (wanted, Instant::now() + again));
             }
         }
         node.updates().wake();
@@ -343,29 +370,14 @@ impl Share {
     }
 }
 
-async fn start(
-    node: &Arc<Node>,
-    mesh: &Mesh,
-    failed_sources: &FailedSources,
-    id: &ComponentId,
-    spec: &ComponentSpec,
-    config: ComponentConfig,
-) -> Result<(), String> {
-    let component = match node.running().component(id, spec) {
-        // Only what is around it has changed: its configuration, for instance.
-        Some(component) => component,
-        None => obtain(node, mesh, failed_sources, id, spec).await?,
-    };
-    let mut limits = limits(spec);
-    limits.concurrency =
-        limits.concurrency.min(component.instances_within(MAX_INSTANCES_PER_COMPONENT));
-    let actor = ActorConfig { id: id.clone(), config: config.clone(), limits };
-    let host_services = Arc::new(NodeHostServices { node: Arc::downgrade(node) });
-    let actor = Actor::new(&component, actor, host_services).map_err(|error| error.to_string())?;
-    probe(node, id, &actor).await?;
-    node.running().insert(id.clone(), spec.clone(), actor);
-    node.values().give(id, spec, &config);
-    Ok(())
+/// Puts the previous version of a component into service, if it is still needed. The status stays that of the new version.
+fn fall_back(node: &Node, id: &ComponentId, spec: ComponentSpec, started: Started) {
+    let is_needed =
+        node.running().actor(id).is_none() && node.desired().fallback(id) == Some(&spec);
+    if let Some(status) = node.running().status(id).filter(|_| is_needed) {
+        started.serve(node, id, spec);
+        node.running().set_status(id.clone(), status);
+    }
 }
 
 #[cfg(test)]
@@ -375,7 +387,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_being_tried_again_is_not_waited_for_by_looking_all_the_time() {
-        let spec = fixture::component();
+        let spec = Wanted { spec: fixture::component(), check: None };
         let (web, basket): (ComponentId, ComponentId) =
             ("shop/web".parse().unwrap(), "shop/basket".parse().unwrap());
         let (now, later) = (Instant::now(), Instant::now() + RETRY_DELAY);

@@ -7,7 +7,9 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{App, ComponentSpec};
 use wattle_mesh::core::placement;
-use wattle_mesh::core::rollout::{Health, Outcome, Output, Progress, Surroundings};
+use wattle_mesh::core::rollout::{
+    Health, Outcome, Output, Progress, Surroundings, replicas_on_trial,
+};
 use wattle_mesh::core::time::Time;
 use wattle_mesh::core::timers::JOIN_TIME;
 use wattle_mesh::net::{Mesh, View, WallClock};
@@ -40,7 +42,8 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
 
 /// Does what is due, and says when something is next.
 async fn step(node: &Arc<Node>, mesh: &Mesh) -> Time {
-    let (due, out) = advance(node, mesh);
+    // With an outdated desired state, the state machine would drop the update that has just replaced another.
+    let (due, out) = node.with_desired(|desired| advance(node, mesh, desired));
     // What this node says is on its disk before it goes by it.
     let (writes, others): (Vec<_>, Vec<_>) =
         out.into_iter().partition(|output| matches!(output, Output::Write(_)));
@@ -65,15 +68,15 @@ async fn step(node: &Arc<Node>, mesh: &Mesh) -> Time {
 }
 
 /// Tells the state machine how things are, and gives back what it wants done, and when it is to be asked next.
-fn advance(node: &Node, mesh: &Mesh) -> (Time, Vec<Output>) {
-    let (desired, mut out) = (node.desired(), Vec::new());
+fn advance(node: &Node, mesh: &Mesh, desired: &DesiredState) -> (Time, Vec<Output>) {
+    let mut out = Vec::new();
     if desired.updates().next().is_none() {
         return (Time::NEVER, out);
     }
     let (view, wall) = (mesh.view(), WallClock::default().now());
     let surroundings = Surroundings {
-        placed: |id: &ComponentId, spec: &ComponentSpec| placed(&view, id, spec),
-        health: |id: &ComponentId| health(node, &desired, id),
+        placed: |id: &ComponentId, spec: &ComponentSpec| placed(node, &view, id, spec),
+        health: |id: &ComponentId| health(node, desired, id),
         has_joined: has_joined(node, mesh, &view),
     };
     let due = node.updates().with(|rollouts| {
@@ -96,9 +99,16 @@ fn log(app: &AppName, outcome: &Outcome) {
     }
 }
 
-/// The nodes on which a component is to run.
-fn placed(view: &View, id: &ComponentId, spec: &ComponentSpec) -> Vec<NodeId> {
-    placement::place(id, spec, &homes(view)).nodes
+/// The nodes that an update of a component goes through.
+pub(crate) fn placed(
+    node: &Node,
+    view: &View,
+    id: &ComponentId,
+    spec: &ComponentSpec,
+) -> Vec<NodeId> {
+    let running = view.alive().filter(|other| other.runs.components.contains_key(id)).count();
+    let replicas = replicas_on_trial(spec, node.replicas().scaled(id, spec).replicas, running);
+    placement::place(id, &spec.with_replicas(replicas), &homes(view)).nodes
 }
 
 /// How a component of a new version is doing here.
@@ -108,12 +118,13 @@ fn health(node: &Node, desired: &DesiredState, id: &ComponentId) -> Health {
     if !takes {
         return Health::Starting;
     }
-    match node.running().actor(id).filter(|_| node.running().is_current(id, spec)) {
+    let is_probed = desired.startup_check(id).is_none();
+    match node.running().actor(id).filter(|_| is_probed && node.running().is_current(id, spec)) {
         Some(actor) => {
             let stats = actor.stats();
             Health::Running { calls: stats.calls, failures: stats.failures }
         }
-        None => match node.running().statuses().remove(id) {
+        None => match node.running().status(id) {
             Some(Status::Failed(why)) => Health::Failing(why),
             _ => Health::Starting,
         },
@@ -133,5 +144,5 @@ fn has_joined(node: &Node, mesh: &Mesh, view: &View) -> bool {
 
 /// How far the update of `app` has come.
 pub(crate) fn progress(node: &Node, view: &View, app: &App) -> Progress {
-    node.updates().with(|rollouts| rollouts.progress(app, |id, spec| placed(view, id, spec)))
+    node.updates().with(|rollouts| rollouts.progress(app, |id, spec| placed(node, view, id, spec)))
 }

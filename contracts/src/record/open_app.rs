@@ -406,9 +406,11 @@ mod tests {
     fn an_update_has_the_version_before_and_none_before_that() {
         let update = |previous: App| {
             let (since, deadline) = (Hlc { millis: 4, counter: 1 }, UnixMillis(9));
-            let (previous, policy) = (Box::new(previous), UpdatePolicy::default());
-            let id = "one".into();
-            Some(Box::new(Update { id, previous, since, policy, deadline, is_paused: true }))
+            let update =
+                Update::new("one".into(), previous, since, UpdatePolicy::default(), deadline);
+            let till: LocalName = "till".parse().unwrap();
+            let canaries = [(till.clone(), [NodeId::from_bytes([4; 32])].into())].into();
+            Some(Box::new(Update { is_paused: true, affected: [till].into(), canaries, ..update }))
         };
         let first = shop(&[redis()]);
         let second = App { update: update(first.clone()), ..shop(&embedded()) };

@@ -1,11 +1,13 @@
 //! How an app gets from one version to the next: the version before stands beside the new one in the same record, until
 //! the new one has proven itself.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{App, Hlc, HttpRoute};
+use super::{App, ComponentSpec, Hlc, HttpRoute};
+use crate::id::{Digest, Labels, LocalName, MeshId, NodeId};
 use crate::trust::UnixMillis;
 
 /// An update of an app. It stands in no record that the first version of Wattle reads.
@@ -24,6 +26,50 @@ pub struct Update<A = App> {
     /// Whether it stops after the nodes that have begun it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
+    /// Components that are on trial although their code and configuration are unchanged: their links, routes or placement
+    /// differ, or they answer the probe. Version 0.2 ignores this field and those below.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub affected: BTreeSet<LocalName>,
+    /// The only nodes that may take each component while the update is paused.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub canaries: BTreeMap<LocalName, BTreeSet<NodeId>>,
+    /// The mesh against whose operators the signer checked the previous version. Nodes of any other mesh refuse the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<MeshId>,
+}
+
+impl Update {
+    /// An update from `previous`, which was declared at `since`.
+    pub fn new(
+        id: String,
+        previous: App,
+        since: Hlc,
+        policy: UpdatePolicy,
+        deadline: UnixMillis,
+    ) -> Self {
+        Self {
+            id,
+            previous: Box::new(previous),
+            since,
+            policy,
+            deadline,
+            is_paused: false,
+            affected: BTreeSet::new(),
+            canaries: BTreeMap::new(),
+            mesh: None,
+        }
+    }
+}
+
+impl App {
+    /// Identifies the version of a component, with its links and regardless of its placement.
+    pub fn component_version(&self, name: &LocalName) -> Option<String> {
+        let spec = self.components.get(name)?;
+        let spec = ComponentSpec { replicas: 0, on: Labels::new(), ..spec.clone() };
+        let links: Vec<_> = self.links.iter().filter(|link| link.from == *name).collect();
+        let text = serde_json::to_vec(&(name, spec, links)).ok()?;
+        Some(Digest::of(&text).hex().chars().take(16).collect())
+    }
 }
 
 /// What a new version of an app has to prove, and in which order nodes take it.
@@ -92,9 +138,10 @@ impl<A> Update<A> {
         self,
         into: impl FnOnce(A) -> Result<B, E>,
     ) -> Result<Update<B>, E> {
-        let Self { id, previous, since, policy, deadline, is_paused } = self;
+        let Self { id, previous, since, policy, deadline, is_paused, affected, canaries, mesh } =
+            self;
         let previous = Box::new(into(*previous)?);
-        Ok(Update { id, previous, since, policy, deadline, is_paused })
+        Ok(Update { id, previous, since, policy, deadline, is_paused, affected, canaries, mesh })
     }
 }
 

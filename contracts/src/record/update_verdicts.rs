@@ -34,6 +34,28 @@ pub struct UpdateVerdict {
     /// Why the new version is not to stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<UpdateFailure>,
+    /// The components that ran on the node before the update and are not yet proven there in the new version.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub held: BTreeSet<LocalName>,
+    /// The [component versions](super::App::component_version) that failed to start on the node. They carry over to the next
+    /// update, in which they may be the previous version.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub rejected: BTreeSet<String>,
+}
+
+impl UpdateVerdict {
+    /// A verdict on `update` without any finding.
+    pub fn new(update: String) -> Self {
+        Self {
+            update,
+            at: UnixMillis(0),
+            healthy: BTreeSet::new(),
+            is_done: false,
+            failure: None,
+            held: BTreeSet::new(),
+            rejected: BTreeSet::new(),
+        }
+    }
 }
 
 /// Why a new version is not to stay.
@@ -104,8 +126,8 @@ mod tests {
         let verdict = |number: u64| {
             let at = UnixMillis(number);
             let failure = (number < 5).then(|| UpdateFailure::new(at, node, "no room"));
-            let (update, healthy) = (format!("{number:016x}"), BTreeSet::new());
-            UpdateVerdict { update, at, healthy, is_done: failure.is_none(), failure }
+            let empty = UpdateVerdict::new(format!("{number:016x}"));
+            UpdateVerdict { at, is_done: failure.is_none(), failure, ..empty }
         };
         let name = |number: u64| format!("app-{number}").parse::<AppName>().unwrap();
         let apps = (0..400).map(|number| (name(number), verdict(number))).collect();

@@ -7,11 +7,16 @@
 //! version counts ([`Outcome`]): one that has seen the new version proven on all nodes says so, and one on which it fails
 //! says that. A failure counts more. So both sides of a network partition go on, and have the same version afterwards.
 //!
+//! A node that missed the update probes the new version all the same, and keeps the previous one until the probe passes.
+//!
 //! No node writes the app's record. An operator may replace it at any time, and with it the update.
 //!
 //! Bounds: one update of each app, and one record of verdicts of each node.
 
+mod advance;
 mod begin;
+#[cfg(test)]
+mod guard_tests;
 mod in_force;
 mod outcome;
 mod probe;
@@ -23,16 +28,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
-use wattle_contracts::record::{
-    App, ComponentSpec, Update, UpdateFailure, UpdateVerdict, UpdateVerdicts,
-};
+use wattle_contracts::record::{App, ComponentSpec, Update, UpdateVerdict, UpdateVerdicts};
 use wattle_contracts::trust::UnixMillis;
 
 use super::time::Time;
-pub use in_force::{InForce, before, on_trial};
+use in_force::Step;
+pub use in_force::{InForce, StartupCheck, before, needs_trial, on_trial};
 pub use outcome::{LATE_AFTER, Outcome, Progress, in_words};
 pub use probe::{ProbeRequest, StartupProbe};
-use trial::{Placed, Trial, wave};
+pub use trial::replicas_on_trial;
+use trial::{FinalProbe, Placed, Trial};
 
 /// A component that can't be started on a node for so long has failed there. What it lacks may be on its way.
 pub const START_PATIENCE: Duration = Duration::from_secs(5);
@@ -46,8 +51,8 @@ pub const MIN_CALLS_BY_DEFAULT: u64 = 30;
 /// What was to be written and is not among the records is written again after so long.
 const REWRITE_DELAY: Duration = Duration::from_secs(10);
 
-/// How often it is looked again while a node waits to find others.
-const JOIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval of the checks that no event triggers: the calls of a version on trial, and whether the node has joined.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How a component of the new version is doing on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,7 +89,7 @@ pub enum Output {
 
 /// What a node knows of the rest of the mesh.
 pub struct Surroundings<P, H> {
-    /// The nodes on which a component is to run, best first.
+    /// The nodes on which a component is to run, best first; as many as [`replicas_on_trial`] returns.
     pub placed: P,
     /// How a component of a new version is doing on this node.
     pub health: H,
@@ -140,18 +145,62 @@ impl Rollouts {
         }
     }
 
-    /// What this node goes by of `app`, if there is a version before it.
+    /// Registers a declaration of `app`, before the node acts on it. `is_assigned` tells whether a component runs here, or is
+    /// being started.
+    pub fn handle_declared(&mut self, app: &App, is_assigned: impl Fn(&LocalName) -> bool) {
+        let Some(update) = app.update.as_deref() else { return };
+        if self.trial(&app.name, update).is_some() {
+            return;
+        }
+        let mut trial = Trial::new(update);
+        let names = on_trial(app, update).map(|(name, _)| name);
+        let ran = names.filter(|name| update.previous.components.contains_key(*name));
+        trial.held = ran.filter(|name| is_assigned(name)).cloned().collect();
+        trial.held.extend(self.own(Declared { app, update }).held);
+        self.trials.insert(app.name.clone(), trial);
+    }
+
+    /// A component has passed the [`StartupCheck`] of the update with this `id`. Ask [`Rollouts::in_force`] again.
+    pub fn handle_passed(&mut self, component: &ComponentId, id: &str) {
+        let trial = self.trials.get_mut(&component.app).filter(|trial| trial.id == id);
+        let Some(trial) = trial else { return };
+        trial.passed.insert(component.name.clone());
+        if matches!(&trial.final_probe, FinalProbe::Due(name) if *name == component.name) {
+            trial.final_probe = FinalProbe::Passed;
+        }
+    }
+
+    /// The parts of `app` that are in force on this node, if it has two versions.
     pub fn in_force(&self, app: &App) -> Option<InForce> {
+        self.in_force_with(app, |step| step)
+    }
+
+    /// The same as a probe sees it: with the links and providers that count once it has passed.
+    pub fn in_force_for_probe(&self, app: &App) -> Option<InForce> {
+        self.in_force_with(app, |step| Step { has_passed: true, ..step })
+    }
+
+    fn in_force_with(&self, app: &App, adjust: impl Fn(Step) -> Step) -> Option<InForce> {
         let update = app.update.as_deref()?;
         let outcome = self.outcome(&app.name, update);
-        let trial = self.trials.get(&app.name).filter(|trial| trial.id == update.id);
-        let is_granted = |name: &LocalName| {
-            outcome == Outcome::UnderWay && trial.is_some_and(|trial| trial.granted.contains(name))
+        let (own, unseen) = (self.own(Declared { app, update }), Trial::new(update));
+        let trial = self.trial(&app.name, update).unwrap_or(&unseen);
+        let is_under_way = outcome == Outcome::UnderWay;
+        let step = |name: &LocalName| {
+            let is_proven = own.healthy.contains(name);
+            let previous = || update.previous.component_version(name);
+            Step {
+                has_turn: is_proven || (is_under_way && trial.granted.contains(name)),
+                has_passed: is_proven || trial.passed.contains(name),
+                is_proven_anywhere: self.proven_on(&app.name, update, name).next().is_some(),
+                is_held: trial.held.contains(name),
+                is_previous_rejected: !own.rejected.is_empty()
+                    && previous().is_some_and(|version| own.rejected.contains(&version)),
+                is_probed_again: matches!(&trial.final_probe, FinalProbe::Due(due) if due == name),
+            }
         };
-        let taken = |name: &LocalName| {
-            is_granted(name) || self.is_proven(self.me, &app.name, &update.id, name)
-        };
-        Some(InForce::new(app, update, outcome.clone(), taken))
+        let steps = on_trial(app, update).map(|(name, _)| (name, adjust(step(name)))).collect();
+        Some(InForce::new(app, update, outcome, &steps, is_under_way && trial.is_bystander))
     }
 
     /// How the update of `app` stands.
@@ -167,14 +216,16 @@ impl Rollouts {
     ) -> Progress {
         let Some(update) = app.update.as_deref() else { return Progress::default() };
         let mut nodes: BTreeMap<NodeId, bool> = BTreeMap::new();
+        let mut unplaced = 0;
         for Placed { name, nodes: all, .. } in Placed::all(app, update, placed) {
+            unplaced += usize::from(all.is_empty());
             for node in all {
                 *nodes.entry(node).or_insert(true) &=
                     self.is_proven(node, &app.name, &update.id, name);
             }
         }
         let proven = nodes.values().filter(|is_proven| **is_proven).count();
-        Progress { proven, nodes: nodes.len() }
+        Progress { proven, nodes: nodes.len(), unplaced }
     }
 
     /// Does what is due: to be called whenever something has changed, and no later than at [`Rollouts::next_deadline`].
@@ -219,134 +270,35 @@ impl Rollouts {
         self.wakes
     }
 
-    /// Takes the next step of one update, and says whether this node has something new to say of it.
-    fn advance<P, H>(
-        &mut self,
-        (now, wall): (Time, UnixMillis),
-        declared: Declared<'_>,
-        trial: &mut Trial,
-        mesh: &Surroundings<P, H>,
-        out: &mut Vec<Output>,
-    ) -> bool
-    where
-        P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
-        H: Fn(&ComponentId) -> Health,
-    {
-        let Declared { app, update } = declared;
-        let outcome = self.outcome(&app.name, update);
-        if outcome != Outcome::UnderWay {
-            return self.end(wall, declared, trial, outcome, out);
-        }
-        trial.is_watched = true;
-        if !mesh.has_joined {
-            self.wake(now.plus(JOIN_CHECK_INTERVAL));
-            return false;
-        }
-        let expires = trial.expires(now, wall, update);
-        let placed: Vec<Placed<'_>> = Placed::all(app, update, &mesh.placed).collect();
-        let before = self.own(declared, wall);
-        let mut verdict = before.clone();
-        for Placed { name, nodes, is_added } in &placed {
-            let Some(place) = nodes.iter().position(|node| *node == self.me) else { continue };
-            let is_proven = |node: &NodeId| self.is_proven(*node, &app.name, &update.id, name);
-            let may_begin = *is_added || place < wave(nodes, is_proven, update);
-            if may_begin && trial.granted.insert((*name).clone()) && !is_added {
-                out.push(Output::Changed(app.name.clone()));
-            }
-            if !trial.granted.contains(*name) && !verdict.healthy.contains(*name) {
-                continue;
-            }
-            let health = (mesh.health)(&ComponentId::new(app.name.clone(), (*name).clone()));
-            match trial.judge(now, name, &health, &update.policy) {
-                Ok(at) if at <= now => _ = verdict.healthy.insert((*name).clone()),
-                Ok(at) => self.wake(at),
-                Err(why) => {
-                    let why = format!("{name} on {}: {why}", self.me.short());
-                    verdict.failure = Some(UpdateFailure::new(wall, self.me, &why));
-                }
-            }
-        }
-        let has_part = placed.iter().any(|one| one.nodes.contains(&self.me));
-        let is_proven = |node: &NodeId, name: &LocalName| match *node == self.me {
-            true => verdict.healthy.contains(name),
-            false => self.is_proven(*node, &app.name, &update.id, name),
-        };
-        let open = placed.iter().find_map(|one| {
-            let lacking = one.nodes.iter().find(|node| !is_proven(node, one.name));
-            lacking.map(|node| (one.name, *node))
-        });
-        match open {
-            _ if !has_part || verdict.failure.is_some() => {}
-            None => verdict.is_done = true,
-            Some(_) if update.is_paused => {}
-            Some((name, node)) if expires <= now => {
-                let (node, time) = (node.short(), update.policy.time());
-                let why = format!("{name} was not healthy on {node} within {time:?}");
-                verdict.failure = Some(UpdateFailure::new(wall, self.me, &why));
-            }
-            Some(_) => self.wake(expires),
-        }
-        if verdict == before {
-            return false;
-        }
-        verdict.at = wall;
-        self.say(&app.name, verdict);
-        let outcome = self.outcome(&app.name, update);
-        self.end(wall, declared, trial, outcome, out);
-        true
+    fn trial(&self, app: &AppName, update: &Update) -> Option<&Trial> {
+        self.trials.get(app).filter(|trial| trial.id == update.id)
     }
 
-    /// An update has ended, if it has. Who had a part in it says so as well: the end is not to be lost with one node.
-    fn end(
-        &mut self,
-        wall: UnixMillis,
-        declared: Declared<'_>,
-        trial: &mut Trial,
-        outcome: Outcome,
-        out: &mut Vec<Output>,
-    ) -> bool {
-        let name = &declared.app.name;
-        let before = self.own(declared, wall);
-        let mut verdict = before.clone();
-        let had_part = !trial.granted.is_empty() || !before.healthy.is_empty();
-        match &outcome {
-            Outcome::UnderWay => return false,
-            Outcome::Done => verdict.is_done |= had_part,
-            Outcome::WentBack(failure) | Outcome::Stopped(failure) if had_part => {
-                verdict.failure.get_or_insert_with(|| failure.clone());
+    /// This node's verdict on an update so far.
+    fn own(&self, Declared { app, update }: Declared<'_>) -> UpdateVerdict {
+        let mut verdict = UpdateVerdict::new(update.id.clone());
+        match self.verdicts.get(&self.me).and_then(|own| own.apps.get(&app.name)) {
+            Some(known) if known.update == update.id => return known.clone(),
+            Some(known) if !known.rejected.is_empty() => {
+                let previous = &update.previous;
+                let versions =
+                    previous.components.keys().filter_map(|name| previous.component_version(name));
+                verdict.rejected = versions.filter(|one| known.rejected.contains(one)).collect();
             }
-            Outcome::WentBack(_) | Outcome::Stopped(_) => {}
+            _ => {}
         }
-        if trial.ended.as_ref() != Some(&outcome) {
-            out.push(Output::Changed(name.clone()));
-            // Of what had ended before this node started, the log had its line then.
-            if trial.is_watched || trial.ended.is_some() {
-                out.push(Output::Ended { app: name.clone(), outcome: outcome.clone() });
-            }
-            trial.ended = Some(outcome);
-        }
-        if verdict == before {
-            return false;
-        }
-        verdict.at = wall;
-        self.say(name, verdict);
-        true
+        verdict
     }
 
-    /// What this node says of an update so far.
-    fn own(&self, Declared { app, update }: Declared<'_>, wall: UnixMillis) -> UpdateVerdict {
-        let known = self.verdicts.get(&self.me).and_then(|own| own.apps.get(&app.name));
-        known.filter(|known| known.update == update.id).cloned().unwrap_or_else(|| UpdateVerdict {
-            update: update.id.clone(),
-            at: wall,
-            healthy: Default::default(),
-            is_done: false,
-            failure: None,
-        })
-    }
-
-    fn say(&mut self, app: &AppName, verdict: UpdateVerdict) {
-        self.verdicts.entry(self.me).or_default().apps.insert(app.clone(), verdict);
+    /// The nodes on which a component has proven itself, reachable or not.
+    fn proven_on(
+        &self,
+        app: &AppName,
+        update: &Update,
+        name: &LocalName,
+    ) -> impl Iterator<Item = NodeId> {
+        let nodes = self.verdicts.keys().copied();
+        nodes.filter(move |node| self.is_proven(*node, app, &update.id, name))
     }
 
     /// Whether a component has proven itself on a node, by what that says.

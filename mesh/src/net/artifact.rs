@@ -3,7 +3,8 @@
 //! The fetcher writes the 32 bytes of the digest and the 32 of the node that holds it. The answer
 //! is one byte of status and eight of size (little-endian), then the artifact itself. Where the two
 //! don't reach each other, a common neighbour is asked: it passes the request on to the holder, and
-//! the answer back. It can't forge anything: the fetcher checks the digest.
+//! the answer back. It can't forge anything: the fetcher checks the digest. A node of another
+//! cell does not know the holder, and asks a bridge node, which passes the request on within its cell.
 
 mod forwarding;
 
@@ -182,7 +183,10 @@ pub(super) async fn serve(
             None if holder != artifact_forwarder.me => {
                 artifact_forwarder.pass_on(&mut stream, digest, holder).await?
             }
-            None => refuse(&mut stream, NOT_HERE).await?,
+            None => match service.artifact_holder(peer, digest) {
+                Some(holder) => artifact_forwarder.pass_on(&mut stream, digest, holder).await?,
+                None => refuse(&mut stream, NOT_HERE).await?,
+            },
         }
         io::Result::Ok(())
     };

@@ -46,6 +46,11 @@ pub trait Service: Send + Sync + 'static {
 
     /// The artifact with this digest, if this node holds it.
     fn artifact(&self, digest: Digest) -> BoxFuture<'_, Option<ArtifactSource>>;
+
+    /// A neighbour that holds an artifact which this node lacks, if `peer` can't know of it: the peer is in another cell.
+    fn artifact_holder(&self, _peer: NodeId, _digest: Digest) -> Option<NodeId> {
+        None
+    }
 }
 
 /// An artifact that this node holds.

@@ -12,11 +12,12 @@ use hyper::body::Incoming;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::{App, Record, RecordKey};
+use wattle_contracts::record::RecordKey;
 
 pub(crate) use self::transport::{ApiTransport, NetworkAddress};
 use super::json_lines::json_lines;
-use super::signing::{Asked, own_versions, sign_draft};
+use super::rollback::RollbackTargets;
+use super::signing::{Asked, sign_draft};
 use super::trust::{BatchRequest, DRAFT, DraftsReply, RecordRequest, WITH_VERSIONS};
 use super::types::ApiError;
 use crate::data_dir;
@@ -163,21 +164,21 @@ impl Client {
         }
     }
 
-    /// The versions of an app to which its operator may let the mesh go back, where this is the operator who signs what is
-    /// declared: those that the same key has signed. `None` where the node signs.
-    pub(crate) async fn own_versions(
+    /// The versions of an app that the operator signs as the target of a rollback; `None` if the current one can't be proven.
+    pub(crate) async fn rollback_targets(
         &self,
         app: &AppName,
-    ) -> Result<Option<Vec<App>>, ClientError> {
-        let Some(path) = self.operator_key.as_deref() else { return Ok(None) };
+    ) -> Result<Option<RollbackTargets>, ClientError> {
+        let nothing_to_prove = Ok(Some(RollbackTargets::default()));
+        let Some(path) = self.operator_key.as_deref() else { return nothing_to_prove };
         let unsigned = |error: anyhow::Error| ClientError::Unsigned(format!("{error:#}"));
         let key = data_dir::read_key(path).map_err(unsigned)?;
-        // There may be none yet, or the node is one of an older version.
-        let reply: Result<RecordRequest, _> = self.get(&format!("/v1/apps/{app}/record")).await;
-        let record: Option<Record> = reply.ok().and_then(|reply| reply.record.read().ok());
-        let is_asked = |record: &Record| record.key == RecordKey::App(app.clone());
-        let record = record.filter(is_asked);
-        Ok(Some(record.map(|record| own_versions(&record, &key)).unwrap_or_default()))
+        match self.get(&format!("/v1/apps/{app}/record")).await {
+            Ok(reply) => Ok(RollbackTargets::of(app, &reply, &key)),
+            // The app was never declared, or the node is one of version 0.1.
+            Err(ClientError::Refused(_)) => nothing_to_prove,
+            Err(error) => Err(error),
+        }
     }
 
     /// What the node has drafted, for a caller that signs and submits it. Nothing, where the node

@@ -170,8 +170,9 @@ async fn apply(
         Err(error) => return failure(error.status(), error.body_text()),
     };
     match shared.node.apply(&request).await {
-        Ok(app) => {
+        Ok((app, unguarded)) => {
             let mut notes = shared.node.overrides_of(&app);
+            notes.extend(unguarded);
             notes.extend(shared.node.silent_backends(&app).await);
             let clock_off = shared.node.mesh().and_then(|mesh| mesh.clock_off());
             notes.extend(clock_off.map(|off| format!("{off}: set it right")));
@@ -220,6 +221,7 @@ fn apply_failure(error: &ApplyError) -> Response {
         | ApplyError::RouteTaken { .. }
         | ApplyError::HomeAway { .. }
         | ApplyError::Changed { .. }
+        | ApplyError::Unguarded(_)
         | ApplyError::NotCounted(_) => StatusCode::CONFLICT,
         ApplyError::NoSuchApp(_) => StatusCode::NOT_FOUND,
         ApplyError::Node(_) => StatusCode::INTERNAL_SERVER_ERROR,

@@ -6,13 +6,11 @@ use anyhow::{Result, bail};
 use wattle_contracts::id::AppName;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
-use wattle_contracts::record::{
-    App, AppVersion, CausalContext, Record, RecordBody, RecordKey, Update,
-};
+use wattle_contracts::record::{AppVersion, CausalContext, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
-use wattle_mesh::core::rollout::before;
 use wattle_mesh::net::WallClock;
 
+use super::RollbackTargets;
 use crate::deploy::{AppFiles, Draft, is_declared};
 
 /// What an operator has asked to have declared. Nothing else is signed: a node that has been taken over could
@@ -27,7 +25,7 @@ pub(crate) enum Asked {
         /// The artifacts of its components.
         files: AppFiles,
         /// The versions to which the mesh may go back.
-        former: Vec<App>,
+        former: RollbackTargets,
     },
 }
 
@@ -57,7 +55,7 @@ impl Asked {
             }
             (Self::App { manifest, files, former }, RecordKey::App(_), body) => {
                 body.app().is_some_and(|app| {
-                    is_declared(&app.alone(), manifest, files) && goes_back_to(&app, former)
+                    is_declared(&app.alone(), manifest, files) && former.cover(&app)
                 })
             }
             _ => false,
@@ -71,25 +69,6 @@ impl Asked {
             Self::App { manifest, .. } => manifest.app == *app,
         }
     }
-}
-
-/// Whether the version before that a node has put beside the new one is one of `former`, wherever its stores are now.
-fn goes_back_to(app: &App, former: &[App]) -> bool {
-    let Some(update) = app.update.as_deref() else { return true };
-    let is_it = |known: &App| {
-        let known = Update { previous: Box::new(known.clone()), ..update.clone() };
-        before(app, &known) == before(app, update)
-    };
-    former.iter().any(is_it)
-}
-
-/// The versions of its app that `record` holds, if it is of the operator with this key. Of others, nothing here proves that
-/// they were ever declared. An older record of his own is the worst that a node could show him.
-pub(crate) fn own_versions(record: &Record, key: &SigningKey) -> Vec<App> {
-    let is_own = record.version.writer.as_bytes() == &key.public() && record.verify().is_ok();
-    let Some(app) = record.app().filter(|_| is_own) else { return Vec::new() };
-    let before = app.update.iter().map(|update| update.previous.alone());
-    before.chain([app.alone()]).collect()
 }
 
 /// Signs a draft of what an operator asked for.
@@ -133,10 +112,12 @@ pub(crate) fn moment(causal_context: &CausalContext) -> Result<UnixMillis> {
 mod tests {
     use wattle_contracts::id::Labels;
     use wattle_contracts::record::{
-        Config, Hlc, HttpRoute, ProviderKind, ProviderSpec, UpdatePolicy,
+        App, Config, Hlc, HttpRoute, ProviderKind, ProviderSpec, Update, UpdatePolicy,
     };
 
     use super::*;
+    use crate::api::AppRecordReply;
+    use crate::wired::Wired;
 
     fn draft(key: RecordKey, body: RecordBody) -> Draft {
         let at = Hlc { millis: WallClock::default().now().0, counter: 0 };
@@ -162,7 +143,9 @@ mod tests {
         }
         let text = "app = \"shop\"\n[provider.carts]\ncontract = \"wasi:keyvalue\"\n";
         let manifest = Manifest::parse("app.toml", text).unwrap();
-        let before = App::new("shop".parse().unwrap());
+        let mut before = App::new("shop".parse().unwrap());
+        let web = "web".parse().unwrap();
+        before.http.push(HttpRoute { host: None, path: "/web".into(), component: web });
         let about = RecordKey::App(before.name.clone());
         let record = Record::sign(
             &key,
@@ -172,8 +155,10 @@ mod tests {
         );
         let record = record.unwrap();
         let other = SigningKey::from_seed([2; 32]).unwrap();
-        assert!(own_versions(&record, &other).is_empty());
-        let former = own_versions(&record, &key);
+        let record = Wired::of(&record).unwrap();
+        let reply = AppRecordReply { record, mesh: None, rights: Vec::new() };
+        assert!(RollbackTargets::of(&before.name, &reply, &other).is_none());
+        let former = RollbackTargets::of(&before.name, &reply, &key).unwrap();
         let (manifest, files) = (Box::new(manifest), AppFiles::default());
         let asked = Asked::App { manifest, files, former };
         let app = |name: &str, previous: Option<&App>| {
@@ -182,14 +167,8 @@ mod tests {
                 ProviderSpec { kind: ProviderKind::KeyValue, node: None, on: Labels::default() };
             app.providers.insert("carts".parse().unwrap(), carts);
             app.update = previous.map(|previous| {
-                Box::new(Update {
-                    id: "one".into(),
-                    previous: Box::new(previous.clone()),
-                    since: Hlc::default(),
-                    policy: UpdatePolicy::default(),
-                    deadline: UnixMillis(5),
-                    is_paused: false,
-                })
+                let (since, policy) = (Hlc::default(), UpdatePolicy::default());
+                Box::new(Update::new("one".into(), previous.clone(), since, policy, UnixMillis(5)))
             });
             draft(RecordKey::App(app.name.clone()), RecordBody::of_app(app))
         };

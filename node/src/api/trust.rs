@@ -34,6 +34,18 @@ pub(crate) struct RecordRequest {
     pub(crate) record: Wired,
 }
 
+/// The record of an app, with the proof that its signer may declare it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AppRecordReply {
+    pub(crate) record: Wired,
+    /// The mesh. Nodes of version 0.2 send no proof.
+    #[serde(default)]
+    pub(crate) mesh: Option<MeshId>,
+    /// The records that lead from the mesh's authority to its operators.
+    #[serde(default)]
+    pub(crate) rights: Vec<Wired>,
+}
+
 /// What was taken.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RecordReply {

@@ -73,7 +73,7 @@ impl DesiredState {
                 let app = match in_force(app) {
                     Some(in_force) => {
                         let (update, in_force) = AppUpdate::new(app, in_force);
-                        updates.insert(app.name.clone(), Arc::new(update));
+                        updates.insert(app.name.clone(), update);
                         in_force
                     }
                     None => app.clone(),
@@ -100,6 +100,9 @@ impl DesiredState {
         move_homes(&mut apps, &followed);
         let overrides = links.clone();
         let links = Links::new(apps.values().map(|(app, version)| (app, *version)), links);
+        updates.values_mut().for_each(|update| update.configure(&mut settings));
+        let updates: BTreeMap<AppName, Arc<AppUpdate>> =
+            updates.into_iter().map(|(name, update)| (name, Arc::new(update))).collect();
         for (app, _) in apps.values_mut() {
             settings.lay_over(app);
         }
@@ -132,7 +135,7 @@ impl DesiredState {
         in_force: impl Fn(&App) -> Option<InForce>,
     ) -> Self {
         // Those with two versions have tables in common.
-        let mixed = self.updates.iter().filter(|(_, update)| update.outcome.is_mixed());
+        let mixed = self.updates.iter().filter(|(_, update)| update.is_mixed());
         changed.extend(mixed.map(|(name, _)| name.clone()));
         let is_read =
             |record: &&Record| app_of(&record.key).is_none_or(|app| changed.contains(app));

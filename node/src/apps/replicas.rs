@@ -3,16 +3,32 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
+
+/// Calls beyond its concurrency wait for so long after a component has woken up: further replicas need seconds to start.
+const WARM_UP_TIME: Duration = Duration::from_secs(10);
+
+/// Maximum number of calls in the backlog of one component.
+const MAX_BACKLOG: usize = 1024;
+
+/// The calls that wait for a component that has just woken up. The lock is granted in the order of arrival.
+pub(crate) type Backlog = Arc<tokio::sync::Mutex<()>>;
 
 /// The numbers of replicas, as this node has computed them last.
 #[derive(Default)]
 pub(crate) struct Replicas {
     numbers: RwLock<BTreeMap<ComponentId, u32>>,
     waiting: Mutex<BTreeMap<ComponentId, u32>>,
+    /// Each with the end of its warm-up.
+    backlogs: Mutex<BTreeMap<ComponentId, (Instant, Backlog)>>,
+    /// Spares ordinary calls the lock.
+    has_backlogs: AtomicBool,
 }
 
 /// A call that waits for a component to be started; counted until this is dropped.
@@ -44,6 +60,7 @@ impl Replicas {
     pub(crate) fn wait_for(self: &Arc<Self>, component: &ComponentId) -> WaitingCall {
         let count = |waiting: &mut u32| *waiting = waiting.saturating_add(1);
         count(self.locked().entry(component.clone()).or_default());
+        self.warm_up(component);
         WaitingCall { replicas: Arc::clone(self), component: component.clone() }
     }
 
@@ -57,6 +74,26 @@ impl Replicas {
         self.locked().contains_key(component)
     }
 
+    /// The backlog that a call of `component` joins, if that has just woken up and the backlog has room.
+    pub(crate) fn backlog(&self, component: &ComponentId) -> Option<Backlog> {
+        if !self.has_backlogs.load(Ordering::Relaxed) {
+            return None;
+        }
+        let mut backlogs = self.backlogs.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        backlogs.retain(|id, (until, _)| now < *until || self.is_waited_for(id));
+        self.has_backlogs.store(!backlogs.is_empty(), Ordering::Relaxed);
+        let (_, backlog) = backlogs.get(component)?;
+        (Arc::strong_count(backlog) <= MAX_BACKLOG).then(|| Arc::clone(backlog))
+    }
+
+    fn warm_up(&self, component: &ComponentId) {
+        let until = Instant::now() + WARM_UP_TIME;
+        let mut backlogs = self.backlogs.lock().unwrap_or_else(PoisonError::into_inner);
+        backlogs.entry(component.clone()).or_insert_with(|| (until, Backlog::default())).0 = until;
+        self.has_backlogs.store(true, Ordering::Relaxed);
+    }
+
     fn locked(&self) -> MutexGuard<'_, BTreeMap<ComponentId, u32>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -64,6 +101,7 @@ impl Replicas {
 
 impl Drop for WaitingCall {
     fn drop(&mut self) {
+        self.replicas.warm_up(&self.component);
         let mut waiting = self.replicas.locked();
         let left = waiting.get(&self.component).map_or(0, |count| count.saturating_sub(1));
         match left {
@@ -89,6 +127,20 @@ mod tests {
         assert_eq!(replicas.waited_for(), [web]);
         drop(other);
         assert!(replicas.waited_for().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_is_bounded_and_ends_with_the_warm_up() {
+        let (replicas, web) = (Arc::new(Replicas::default()), "shop/web".parse().unwrap());
+        assert!(replicas.backlog(&web).is_none());
+        let waiting = replicas.wait_for(&web);
+        tokio::time::advance(WARM_UP_TIME * 2).await;
+        drop(waiting);
+        let calls: Vec<_> = std::iter::from_fn(|| replicas.backlog(&web)).collect();
+        assert_eq!(calls.len(), MAX_BACKLOG);
+        drop(calls);
+        tokio::time::advance(WARM_UP_TIME).await;
+        assert!(replicas.backlog(&web).is_none());
     }
 
     #[test]

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{App, RecordKey, UpdateVerdicts, Version};
 use wattle_mesh::core::rollout::{InForce, Rollouts};
 use wattle_mesh::net::Records;
+
+use super::Running;
 
 /// The updates of apps, as this node takes part in them.
 pub(crate) struct Updates {
@@ -43,10 +45,14 @@ impl Updates {
         read.retain(|key, _| records.get(key).is_some());
     }
 
-    /// What this node goes by of `app`, if that has two versions.
-    pub(crate) fn in_force(&self, app: &App) -> Option<InForce> {
+    /// The parts of `app` that are in force here, if it has two versions. `running` still has what ran before this declaration.
+    pub(crate) fn in_force(&self, app: &App, running: &Running) -> Option<InForce> {
         app.update.as_ref()?;
-        self.lock().rollouts.in_force(app)
+        let rollouts = &mut self.lock().rollouts;
+        rollouts.handle_declared(app, |name| {
+            running.status(&ComponentId::new(app.name.clone(), name.clone())).is_some()
+        });
+        rollouts.in_force(app)
     }
 
     /// Lets the state machine do something.

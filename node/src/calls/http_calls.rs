@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
+use tokio::time::Instant;
 use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind};
 use wattle_contracts::http::{HttpFailure, HttpRequestOptions};
 use wattle_contracts::id::{ComponentId, ContractId};
@@ -14,6 +15,7 @@ use super::node::Node;
 use super::node_selection::UNCONSTRAINED;
 use super::operator_calls::contract;
 use super::retry::{ForOlderNodes, RetryableCall};
+use super::sleeping::in_turn;
 use crate::providers::http_message::{self, INCOMING};
 
 /// [`INCOMING`], read once.
@@ -32,7 +34,13 @@ impl Node {
             && !(actor.is_full()
                 && self.is_callable_elsewhere(&self.desired(), target, &UNCONSTRAINED))
         {
-            return actor.http(context, http_message::for_component(request)).await;
+            let request = http_message::for_component(request);
+            if let Some(backlog) = self.replicas().backlog(target) {
+                let time_left = context.deadline.saturating_duration_since(Instant::now());
+                let call = Box::pin(actor.http(context, request));
+                return Box::pin(in_turn(backlog, &actor, time_left, call)).await;
+            }
+            return actor.http(context, request).await;
         }
         let contract = INCOMING_CONTRACT.as_ref().map_err(Clone::clone)?;
         let header = self.header(&context, target, contract, "handle", Encoding::Message);

@@ -127,7 +127,9 @@ impl ImportRoute for LinkedImport {
         let here = node.running().actor(&link.to).filter(|_| node.answers(&desired, link));
         // What would be refused here goes to another node, as long as that is so.
         let is_passed_on = here.as_ref().is_some_and(|actor| actor.is_full())
-            && node.is_callable_elsewhere(&desired, &link.to, &link.options);
+            && (node.is_callable_elsewhere(&desired, &link.to, &link.options)
+                // Its retry finds the component here, and joins the backlog.
+                || node.replicas().backlog(&link.to).is_some());
         let here = here.filter(|_| !is_passed_on);
         let (destination, to) = match here {
             Some(actor) => {

@@ -21,6 +21,7 @@ use super::node::Node;
 use super::node_selection::not_running;
 use super::operator_calls::wave_here;
 use super::questions::is_question;
+use super::sleeping::in_turn;
 use crate::apps::Target;
 use crate::providers::http_client::{self, NoResponse};
 use crate::providers::http_message::OUTGOING;
@@ -80,6 +81,18 @@ impl Service for NodeService {
             let (size, file) = self.node.upgrade()?.artifacts().file(digest)?;
             Some(ArtifactSource { size, reader: Box::new(tokio::fs::File::from_std(file)) })
         })
+    }
+
+    fn artifact_holder(&self, peer: NodeId, digest: Digest) -> Option<NodeId> {
+        let node = self.node.upgrade()?;
+        let view = node.view().ok()?;
+        let cell = &view.node(node.id())?.cell;
+        // Never for a neighbour: two nodes with outdated lists would pass the request back and forth.
+        if view.node(peer).is_some_and(|peer| peer.cell == *cell) {
+            return None;
+        }
+        let mut neighbours = view.others().filter(|other| other.connected && other.cell == *cell);
+        neighbours.find(|other| other.runs.artifacts.contains(&digest)).map(|other| other.id)
     }
 }
 
@@ -147,13 +160,27 @@ impl Node {
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         let actor = self.awake(&header).await?;
+        if let Some(backlog) = self.replicas().backlog(&header.route.target) {
+            let call = Box::pin(self.serve_on(Arc::clone(&actor), &header, payload, body));
+            return Box::pin(in_turn(backlog, &actor, header.time_left, call)).await;
+        }
+        self.serve_on(actor, &header, payload, body).await
+    }
+
+    async fn serve_on(
+        &self,
+        actor: Arc<Actor>,
+        header: &CallHeader,
+        payload: Bytes,
+        body: Option<BodyStream>,
+    ) -> Result<Reply, CallError> {
         let CallRoute { encoding, contract, function, .. } = &*header.route;
         match encoding {
             Encoding::Values => {
-                actor.call(context_of(&header), contract, function, &payload).await.map(Reply::new)
+                actor.call(context_of(header), contract, function, &payload).await.map(Reply::new)
             }
             // In a box: calls between components would have room for all of it.
-            _ => Box::pin(self.serve_otherwise(actor, &header, payload, body)).await,
+            _ => Box::pin(self.serve_otherwise(actor, header, payload, body)).await,
         }
     }
 

@@ -272,7 +272,8 @@ impl Node {
         let mut nodes = view.nodes.values().filter(may_answer);
         match desired.target(target) {
             Ok(Target::Component(spec)) => {
-                let current = desired.declaration(target);
+                // A new version that fails gives way to the previous one.
+                let current = desired.declaration(target).filter(|_| !desired.is_on_trial(target));
                 let fails = |node: &NodeView| {
                     let failure = node.runs.failing.get(target);
                     failure.is_some_and(|failure| Some(failure.declaration) == current)

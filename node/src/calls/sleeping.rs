@@ -1,6 +1,9 @@
 //! Components that run nowhere while nobody calls them: a call wakes one, and waits for it where it is started.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use wattle_contracts::id::{ComponentId, NodeId};
@@ -13,7 +16,13 @@ use wattle_runtime::Actor;
 use super::node::Node;
 use super::node_selection::{call_target, homes};
 use super::retry::ViewChanges;
-use crate::apps::{DesiredState, Status, Target, WaitingCall};
+use crate::apps::{Backlog, DesiredState, Status, Target, WaitingCall};
+
+/// The longest wait in the backlog of a component that has just woken up.
+const MAX_BACKLOG_WAIT: Duration = Duration::from_secs(30);
+
+/// Interval at which the first call of a backlog checks for a free instance.
+const BACKLOG_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Node {
     /// The other node that starts `target` when it is called, if no node runs it and that is as it should be.
@@ -55,7 +64,8 @@ impl Node {
             }
             // The caller hears of it, and tries the next one.
             let has_failed = matches!(self.running().status(target), Some(Status::Failed(_)));
-            if has_failed || !news.next(deadline).await {
+            // A new version that fails gives way to the previous one.
+            if (has_failed && !self.desired().is_on_trial(target)) || !news.next(deadline).await {
                 return None;
             }
         }
@@ -67,10 +77,35 @@ impl Node {
         desired: &DesiredState,
         target: &ComponentId,
     ) -> Option<WaitingCall> {
-        sleeper(desired, target)?;
+        sleeper(desired, target).filter(|_| self.running().actor(target).is_none())?;
         let waiting = self.replicas().wait_for(target);
         self.wake_scheduler();
         Some(waiting)
+    }
+}
+
+/// Makes `call` once the calls before it in `backlog` have begun and `actor` has room, or when the wait is over.
+pub(super) async fn in_turn<F: Future>(
+    backlog: Backlog,
+    actor: &Actor,
+    time_left: Duration,
+    mut call: Pin<Box<F>>,
+) -> F::Output {
+    let turn = tokio::time::timeout(time_left.min(MAX_BACKLOG_WAIT), async {
+        let turn = backlog.lock().await;
+        while actor.is_full() {
+            tokio::time::sleep(BACKLOG_CHECK_INTERVAL).await;
+        }
+        turn
+    });
+    let turn = turn.await;
+    // The first poll takes the free place, before the next call checks for one.
+    let begun = std::future::poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx))).await;
+    drop(turn);
+    drop(backlog);
+    match begun {
+        Poll::Ready(outcome) => outcome,
+        Poll::Pending => call.await,
     }
 }
 

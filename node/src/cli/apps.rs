@@ -50,7 +50,7 @@ fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
             "component".into(),
             labels(&component.on),
             runs(component),
-            names.all(&component.running),
+            names.all(&component.serving()),
             count(total.calls),
             count(total.failures),
             note(component, &total, names),
@@ -102,7 +102,7 @@ fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
 
 /// On how many nodes a component runs, of how many.
 fn runs(component: &ComponentInfo) -> String {
-    let running = component.running.len();
+    let running = component.serving().len();
     match &component.range {
         None => format!("{running}/{}", component.replicas),
         Some(range) => format!("{running} of {}..{}{}", range.min, range.max, range.busy()),
@@ -127,6 +127,10 @@ fn note(component: &ComponentInfo, total: &Total<'_>, names: &Names) -> String {
         (Some(Status::Failed(why)), _) => format!("fails here: {why}"),
         (_, Some(shortfall)) => shortfall.clone(),
         (Some(Status::Starting), _) => "starting here".into(),
-        _ => total.last_failure(names).map(|last| format!("failed at {last}")).unwrap_or_default(),
+        _ => match total.last_failure(names) {
+            Some(last) => format!("failed at {last}"),
+            None if component.former.is_empty() => String::new(),
+            None => format!("previous version on {}", names.all(&component.former)),
+        },
     }
 }

@@ -131,7 +131,7 @@ fn text(status: &AppStatus, nodes: &[NodeInfo], names: &Names) -> String {
 fn component_text(component: &ComponentInfo, nodes: &[NodeInfo], names: &Names) -> String {
     let ComponentInfo { id, replicas, running, failing, placed, .. } = component;
     let many = if *replicas == 1 { "node" } else { "nodes" };
-    let mut text = format!("\n{id} runs on {} of {replicas} {many}\n", running.len());
+    let mut text = format!("\n{id} runs on {} of {replicas} {many}\n", component.serving().len());
     let mut line = |node, says: String| {
         text.push_str(&format!("  {}  {}\n", shown(&names.short(node)), shown(&says)));
     };

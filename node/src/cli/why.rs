@@ -121,7 +121,7 @@ fn explain(
 
 /// On how many nodes it runs, and why on so many.
 fn summary(component: &ComponentInfo) -> String {
-    let (running, replicas) = (component.running.len(), component.replicas);
+    let (running, replicas) = (component.serving().len(), component.replicas);
     let Some(range) = &component.range else {
         let nodes = if replicas == 1 { "node" } else { "nodes" };
         return format!("runs on {running} of {replicas} {nodes}");

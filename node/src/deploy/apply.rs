@@ -94,6 +94,11 @@ pub(crate) enum ApplyError {
          revoke those that are gone for good", listed(.0)
     )]
     NotCounted(Vec<NodeId>),
+    /// The operator asked for a guard that the change can't have.
+    #[error(
+        "this change can't be probed, paused or rolled back, so nothing was changed: {0}; to apply it anyway, use --at-once"
+    )]
+    Unguarded(super::update::Unguarded),
     /// No app has this name.
     #[error("no app `{0}` is declared in this mesh")]
     NoSuchApp(AppName),
@@ -103,8 +108,11 @@ pub(crate) enum ApplyError {
 }
 
 impl Node {
-    /// Declares an app, or declares it again.
-    pub(crate) async fn apply(self: &Arc<Self>, request: &ApplyRequest) -> Result<App, ApplyError> {
+    /// Declares an app, or declares it again. Returns it with a note if the change is not guarded.
+    pub(crate) async fn apply(
+        self: &Arc<Self>,
+        request: &ApplyRequest,
+    ) -> Result<(App, Option<String>), ApplyError> {
         let manifest = Manifest::parse(&request.file, &request.manifest)?;
         if let Some(mesh) = self.mesh() {
             self.refresh_desired_state(mesh);
@@ -196,10 +204,10 @@ impl Node {
         // Loading its components may have taken minutes.
         let _one_by_one = self.declaring().lock().await;
         self.check_version(&app.name, request.if_version).await?;
+        let (app, unguarded) = self.updating(app, &manifest.update, request).await?;
         self.keep_version(&app.name, Some(&app)).await;
-        let app = self.updating(app, &manifest.update, request);
         self.put(RecordKey::App(app.name.clone()), RecordBody::of_app(app.clone())).await?;
-        Ok(app)
+        Ok((app, unguarded))
     }
 
     /// Where the data of a provider is whose app was declared before.
@@ -347,7 +355,7 @@ impl Node {
 /// So many nodes are named in an error.
 const MAX_NAMED_NODES: usize = 8;
 
-fn listed(nodes: &[NodeId]) -> String {
+pub(super) fn listed(nodes: &[NodeId]) -> String {
     let named = nodes.iter().take(MAX_NAMED_NODES).map(|node| node.short());
     let named = named.collect::<Vec<_>>().join(", ");
     match nodes.len().saturating_sub(MAX_NAMED_NODES) {

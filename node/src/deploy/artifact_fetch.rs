@@ -76,15 +76,16 @@ pub(super) async fn fetch(
 ) -> Result<(), String> {
     let view = mesh.view();
     let mut holders: Vec<_> = holders(mesh, &view, id, digest)
-        .map(|other| {
-            (failed_sources.count(other.id), !other.connected, other.via.is_some(), other.id)
+        .map(|(other, is_guess)| {
+            let detour = (!other.connected, other.via.is_some());
+            (failed_sources.count(other.id), is_guess, detour, other.id)
         })
         .collect();
     // From another cell, or through another node, only if nobody else has it; and from who failed before
     // only if everybody did.
     holders.sort_unstable();
     let mut why = format!("no node that can be reached holds {digest}");
-    for (.., holder) in holders {
+    for (_, is_guess, _, holder) in holders {
         match fetch_from(node, mesh, holder, digest, publishers).await {
             Ok(()) => {
                 failed_sources.forget(holder);
@@ -92,28 +93,34 @@ pub(super) async fn fetch(
             }
             Err(error) => {
                 failed_sources.note(holder, |node| mesh.view().node(node).is_some());
-                why = error;
+                if is_guess {
+                    tracing::debug!(%holder, error, "no artifact from another cell");
+                } else {
+                    why = error;
+                }
             }
         }
     }
     Err(why)
 }
 
-/// The nodes that can be reached and hold an artifact, as far as this one knows.
+/// The reachable nodes that may provide an artifact, and whether that is only a guess.
 fn holders<'a>(
     mesh: &Mesh,
     view: &'a View,
     id: &'a ComponentId,
     digest: Digest,
-) -> impl Iterator<Item = &'a NodeView> {
-    // The node that declared the app held it then.
+) -> impl Iterator<Item = (&'a NodeView, bool)> {
+    // A node that signed the app held its files then. An operator's key is no node's.
     let records = mesh.records();
     let writer = records.get(&RecordKey::App(id.app.clone())).map(|record| record.version.writer);
-    let reachable = view.nodes.values().filter(|other| !other.is_self && other.is_reachable());
-    reachable.filter(move |other| {
-        // Of those in other cells it is only known what they run.
-        let runs = other.from_summary && other.runs.components.contains_key(id);
-        Some(other.id) == writer || runs || other.runs.artifacts.contains(&digest)
+    let cell = view.node(mesh.node_id()).map(|me| &me.cell);
+    view.others().filter(|other| other.is_reachable()).filter_map(move |other| {
+        // The summary of another cell lists what its nodes run, and not their files. Its bridge nodes know these.
+        let is_remote = Some(&other.cell) != cell;
+        let runs = is_remote && other.runs.components.contains_key(id);
+        let holds = Some(other.id) == writer || runs || other.runs.artifacts.contains(&digest);
+        (holds || (is_remote && other.bridge)).then_some((other, !holds))
     })
 }
 

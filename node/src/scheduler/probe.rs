@@ -4,19 +4,11 @@ use http::header::HOST;
 use http::{HeaderValue, Request};
 use tokio::time::Instant;
 use wattle_contracts::call::Source;
-use wattle_contracts::id::ComponentId;
 use wattle_mesh::core::rollout::StartupProbe;
 use wattle_runtime::{Actor, CallContext, HttpBody};
 
-use crate::calls::Node;
-
 /// Has `actor` do what it has to before it serves. A request comes to it as from the gateway, with all that it is linked to.
-pub(super) async fn probe(node: &Node, id: &ComponentId, actor: &Actor) -> Result<(), String> {
-    let desired = node.desired();
-    let update = desired.update(&id.app);
-    let Some(probe) = update.and_then(|update| update.startup_probe(&id.name)) else {
-        return Ok(());
-    };
+pub(super) async fn probe(probe: &StartupProbe, actor: &Actor) -> Result<(), String> {
     let context = CallContext::new(Source::Gateway, Instant::now() + StartupProbe::TIMEOUT);
     let asked = match probe {
         StartupProbe::Instantiate => {

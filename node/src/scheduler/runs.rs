@@ -19,10 +19,12 @@ pub(super) fn runs(node: &Node, desired: &DesiredState) -> Runs {
     for app in desired.apps() {
         for (name, spec) in &app.components {
             let id = ComponentId::new(app.name.clone(), name.clone());
-            if node.running().is_current(&id, spec) {
-                let declaration = declared(&id);
-                components.insert(id, declaration);
-            }
+            let declaration = if desired.is_pending(&id) {
+                node.running().actor(&id).and(desired.fallback_declaration(&id))
+            } else {
+                node.running().is_current(&id, spec).then(|| declared(&id))
+            };
+            components.extend(declaration.map(|declaration| (id, declaration)));
         }
         for (name, _) in app.providers.iter().filter(|(_, spec)| spec.node == Some(here)) {
             let id = ComponentId::new(app.name.clone(), name.clone());

@@ -41,6 +41,7 @@ pub(super) async fn wait_for(
                 });
                 node.running().set_status(id.clone(), Status::Failed(why.clone()));
                 node.wake_scheduler();
+                node.updates().wake();
                 missing = Some(why);
             }
         }
@@ -48,7 +49,7 @@ pub(super) async fn wait_for(
     }
 }
 
-async fn read(
+pub(super) async fn read(
     node: &Arc<Node>,
     id: &ComponentId,
     spec: &ComponentSpec,

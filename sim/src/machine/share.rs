@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
+use wattle_contracts::record::ComponentSpec;
 use wattle_mesh::core::membership::NodeStatus;
 use wattle_mesh::core::placement::{Assignment, Assignments, Candidate, ReplicaState};
 use wattle_mesh::core::rollout::StartupProbe;
@@ -32,6 +33,16 @@ pub(super) struct Share {
 }
 
 impl Share {
+    /// Whether a component runs here, or is being started.
+    pub(super) fn is_assigned(&self, id: &ComponentId) -> bool {
+        self.running.contains_key(id) || self.starting.contains_key(id)
+    }
+
+    /// The number of replicas that a component is to have now.
+    pub(super) fn replicas(&self, id: &ComponentId, spec: &ComponentSpec) -> u32 {
+        self.assignments.scaling().replicas(id, spec)
+    }
+
     /// A component is up in this version.
     pub(super) fn started(&mut self, id: ComponentId, version: Digest, cx: &mut Cx<'_>) {
         cx.happens(SimEvent::Runs { component: id.clone(), is_on: true });
@@ -92,7 +103,7 @@ impl Machine {
         }
         self.plan_measurements(cx);
         let assignments = self.assignments(cx.now);
-        let (share, mut probes) = (&mut self.share, Vec::new());
+        let (share, mut probes, mut ready) = (&mut self.share, Vec::new(), Vec::new());
         let runs_here = |id: &ComponentId| assignments.get(id) == Some(&Assignment::Run);
         share.starting.retain(|id, _| runs_here(id));
         share.failed.retain(|id, _| runs_here(id));
@@ -107,7 +118,9 @@ impl Machine {
         }
         for (id, assignment) in assignments {
             let Some(version) = self.table.version_of(&id) else { continue };
-            if assignment != Assignment::Run || share.running.get(&id) == Some(&version) {
+            let is_current = share.running.get(&id) == Some(&version)
+                && self.table.awaiting_update(&id).is_none();
+            if assignment != Assignment::Run || is_current {
                 share.starting.remove(&id);
                 share.failed.remove(&id);
                 continue;
@@ -121,7 +134,7 @@ impl Machine {
                     Some(probe) => probes.push((id, probe)),
                     None => {
                         share.starting.remove(&id);
-                        share.started(id, version, cx);
+                        ready.push((id, version));
                     }
                 }
                 continue;
@@ -135,6 +148,9 @@ impl Machine {
             let ready = cx.now.plus(self.settings.start);
             share.starting.insert(id, Start { version, ready, probe: None });
             cx.wake(ready, Wake::Share);
+        }
+        for (id, version) in ready {
+            self.serve_started(id, version, cx);
         }
         for (id, probe) in probes {
             self.begin_probe(&id, probe, cx);
@@ -171,7 +187,8 @@ impl Machine {
         };
         let report = |id: &ComponentId, node| self.load_report(id, node);
         assignments.handle_load(now, self.table.apps(), &homes, report);
-        let found = assignments.update(now, self.me, self.table.apps(), &homes, state);
+        let mut found = assignments.update(now, self.me, self.table.apps(), &homes, state);
+        found.extend(self.table.pinned().map(|id| (id, Assignment::Run)));
         self.share.assignments = assignments;
         found
     }

@@ -93,7 +93,10 @@ impl Machine {
             }
         };
         self.changed = true;
-        let Err(why) = judged else { return self.share.started(id, version, cx) };
+        if self.table.version_of(&id) != Some(version) {
+            return;
+        }
+        let Err(why) = judged else { return self.serve_started(id, version, cx) };
         let is_repeated = |failed: &FailedStart| failed.version == version;
         let delay = match self.share.failed.get(&id).is_some_and(is_repeated) {
             true => RETRY_DELAY,

@@ -135,8 +135,21 @@ impl Table {
 
     /// What a component has to do before it serves here, if it is a new version that has to prove itself.
     pub(super) fn startup_probe(&self, id: &ComponentId) -> Option<StartupProbe> {
-        let (app, in_force) = self.updates.get(&id.app)?;
-        StartupProbe::of(app, &in_force.outcome, &in_force.former, &id.name)
+        let (_, in_force) = self.updates.get(&id.app)?;
+        in_force.checks.get(&id.name).map(|check| check.probe.clone())
+    }
+
+    /// The id of the update that waits for a component to pass its probe here.
+    pub(super) fn awaiting_update(&self, id: &ComponentId) -> Option<&str> {
+        let (_, in_force) = self.updates.get(&id.app)?;
+        in_force.checks.get(&id.name)?.update.as_deref()
+    }
+
+    /// The components that run here whatever the load and the placement are.
+    pub(super) fn pinned(&self) -> impl Iterator<Item = ComponentId> {
+        self.updates.iter().flat_map(|(app, (_, in_force))| {
+            in_force.pinned.iter().map(|name| ComponentId::new(app.clone(), name.clone()))
+        })
     }
 
     /// Whether a link grants a component a call to `target`, as far as `input` shows what it asks for.
@@ -185,6 +198,7 @@ fn other_links(
 
 impl Machine {
     pub(super) fn refresh_table(&mut self) {
+        self.register_updates();
         let records = self.replicator.records().into_iter().flat_map(|set| set.iter());
         self.table = Table::new(records.map(|record| &**record), |app| self.in_force(app));
         self.declare_timers();

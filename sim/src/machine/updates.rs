@@ -1,14 +1,14 @@
 //! Updates of apps: which version runs where is decided in `mesh::core::rollout`. Here stands what a real node's driver
 //! does around it.
 
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::record::{
     App, ComponentSpec, RecordBody, RecordKey, UpdatePolicy, UpdateVerdicts,
 };
 use wattle_mesh::core::membership::NodeStatus;
 use wattle_mesh::core::placement::{self, Candidate};
 use wattle_mesh::core::rollout::{
-    Health, InForce, Outcome, Output, Rollouts, Surroundings, on_trial,
+    Health, InForce, Outcome, Output, Rollouts, Surroundings, on_trial, replicas_on_trial,
 };
 use wattle_mesh::core::time::Time;
 use wattle_mesh::core::timers::JOIN_TIME;
@@ -37,7 +37,7 @@ impl Machine {
         let key = RecordKey::App(app.name.clone());
         let record = self.records().and_then(|set| set.get(&key)).filter(|_| self.mixed.is_none());
         let rollouts = &self.updates.rollouts;
-        let update = record.and_then(|record| rollouts.begin(record, app, policy, cx.wall));
+        let update = record.and_then(|record| rollouts.begin(record, app, policy, false, cx.wall));
         let app = App { update: update.map(Box::new), ..app.clone() };
         self.edit(key, RecordBody::of_app(app), cx);
     }
@@ -46,10 +46,31 @@ impl Machine {
     pub(super) fn in_force(&self, app: &App) -> Option<InForce> {
         let in_force = self.updates.rollouts.in_force(app)?;
         if self.is_broken(Mutant::NeverGoBack) && self.runs_new(app) {
-            let (app, former) = (app.alone(), Default::default());
-            return Some(InForce { app, outcome: Outcome::Done, former });
+            return Some(InForce::finished(app));
         }
-        Some(in_force)
+        // A simulated node has one table for probes and for other calls.
+        Some(InForce { app: self.updates.rollouts.in_force_for_probe(app)?.app, ..in_force })
+    }
+
+    /// Registers the declared updates, before the table is built from them.
+    pub(super) fn register_updates(&mut self) {
+        let records = self.replicator.records().into_iter().flat_map(|set| set.iter());
+        for app in records.filter_map(|record| record.app()) {
+            let share = &self.share;
+            self.updates.rollouts.handle_declared(app, |name| {
+                share.is_assigned(&ComponentId::new(app.name.clone(), name.clone()))
+            });
+        }
+    }
+
+    /// Puts a component into service that has passed its check, or needs none.
+    pub(super) fn serve_started(&mut self, id: ComponentId, version: Digest, cx: &mut Cx<'_>) {
+        if let Some(update) = self.table.awaiting_update(&id).map(str::to_owned) {
+            self.updates.rollouts.handle_passed(&id, &update);
+            self.refresh_table();
+            self.changed = true;
+        }
+        self.share.started(id, version, cx);
     }
 
     /// Whether a component can't be started here in a version that has proven itself without this node. That is this
@@ -103,7 +124,10 @@ impl Machine {
             alive.map(|node| Candidate { node, labels: self.node.labels(node) }).collect();
         let surroundings = Surroundings {
             placed: |id: &ComponentId, spec: &ComponentSpec| {
-                placement::place(id, spec, &candidates).nodes
+                let runs = |one: &&Candidate<'_>| self.load_report(id, one.node).is_running;
+                let running = candidates.iter().filter(runs).count();
+                let replicas = replicas_on_trial(spec, self.share.replicas(id, spec), running);
+                placement::place(id, &spec.with_replicas(replicas), &candidates).nodes
             },
             health: |id: &ComponentId| self.health(id),
             has_joined: self.members.len() <= 1
@@ -141,7 +165,7 @@ impl Machine {
         let mut new = self.table.updated().filter(|app| app.name == id.app);
         let spec = new.next().and_then(|app| app.components.get(&id.name));
         let Some(version) = spec.map(|spec| spec.digest) else { return Health::Starting };
-        if self.version_of(id) == Some(version) {
+        if self.version_of(id) == Some(version) && self.table.awaiting_update(id).is_none() {
             // Of one that is made up, nothing is counted.
             let stats = self.guests.as_ref().map(|guests| guests.stats(id, version));
             let CallStats { calls, failures, .. } = stats.unwrap_or_default();

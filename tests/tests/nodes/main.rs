@@ -31,6 +31,7 @@ mod discovery;
 mod full_disk;
 mod gateway;
 mod growth;
+mod guarded_updates;
 mod history;
 mod http_clients;
 mod http_proxy;

@@ -39,6 +39,13 @@ impl Rights {
                     false => Err(Unauthorized::NotAccepted { operator: *key }),
                 }
             }
+            // Its signer was shown the operators of another mesh as proof of the previous version.
+            (RecordKey::App(_), RecordBody::Open(_)) => {
+                match record.app().and_then(|app| app.update.as_ref()?.mesh) {
+                    Some(mesh) if mesh != self.mesh => Err(Unauthorized::ForeignRollback),
+                    _ => Ok(()),
+                }
+            }
             _ => Ok(()),
         }
     }

@@ -15,6 +15,9 @@ pub enum Unauthorized {
     /// Its writer was revoked, and the revocation does not name it among what stays.
     #[error("{0} was revoked")]
     Revoked(Revoked),
+    /// It names a version to roll back to that was checked against another mesh.
+    #[error("its previous version was checked against the operators of another mesh")]
+    ForeignRollback,
     /// Its writer has another key now, and the rotation does not name it among what stays.
     #[error("{0} has another key now")]
     KeyReplaced(NodeId),

@@ -62,11 +62,20 @@ pub struct Progress {
     pub proven: usize,
     /// On how many it is to run.
     pub nodes: usize,
+    /// Number of components on trial that no reachable node can run.
+    pub unplaced: usize,
+}
+
+impl Progress {
+    /// Whether the update can't proceed before another node is reachable.
+    pub fn waits_for_nodes(&self) -> bool {
+        self.proven == self.nodes && (self.unplaced > 0 || self.nodes == 0)
+    }
 }
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { proven, nodes } = self;
+        let Self { proven, nodes, .. } = self;
         write!(f, "{proven} of {nodes} {}", if *nodes == 1 { "node" } else { "nodes" })
     }
 }
@@ -74,8 +83,8 @@ impl fmt::Display for Progress {
 /// How the update of an app stands, in words for operators.
 pub fn in_words(update: &Update, outcome: &Outcome, progress: Progress) -> String {
     match outcome {
-        Outcome::UnderWay if progress.nodes == 0 => {
-            "the update has stopped: no node is left that could run it".into()
+        Outcome::UnderWay if progress.waits_for_nodes() => {
+            "the update waits: no reachable node can run the new version".into()
         }
         Outcome::UnderWay if update.is_paused => format!("the update is paused, {progress}"),
         Outcome::UnderWay => format!("updating, {progress}"),

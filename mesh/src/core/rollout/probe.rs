@@ -1,14 +1,11 @@
 //! What a new version of a component has to do on a node before it takes the place of the one before.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::LocalName;
-use wattle_contracts::record::App;
-
-use super::{Outcome, on_trial};
+use wattle_contracts::record::{App, UpdatePolicy};
 
 /// What a component is put to before it serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,26 +29,13 @@ impl StartupProbe {
     /// How long the component may take for it.
     pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// What `component` has to do, if the new version of `app` has yet to prove itself, and the component is to run in that
-    /// one: it is none of the `former` ones.
-    pub fn of(
-        app: &App,
-        outcome: &Outcome,
-        former: &BTreeSet<LocalName>,
-        component: &LocalName,
-    ) -> Option<Self> {
-        let update = app.update.as_deref()?;
-        if *outcome != Outcome::UnderWay || former.contains(component) {
-            return None;
-        }
-        let route = update.policy.probed(&app.http);
-        if let Some(route) = route.filter(|route| route.component == *component) {
-            // Any name below a host that stands for all of them.
-            let host = route.host.as_deref().unwrap_or("localhost").replacen('*', "probe", 1);
-            let path = update.policy.probe.clone().unwrap_or_default();
-            return Some(Self::Request(ProbeRequest { host, path }));
-        }
-        on_trial(app, update).any(|(name, _)| name == component).then_some(Self::Instantiate)
+    /// The probe of `component` in this version of an app: a request if the policy's probe is routed to it.
+    pub fn of(app: &App, policy: &UpdatePolicy, component: &LocalName) -> Self {
+        let route = policy.probed(&app.http).filter(|route| route.component == *component);
+        let Some(route) = route else { return Self::Instantiate };
+        // Any name below a wildcard host.
+        let host = route.host.as_deref().unwrap_or("localhost").replacen('*', "probe", 1);
+        Self::Request(ProbeRequest { host, path: policy.probe.clone().unwrap_or_default() })
     }
 
     /// Judges how an instance was made. That none was free says nothing about the component.
@@ -90,40 +74,23 @@ impl ProbeRequest {
 
 #[cfg(test)]
 mod tests {
-    use wattle_contracts::record::{Hlc, HttpRoute, Update, UpdateFailure, UpdatePolicy};
-    use wattle_contracts::trust::UnixMillis;
+    use wattle_contracts::record::HttpRoute;
 
-    use super::super::tests::{app, id};
+    use super::super::tests::app;
     use super::*;
 
     #[test]
-    fn only_a_new_version_on_trial_is_probed_and_by_a_request_where_a_route_leads_to_it() {
+    fn a_component_is_probed_by_a_request_if_a_route_leads_to_it() {
         let web: LocalName = "web".parse().unwrap();
         let mut shop = app(2, 1);
         let policy = UpdatePolicy { probe: Some("/health".into()), ..UpdatePolicy::default() };
-        shop.update = Some(Box::new(Update {
-            id: "one".into(),
-            previous: Box::new(app(1, 1)),
-            since: Hlc::default(),
-            policy,
-            deadline: UnixMillis(1_000),
-            is_paused: false,
-        }));
-        let none = BTreeSet::new();
-        let under_way = |shop: &App| StartupProbe::of(shop, &Outcome::UnderWay, &none, &web);
-        assert_eq!(under_way(&shop), Some(StartupProbe::Instantiate));
+        assert_eq!(StartupProbe::of(&shop, &policy, &web), StartupProbe::Instantiate);
         let (host, path) = (Some("*.example".into()), "/".into());
         shop.http = vec![HttpRoute { host, path, component: web.clone() }];
-        let Some(StartupProbe::Request(request)) = under_way(&shop) else { panic!("no request") };
+        let StartupProbe::Request(request) = StartupProbe::of(&shop, &policy, &web) else {
+            panic!("no request")
+        };
         assert_eq!(request.uri(), "http://probe.example/health");
-
-        assert_eq!(under_way(&app(2, 1)), None, "nothing was there before");
-        let former = BTreeSet::from([web.clone()]);
-        assert_eq!(StartupProbe::of(&shop, &Outcome::UnderWay, &former, &web), None);
-        let failure = UpdateFailure::new(UnixMillis(1), id(1), "why");
-        for over in [Outcome::Done, Outcome::WentBack(failure)] {
-            assert_eq!(StartupProbe::of(&shop, &over, &none, &web), None);
-        }
     }
 
     #[test]

@@ -7,7 +7,9 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{Digest, Labels, PublisherKey};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Hlc, LimitSpec, Record, RecordBody, RecordKey, UpdatePolicy};
+use wattle_contracts::record::{
+    Hlc, LimitSpec, Record, RecordBody, RecordKey, UpdateFailure, UpdatePolicy,
+};
 
 use super::*;
 
@@ -20,7 +22,7 @@ pub(super) fn id(number: usize) -> NodeId {
     NodeId::from_bytes([u8::try_from(number).unwrap(); 32])
 }
 
-fn spec(version: u64, replicas: usize) -> ComponentSpec {
+pub(super) fn spec(version: u64, replicas: usize) -> ComponentSpec {
     ComponentSpec {
         digest: Digest::of(&version.to_le_bytes()),
         publisher: PublisherKey::from_bytes([0; 32]),
@@ -104,7 +106,7 @@ impl World {
         let record = Record::sign(&key, about, clock, body).unwrap();
         let policy = UpdatePolicy { deadline_millis: DEADLINE, ..UpdatePolicy::default() };
         let (next, rollouts) = (app(version, count), machine.rollouts.as_ref().unwrap());
-        let update = rollouts.begin(&record, &next, &policy, now).map(Box::new);
+        let update = rollouts.begin(&record, &next, &policy, false, now).map(Box::new);
         machine.app = (at + 1, App { update, ..next });
     }
 
@@ -193,12 +195,16 @@ impl World {
         let wall = UnixMillis(BEGINNING + now + machine.offset);
         let mut out = Vec::new();
         rollouts.handle_timeout(local, wall, [&declared], &mesh, &mut out);
-        let wanted = wanted(rollouts);
+        let (wanted, update) = (wanted(rollouts), declared.update.as_deref());
+        let is_pending = rollouts.in_force(&declared).is_some_and(|one| !one.pending.is_empty());
         match machine.starting {
-            _ if wanted == machine.running => machine.starting = None,
+            _ if wanted == machine.running && !is_pending => machine.starting = None,
             Some((at, version)) if version == wanted => {
                 if at <= now && refuses != Some(wanted) {
                     (machine.running, machine.starting) = (wanted, None);
+                    if let Some(update) = update.filter(|_| wanted == newest) {
+                        rollouts.handle_passed(&"shop/web".parse().unwrap(), &update.id);
+                    }
                 }
             }
             _ => machine.starting = Some((starts, wanted)),
@@ -213,7 +219,9 @@ impl World {
     }
 
     fn count_unproven(&mut self) {
-        let has_said = self.machines.iter().any(|machine| !machine.disk.is_empty());
+        let reports = self.machines.iter().flat_map(|machine| machine.disk.values());
+        let mut verdicts = reports.flat_map(|(_, report)| report.apps.values());
+        let has_said = verdicts.any(|verdict| !verdict.healthy.is_empty());
         let newest = runs(&self.machines[0].app.1);
         let count = self.machines.iter().filter(|machine| machine.running == newest).count();
         if !has_said && self.machines[0].app.0 > 1 {
@@ -322,7 +330,7 @@ fn an_end_is_told_in_words() {
         world.machines.remove(0).app.1
     };
     let update = declared.update.as_deref().unwrap();
-    let progress = Progress { proven: 1, nodes: 3 };
+    let progress = Progress { proven: 1, nodes: 3, unplaced: 0 };
     let words = |outcome: &Outcome| in_words(update, outcome, progress);
     assert_eq!(words(&Outcome::UnderWay), "updating, 1 of 3 nodes");
     assert_eq!(words(&Outcome::Done), "updated");

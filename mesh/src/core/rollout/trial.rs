@@ -1,6 +1,7 @@
 //! The new version of one app on one node: whose turn it is, and what counts as healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, LocalName, NodeId};
 use wattle_contracts::record::{App, ComponentSpec, Update, UpdatePolicy};
@@ -9,20 +10,46 @@ use wattle_contracts::trust::UnixMillis;
 use super::{Health, MIN_CALLS, MIN_CALLS_BY_DEFAULT, Outcome, START_PATIENCE, on_trial};
 use crate::time::Time;
 
-/// An update as a node has seen it in this life.
+/// Errors are also counted over windows of this length, so that hours of good calls don't hide a burst of bad ones.
+const ERROR_WINDOW: Duration = Duration::from_secs(10);
+
+/// An update as a node has seen it since it started.
 #[derive(Debug)]
 pub(super) struct Trial {
     pub(super) id: String,
     /// The components whose turn it was on this node. It stays, whoever joins the mesh meanwhile.
     pub(super) granted: BTreeSet<LocalName>,
+    /// The components whose new version has passed its probe here.
+    pub(super) passed: BTreeSet<LocalName>,
+    /// The components that ran here before the update.
+    pub(super) held: BTreeSet<LocalName>,
+    pub(super) final_probe: FinalProbe,
+    /// Whether no component on trial is placed here.
+    pub(super) is_bystander: bool,
     /// Whether it was seen under way.
     pub(super) is_watched: bool,
     /// How it has ended.
     pub(super) ended: Option<Outcome>,
     /// By when it has to be over, and the deadline of which that was computed.
     expires: Option<(Time, UnixMillis)>,
-    running: BTreeMap<LocalName, Time>,
+    running: BTreeMap<LocalName, Running>,
     failing: BTreeMap<LocalName, Time>,
+}
+
+/// The last probe of an update with several components. Earlier probes may have called the previous version of the others.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum FinalProbe {
+    NotDue,
+    Due(LocalName),
+    Passed,
+}
+
+/// A new version that serves.
+#[derive(Debug)]
+struct Running {
+    since: Time,
+    /// The start of the current error window, with the calls and failures until then.
+    window: (Time, u64, u64),
 }
 
 impl Trial {
@@ -30,6 +57,10 @@ impl Trial {
         Self {
             id: update.id.clone(),
             granted: BTreeSet::new(),
+            passed: BTreeSet::new(),
+            held: BTreeSet::new(),
+            final_probe: FinalProbe::NotDue,
+            is_bystander: false,
             is_watched: false,
             ended: None,
             expires: None,
@@ -46,12 +77,17 @@ impl Trial {
         {
             return at;
         }
-        let left = std::time::Duration::from_millis(update.deadline.0.saturating_sub(wall.0));
+        let left = Duration::from_millis(update.deadline.0.saturating_sub(wall.0));
         let time = update.policy.time();
         let left = if left.is_zero() { time } else { left.min(time) };
         let at = now.plus(left);
         self.expires = Some((at, update.deadline));
         at
+    }
+
+    /// Gives the update its whole time from the next call of [`Trial::expires`], if its deadline has passed by then.
+    pub(super) fn suspend_deadline(&mut self) {
+        self.expires = None;
     }
 
     /// When a component that runs here has proven itself, if nothing happens; or why it has failed.
@@ -62,18 +98,18 @@ impl Trial {
         health: &Health,
         policy: &UpdatePolicy,
     ) -> Result<Time, String> {
-        match health {
+        match *health {
             Health::Starting => {
                 self.running.remove(name);
                 Ok(Time::NEVER)
             }
-            Health::Failing(why) => {
+            Health::Failing(ref why) => {
                 self.running.remove(name);
                 let since = *self.failing.entry(name.clone()).or_insert(now);
-                match now.since(since) >= START_PATIENCE {
-                    true => Err(why.clone()),
-                    false => Ok(since.plus(START_PATIENCE)),
+                if now.since(since) >= START_PATIENCE {
+                    return Err(why.clone());
                 }
+                Ok(since.plus(START_PATIENCE))
             }
             Health::Running { calls, failures } => {
                 self.failing.remove(name);
@@ -81,12 +117,26 @@ impl Trial {
                     Some(percent) => (percent, MIN_CALLS),
                     None => (50, MIN_CALLS_BY_DEFAULT),
                 };
-                let most = calls.saturating_mul(percent.into());
-                if *calls >= least && failures.saturating_mul(100) > most {
+                let is_over = |calls: u64, failures: u64| {
+                    failures.saturating_mul(100) > calls.saturating_mul(percent.into())
+                };
+                if calls >= least && is_over(calls, failures) {
                     return Err(format!("{failures} of {calls} calls have failed"));
                 }
-                let since = *self.running.entry(name.clone()).or_insert(now);
-                Ok(since.plus(policy.healthy_after()))
+                let window = (now, calls, failures);
+                let running =
+                    self.running.entry(name.clone()).or_insert(Running { since: now, window });
+                let (begun, old_calls, old_failures) = running.window;
+                let recent = calls.saturating_sub(old_calls);
+                let failed = failures.saturating_sub(old_failures);
+                // Counted in failures: in a long trial, some window would have one failure among few calls.
+                if failed >= least && is_over(recent, failed) {
+                    return Err(format!("{failed} of the last {recent} calls have failed"));
+                }
+                if now.since(begun) >= ERROR_WINDOW || calls < old_calls {
+                    running.window = window;
+                }
+                Ok(running.since.plus(policy.healthy_after()))
             }
         }
     }
@@ -96,8 +146,8 @@ impl Trial {
 pub(super) struct Placed<'a> {
     pub(super) name: &'a LocalName,
     pub(super) nodes: Vec<NodeId>,
-    /// Whether the version before has none of the name. Such a component is in nobody's way, and others may need it.
-    pub(super) is_added: bool,
+    /// Whether all nodes take it at once: it is new and takes over no requests, and other components may need it.
+    pub(super) skips_waves: bool,
 }
 
 impl<'a> Placed<'a> {
@@ -106,12 +156,28 @@ impl<'a> Placed<'a> {
         update: &'a Update,
         placed: impl Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
     ) -> impl Iterator<Item = Self> {
-        on_trial(app, update).map(move |(name, spec)| {
+        let runs = on_trial(app, update).filter(|(_, spec)| spec.max_replicas() > 0);
+        runs.map(move |(name, spec)| {
             let nodes = placed(&ComponentId::new(app.name.clone(), name.clone()), spec);
-            let is_added = !update.previous.components.contains_key(name);
-            Self { name, nodes, is_added }
+            let takes_over = !update.previous.http.is_empty()
+                && app.http.iter().any(|route| route.component == *name);
+            let skips_waves = !update.previous.components.contains_key(name) && !takes_over;
+            Self { name, nodes, skips_waves }
         })
     }
+}
+
+/// The number of replicas that an update goes through. With a range, it is the number that the load needs (`scaled`) or that
+/// are `running`, and at least one, so that a sleeping component is tried too.
+pub fn replicas_on_trial(spec: &ComponentSpec, scaled: u32, running: usize) -> u32 {
+    let Some(range) = &spec.range else { return spec.replicas };
+    let running = u32::try_from(running).unwrap_or(u32::MAX);
+    scaled.max(running).max(range.fixed()).min(range.max)
+}
+
+/// The size of the first wave among `nodes` replicas.
+pub(super) fn first_wave(nodes: usize, policy: &UpdatePolicy) -> usize {
+    (nodes * usize::from(policy.canary_percent.unwrap_or(0))).div_ceil(100).max(1)
 }
 
 /// How many of `nodes`, the first by rank, may have the new version: each wave is twice as large as the one before, and
@@ -121,8 +187,7 @@ pub(super) fn wave(
     is_proven: impl Fn(&NodeId) -> bool,
     update: &Update,
 ) -> usize {
-    let percent = usize::from(update.policy.canary_percent.unwrap_or(0));
-    let mut wave = (nodes.len() * percent).div_ceil(100).max(1);
+    let mut wave = first_wave(nodes.len(), &update.policy);
     while !update.is_paused && wave < nodes.len() && nodes.iter().take(wave).all(&is_proven) {
         wave *= 2;
     }
@@ -131,20 +196,16 @@ pub(super) fn wave(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use wattle_contracts::record::Hlc;
 
     use super::*;
 
     fn update(canary_percent: Option<u8>, is_paused: bool) -> Update {
+        let policy = UpdatePolicy { canary_percent, ..UpdatePolicy::default() };
+        let (previous, deadline) = (App::new("shop".parse().unwrap()), UnixMillis(1_000_000));
         Update {
-            id: "one".into(),
-            previous: Box::new(App::new("shop".parse().unwrap())),
-            since: Hlc::default(),
-            policy: UpdatePolicy { canary_percent, ..UpdatePolicy::default() },
-            deadline: UnixMillis(1_000_000),
             is_paused,
+            ..Update::new("one".into(), previous, Hlc::default(), policy, deadline)
         }
     }
 
@@ -181,6 +242,10 @@ mod tests {
         assert_eq!(judge(5, Health::Failing("no room".into())), Ok(at(10)));
         assert_eq!(judge(10, Health::Failing("no room".into())), Err("no room".into()));
         assert_eq!(judge(11, running(0, 0)), Ok(at(16)), "it began anew");
+        assert_eq!(judge(30, running(1_000_000, 0)), Ok(at(16)));
+        assert_eq!(judge(31, running(1_000_004, 4)), Ok(at(16)));
+        let burst = judge(32, running(1_000_009, 9)).unwrap_err();
+        assert_eq!(burst, "9 of the last 9 calls have failed");
     }
 
     #[test]

@@ -219,7 +219,7 @@ fn describe_update(
     }
     let progress = progress(node, view, &update.declared);
     let state = match &outcome {
-        Outcome::UnderWay if progress.nodes == 0 => "stopped",
+        Outcome::UnderWay if progress.waits_for_nodes() => "stopped",
         Outcome::UnderWay if declared.is_paused => "paused",
         Outcome::UnderWay => "updating",
         Outcome::Done => "done",

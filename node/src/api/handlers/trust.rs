@@ -13,6 +13,7 @@ use http_body_util::BodyExt as _;
 use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
 use wattle_contracts::record::{Record, RecordBody, RecordKey, Revoked};
 use wattle_contracts::trust::NodeCertificate;
+use wattle_mesh::core::rights::Rights;
 use wattle_mesh::net::{Mesh, Records, WallClock};
 
 use super::{Shared, apply_failure, failure};
@@ -126,8 +127,12 @@ pub(super) async fn record_of_app(
     let Some(record) = records.get(&RecordKey::App(name.clone())) else {
         return failure(StatusCode::NOT_FOUND, ApplyError::NoSuchApp(name));
     };
-    match Wired::of(record) {
-        Ok(record) => Json(RecordRequest { record }).into_response(),
+    let rights = records.iter().filter(|record| Rights::affects_rights(&record.key));
+    let reply = rights.map(Wired::of).collect::<Result<_, _>>().and_then(|rights| {
+        Ok(AppRecordReply { record: Wired::of(record)?, mesh: Some(mesh.mesh_id()), rights })
+    });
+    match reply {
+        Ok(reply) => Json(reply).into_response(),
         Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, error),
     }
 }

@@ -131,6 +131,13 @@ pub(crate) struct ComponentInfo {
     pub(crate) calls: BTreeMap<NodeId, CallStats>,
 }
 
+impl ComponentInfo {
+    /// The nodes on which it serves, in either version.
+    pub(crate) fn serving(&self) -> Vec<NodeId> {
+        [self.running.as_slice(), &self.former].concat()
+    }
+}
+
 /// A number of replicas that follows the load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RangeInfo {

@@ -1,17 +1,17 @@
 //! The apps that have two versions, as this node goes by them: each component runs in one of them here, and calls are
 //! taken from and sent to nodes that run the other one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName};
-use wattle_contracts::record::{App, Link, LinkKey, Update, Version};
+use wattle_contracts::record::{App, ComponentSpec, Link, LinkKey, Update, Version};
 use wattle_mesh::core::links::Links;
-use wattle_mesh::core::rollout::{InForce, Outcome, StartupProbe, before, on_trial};
+use wattle_mesh::core::rollout::{InForce, Outcome, StartupCheck, before, on_trial};
 use wattle_mesh::core::routes::Routes;
 use wattle_mesh::net::Declaration;
 
-use super::{DesiredState, artifacts_of};
+use super::{DesiredState, Settings, artifacts_of};
 
 /// An app that is updated, or was.
 #[derive(Debug)]
@@ -24,6 +24,12 @@ pub(crate) struct AppUpdate {
     former: BTreeSet<LocalName>,
     /// Those that have to prove themselves.
     on_trial: BTreeSet<LocalName>,
+    /// Those whose new version has yet to pass its probe here.
+    pending: BTreeSet<LocalName>,
+    /// The previous version of those that it serves for meanwhile.
+    fallbacks: BTreeMap<LocalName, ComponentSpec>,
+    pinned: BTreeSet<LocalName>,
+    checks: BTreeMap<LocalName, StartupCheck>,
 }
 
 /// One of both versions of all apps that have two: what other nodes may go by.
@@ -36,10 +42,27 @@ pub(super) struct OtherVersion {
 impl AppUpdate {
     /// Takes apart what is in force; the second is the app that this node goes by.
     pub(super) fn new(declared: &App, in_force: InForce) -> (Self, App) {
-        let InForce { app, outcome, former } = in_force;
+        let InForce { app, outcome, former, pending, fallbacks, pinned, checks } = in_force;
+        let previous = declared.update.iter().flat_map(|update| &update.previous.components);
+        let fallbacks = previous.filter(|(name, _)| fallbacks.contains(*name));
+        let fallbacks = fallbacks.map(|(name, spec)| (name.clone(), spec.clone())).collect();
         let on_trial = declared.update.iter().flat_map(|update| on_trial(declared, update));
         let on_trial = on_trial.map(|(name, _)| name.clone()).collect();
-        (Self { declared: declared.clone(), outcome, former, on_trial }, app)
+        let declared = declared.clone();
+        (Self { declared, outcome, former, on_trial, pending, fallbacks, pinned, checks }, app)
+    }
+
+    /// Applies the configuration overrides to the fallbacks.
+    pub(super) fn configure(&mut self, settings: &mut Settings) {
+        let components = std::mem::take(&mut self.fallbacks);
+        let mut app = App { components, ..App::new(self.declared.name.clone()) };
+        settings.lay_over(&mut app);
+        self.fallbacks = app.components;
+    }
+
+    /// Whether this node may exchange calls with nodes that run the other version.
+    pub(super) fn is_mixed(&self) -> bool {
+        self.outcome.is_mixed() || !self.fallbacks.is_empty()
     }
 
     /// Both versions, and what the new one has to prove.
@@ -52,9 +75,9 @@ impl AppUpdate {
         !self.former.contains(component)
     }
 
-    /// What a component has to do before it serves here, if it is a new version that has to prove itself.
-    pub(crate) fn startup_probe(&self, component: &LocalName) -> Option<StartupProbe> {
-        StartupProbe::of(&self.declared, &self.outcome, &self.former, component)
+    /// The components that run here whatever the load and the placement are.
+    pub(crate) fn pinned(&self) -> impl Iterator<Item = ComponentId> {
+        self.pinned.iter().map(|name| ComponentId::new(self.declared.name.clone(), name.clone()))
     }
 }
 
@@ -65,7 +88,7 @@ pub(super) fn other_versions<'a>(
     overrides: &[(&LinkKey, &Link, Version)],
 ) -> Vec<OtherVersion> {
     let (mut former, mut new) = (Vec::new(), Vec::new());
-    for (one, version) in updates.filter(|(one, _)| one.outcome.is_mixed()) {
+    for (one, version) in updates.filter(|(one, _)| one.is_mixed()) {
         let Some(update) = one.update() else { continue };
         former.push((before(&one.declared, update), version));
         new.push((one.declared.alone(), version));
@@ -88,6 +111,28 @@ impl DesiredState {
     /// The apps that have two versions.
     pub(crate) fn updates(&self) -> impl Iterator<Item = &AppUpdate> {
         self.updates.values().map(Arc::as_ref)
+    }
+
+    /// The check that a start of `id` must pass before it serves.
+    pub(crate) fn startup_check(&self, id: &ComponentId) -> Option<&StartupCheck> {
+        self.update(&id.app)?.checks.get(&id.name)
+    }
+
+    /// Whether the new version of `id` has yet to pass its probe here.
+    pub(crate) fn is_pending(&self, id: &ComponentId) -> bool {
+        self.update(&id.app).is_some_and(|update| update.pending.contains(&id.name))
+    }
+
+    /// The previous version of `id`, if that serves until the new one has passed its probe.
+    pub(crate) fn fallback(&self, id: &ComponentId) -> Option<&ComponentSpec> {
+        self.update(&id.app)?.fallbacks.get(&id.name)
+    }
+
+    /// The declaration of the version of `id` that serves while the new one is pending.
+    pub(crate) fn fallback_declaration(&self, id: &ComponentId) -> Option<Declaration> {
+        self.fallback(id)?;
+        let since = self.update(&id.app)?.update()?.since;
+        Some(Declaration { app: since, ..self.declaration(id)? })
     }
 
     /// The declaration by which nodes say that they run `id` in the version that is to run everywhere.

@@ -26,10 +26,46 @@ impl Known {
     }
 }
 
+tokio::task_local! {
+    /// The desired state that a probe sees: it has the new version's links before they count for other calls.
+    static PROBED: Arc<DesiredState>;
+}
+
 impl Node {
     /// The declared apps as they are now.
     pub(crate) fn desired(&self) -> Arc<DesiredState> {
+        PROBED.try_with(Arc::clone).unwrap_or_else(|_| self.published())
+    }
+
+    fn published(&self) -> Arc<DesiredState> {
         Arc::clone(&self.desired.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Calls `read` with the desired state, which is not replaced meanwhile.
+    pub(crate) fn with_desired<T>(&self, read: impl FnOnce(&DesiredState) -> T) -> T {
+        let _known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        read(&self.published())
+    }
+
+    /// Runs the `probe` of a new version of `app` against the desired state that counts once it has passed.
+    pub(crate) async fn as_probed<F: Future>(
+        &self,
+        mesh: &Mesh,
+        app: &AppName,
+        probe: F,
+    ) -> F::Output {
+        let in_force = |one: &App| {
+            self.updates.with(|rollouts| {
+                if one.name == *app {
+                    rollouts.in_force_for_probe(one)
+                } else {
+                    rollouts.in_force(one)
+                }
+            })
+        };
+        let changed = BTreeSet::from([app.clone()]);
+        let probed = self.published().with_changed(changed, mesh.records().iter(), in_force);
+        PROBED.scope(Arc::new(probed), probe).await
     }
 
     /// Takes over what is declared now. Read under the lock of what is known, so that an older
@@ -40,9 +76,9 @@ impl Node {
         if Weak::ptr_eq(&known.records, &Arc::downgrade(&records)) {
             return;
         }
-        let (before, changed) = (self.desired(), known.changed_apps(&records));
+        let (before, changed) = (self.published(), known.changed_apps(&records));
         let is_of_apps_only = changed.is_some();
-        let in_force = |app: &App| self.updates.in_force(app);
+        let in_force = |app: &App| self.updates.in_force(app, &self.running);
         let desired = Arc::new(match changed {
             Some(apps) => before.with_changed(apps, records.iter(), in_force),
             None => {

@@ -185,9 +185,12 @@ pub(in crate::cli) async fn declare(
     if if_version.is_some() && versions::of(client, &manifest.app).await?.version.is_none() {
         bail!("{NOT_COUNTED}, so nothing was changed");
     }
-    let former = client.own_versions(&manifest.app).await?;
-    // No operator signs a way back to what another one has declared, as far as the node says.
-    let at_once = at_once || former.as_ref().is_some_and(Vec::is_empty);
+    let former = client.rollback_targets(&manifest.app).await?;
+    let is_unproven = former.is_none() && !at_once;
+    if is_unproven && pause {
+        bail!("this change can't be paused, so nothing was changed: {UNPROVEN}");
+    }
+    let at_once = at_once || is_unproven;
     let (manifest, former) = (Box::new(manifest), former.unwrap_or_default());
     let asked = Asked::App { manifest, files: files.clone(), former };
     let request = ApplyRequest {
@@ -200,8 +203,17 @@ pub(in crate::cli) async fn declare(
         pause,
         if_version,
     };
-    Ok(client.declare(Method::POST, "/v1/apps", &request, &asked).await?)
+    let mut reply: ApplyReply = client.declare(Method::POST, "/v1/apps", &request, &asked).await?;
+    if is_unproven {
+        let note = "all nodes take this change at once, without probe or rollback";
+        reply.notes.push(format!("{note}: {UNPROVEN}"));
+    }
+    Ok(reply)
 }
+
+/// The reason why an operator signs no rollback to the current version.
+const UNPROVEN: &str = "another key signed the current version, and the node can't prove that it is an operator's (that needs \
+     Wattle 0.3 on the node, and a mesh with an admin)";
 
 /// The text of a manifest, without what only the command line reads.
 pub(crate) fn as_declared(mut manifest: Manifest) -> String {

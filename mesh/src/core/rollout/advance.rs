@@ -1,0 +1,260 @@
+//! One step of one update on one node: taking turns, judging the new version, and recording the verdict.
+
+use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
+use wattle_contracts::record::{ComponentSpec, UpdateFailure, UpdateVerdict};
+use wattle_contracts::trust::UnixMillis;
+
+use super::trial::{FinalProbe, Placed, Trial, wave};
+use super::{CHECK_INTERVAL, Declared, Health, Outcome, Output, Rollouts, Surroundings, on_trial};
+use crate::time::Time;
+
+impl Rollouts {
+    /// Takes the next step of one update, and returns whether this node's verdict has changed.
+    pub(super) fn advance<P, H>(
+        &mut self,
+        (now, wall): (Time, UnixMillis),
+        declared: Declared<'_>,
+        trial: &mut Trial,
+        mesh: &Surroundings<P, H>,
+        out: &mut Vec<Output>,
+    ) -> bool
+    where
+        P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
+        H: Fn(&ComponentId) -> Health,
+    {
+        let Declared { app, update } = declared;
+        let mut verdict = self.own(declared);
+        let in_force = |trial: &Trial| {
+            (trial.granted.len(), trial.held.len(), trial.final_probe.clone(), trial.is_bystander)
+        };
+        let before = in_force(trial);
+        let mut has_news = false;
+        if self.outcome(&app.name, update) == Outcome::UnderWay {
+            trial.is_watched = true;
+            if mesh.has_joined {
+                self.take_part((now, wall), declared, trial, mesh, &mut verdict);
+                has_news = self.record(&app.name, &verdict, wall);
+            } else {
+                self.wake(now.plus(CHECK_INTERVAL));
+            }
+        }
+        let outcome = self.outcome(&app.name, update);
+        if outcome == Outcome::Done {
+            self.catch_up(now, declared, trial, mesh, &mut verdict);
+        }
+        trial.held.retain(|name| !verdict.healthy.contains(name));
+        verdict.held.clone_from(&trial.held);
+        if in_force(trial) != before {
+            out.push(Output::Changed(app.name.clone()));
+        }
+        end(&app.name, trial, outcome, &mut verdict, out);
+        self.record(&app.name, &verdict, wall) || has_news
+    }
+
+    /// Starts the components whose turn it is, judges them, and decides whether the update is over.
+    fn take_part<P, H>(
+        &mut self,
+        (now, wall): (Time, UnixMillis),
+        declared: Declared<'_>,
+        trial: &mut Trial,
+        mesh: &Surroundings<P, H>,
+        verdict: &mut UpdateVerdict,
+    ) where
+        P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
+        H: Fn(&ComponentId) -> Health,
+    {
+        let (Declared { app, update }, me) = (declared, self.me);
+        let placed: Vec<Placed<'_>> = Placed::all(app, update, &mesh.placed).collect();
+        for one in &placed {
+            let name = one.name;
+            if self.has_turn(declared, one) {
+                trial.granted.insert(name.clone());
+            }
+            if !trial.granted.contains(name) && !verdict.healthy.contains(name) {
+                continue;
+            }
+            let health = health(declared, name, trial, mesh, verdict);
+            let is_running = matches!(health, Health::Running { .. });
+            if is_running {
+                self.wake(now.plus(CHECK_INTERVAL));
+            }
+            match trial.judge(now, name, &health, &update.policy) {
+                Ok(at) if at <= now => _ = verdict.healthy.insert(name.clone()),
+                Ok(at) => self.wake(at),
+                Err(why) => {
+                    let why = format!("{name} on {}: {why}", me.short());
+                    verdict.failure = Some(UpdateFailure::new(wall, me, &why));
+                }
+            }
+        }
+        let has_part = placed.iter().any(|one| one.nodes.contains(&me));
+        trial.is_bystander = !has_part && trial.granted.is_empty() && verdict.healthy.is_empty();
+        // Only an operator ends a pause, also if every replica that is left has the new version.
+        if !has_part || verdict.failure.is_some() || update.is_paused {
+            return;
+        }
+        let is_proven = |node: NodeId, name: &LocalName| {
+            self.is_proven(node, &app.name, &update.id, name)
+                || (node == me && verdict.healthy.contains(name))
+        };
+        let mut open = placed.iter().find_map(|one| {
+            let lacking = one.nodes.iter().find(|node| !is_proven(**node, one.name));
+            lacking.map(|node| (one.name, *node))
+        });
+        if open.is_none() {
+            // Unreachable is not done. The site gets its time when it is back.
+            if placed.iter().any(|one| one.nodes.is_empty()) {
+                return trial.suspend_deadline();
+            }
+            open = final_prober(declared, &placed);
+            if let Some((name, _)) = open.filter(|(_, node)| *node == me) {
+                match trial.final_probe {
+                    FinalProbe::Passed => open = None,
+                    _ => trial.final_probe = FinalProbe::Due(name.clone()),
+                }
+            }
+        }
+        let expires = trial.expires(now, wall, update);
+        match open {
+            None => verdict.is_done = true,
+            Some((name, node)) if expires <= now => {
+                let (node, time) = (node.short(), update.policy.time());
+                let why = format!("{name} was not healthy on {node} within {time:?}");
+                verdict.failure = Some(UpdateFailure::new(wall, me, &why));
+            }
+            Some(_) => self.wake(expires),
+        }
+    }
+
+    /// Whether this node may take the new version of a component now.
+    fn has_turn(&self, Declared { app, update }: Declared<'_>, placed: &Placed<'_>) -> bool {
+        let Placed { name, nodes, skips_waves } = placed;
+        let place = nodes.iter().position(|node| *node == self.me);
+        if *skips_waves {
+            return place.is_some();
+        }
+        if update.is_paused {
+            if let Some(canaries) = update.canaries.get(*name) {
+                return canaries.contains(&self.me);
+            }
+            // The record names none if no node was reachable, or if version 0.2 wrote it.
+            if self.proven_on(&app.name, update, name).next().is_some() {
+                return false;
+            }
+        }
+        let is_proven = |node: &NodeId| self.is_proven(*node, &app.name, &update.id, name);
+        place.is_some_and(|place| place < wave(nodes, is_proven, update))
+    }
+
+    /// Follows the probes of a node that takes a finished update. A failure here is this node's alone.
+    fn catch_up<P, H>(
+        &mut self,
+        now: Time,
+        declared: Declared<'_>,
+        trial: &mut Trial,
+        mesh: &Surroundings<P, H>,
+        verdict: &mut UpdateVerdict,
+    ) where
+        P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
+        H: Fn(&ComponentId) -> Health,
+    {
+        let Declared { app, update } = declared;
+        for (name, spec) in on_trial(app, update) {
+            if verdict.healthy.contains(name) {
+                continue;
+            }
+            health(declared, name, trial, mesh, verdict);
+            if trial.passed.contains(name) {
+                verdict.healthy.insert(name.clone());
+            } else if trial.held.contains(name) {
+                let id = ComponentId::new(app.name.clone(), name.clone());
+                if (mesh.placed)(&id, spec).contains(&self.me) {
+                    self.wake(now.plus(CHECK_INTERVAL));
+                } else {
+                    trial.held.remove(name);
+                }
+            }
+        }
+    }
+
+    /// Adopts `verdict` as this node's, and returns whether it differs from the last one.
+    fn record(&mut self, app: &AppName, verdict: &UpdateVerdict, wall: UnixMillis) -> bool {
+        let own = &mut self.verdicts.entry(self.me).or_default().apps;
+        let known = own.get(app);
+        let empty = UpdateVerdict::new(verdict.update.clone());
+        let last = known.filter(|known| known.update == verdict.update).unwrap_or(&empty);
+        if *last == (UpdateVerdict { at: last.at, ..verdict.clone() }) {
+            return false;
+        }
+        // The time orders this node's verdicts, so it advances even if the clock is set back.
+        let at = known.map_or(wall, |known| wall.max(UnixMillis(known.at.0.saturating_add(1))));
+        own.insert(app.clone(), UpdateVerdict { at, ..verdict.clone() });
+        true
+    }
+}
+
+/// The health of a component's new version here. Notes in `verdict` whether that version is rejected.
+fn health<P, H: Fn(&ComponentId) -> Health>(
+    Declared { app, .. }: Declared<'_>,
+    name: &LocalName,
+    trial: &Trial,
+    mesh: &Surroundings<P, H>,
+    verdict: &mut UpdateVerdict,
+) -> Health {
+    let health = (mesh.health)(&ComponentId::new(app.name.clone(), name.clone()));
+    if trial.passed.contains(name) || verdict.healthy.contains(name) {
+        if !verdict.rejected.is_empty()
+            && let Some(version) = app.component_version(name)
+        {
+            verdict.rejected.remove(&version);
+        }
+        return health;
+    }
+    if let Health::Failing(_) = health {
+        verdict.rejected.extend(app.component_version(name));
+        return health;
+    }
+    Health::Starting
+}
+
+/// The component and the node that make the [`FinalProbe`], if the update needs one.
+fn final_prober<'a>(
+    Declared { app, update }: Declared<'_>,
+    placed: &[Placed<'a>],
+) -> Option<(&'a LocalName, NodeId)> {
+    let route = update.policy.probed(&app.http).filter(|_| placed.len() > 1)?;
+    let probed = placed.iter().find(|one| *one.name == route.component)?;
+    Some((probed.name, *probed.nodes.first()?))
+}
+
+/// Reports the end of an update. Every node that had a part repeats it in its verdict, so that it is not lost with one node.
+fn end(
+    app: &AppName,
+    trial: &mut Trial,
+    outcome: Outcome,
+    verdict: &mut UpdateVerdict,
+    out: &mut Vec<Output>,
+) {
+    let had_part = !trial.granted.is_empty() || !verdict.healthy.is_empty();
+    match &outcome {
+        Outcome::UnderWay => return,
+        Outcome::Done => verdict.is_done |= had_part,
+        Outcome::WentBack(failure) | Outcome::Stopped(failure) if had_part => {
+            verdict.failure.get_or_insert_with(|| failure.clone());
+        }
+        Outcome::WentBack(_) | Outcome::Stopped(_) => {}
+    }
+    if trial.ended.as_ref() == Some(&outcome) {
+        return;
+    }
+    if let Outcome::WentBack(_) = outcome {
+        // If the failure turns out to be late, the new version is probed again.
+        trial.passed.clear();
+    }
+    out.push(Output::Changed(app.clone()));
+    // An end from before this node started was logged then.
+    if trial.is_watched || trial.ended.is_some() {
+        out.push(Output::Ended { app: app.clone(), outcome: outcome.clone() });
+    }
+    trial.ended = Some(outcome);
+}
