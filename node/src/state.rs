@@ -3,6 +3,7 @@
 mod artifacts;
 mod checking;
 mod copy;
+mod damage;
 mod database;
 mod keyvalue;
 mod messages;
@@ -12,7 +13,10 @@ mod reserve;
 
 pub(crate) use artifacts::{ArtifactStore, StoreArtifactError};
 pub(crate) use copy::copy_database;
-pub(crate) use database::Database;
+pub(crate) use damage::{
+    ARTIFACTS, DATABASE, Damage, IsCancelled, KnownDamage, damage_seen, note_damage,
+};
+pub(crate) use database::{DamagedPage, Database, catch_damage};
 #[cfg(test)]
 pub(crate) use keyvalue::Access;
 pub(crate) use keyvalue::{

@@ -1,5 +1,6 @@
 //! The stores of the mesh: which node has what, how one moves, and how one is copied.
 
+mod check;
 mod copy;
 mod home_lookup;
 mod list;
@@ -10,6 +11,7 @@ mod questions;
 mod requests;
 mod transfer_protocol;
 
+pub(crate) use check::{CheckStatus, Findings, check_folder, check_stores};
 pub(crate) use copy::{CopyPlan, CopyStatus, CopyStore, OpenStatus, OpenStore, PlanCopy};
 pub(crate) use list::{StoreInfo, StoreState};
 pub(crate) use move_recovery::look_after_stores;

@@ -120,6 +120,9 @@ pub(crate) struct NodeInfo {
     /// Whether another node runs with the same key.
     #[serde(default)]
     pub(crate) duplicate_key: bool,
+    /// The stores in which it has found damage.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) damaged: Vec<ComponentId>,
     /// How it says that it sees the others: `direct`, `relayed`, `one-way`, `heard-of`, `suspect`,
     /// `unreachable` or `left`.
     pub(crate) sees: BTreeMap<NodeId, String>,

@@ -32,6 +32,15 @@ impl StoreHomes {
         self.locked().get(store).copied()
     }
 
+    /// The stores whose last home was `node`.
+    pub(crate) fn stores_on(&self, node: NodeId) -> Vec<ComponentId> {
+        self.locked()
+            .iter()
+            .filter(|(_, home)| **home == node)
+            .map(|(store, _)| store.clone())
+            .collect()
+    }
+
     /// Remembers what is declared now.
     pub(crate) fn note(&self, desired: &DesiredState) {
         let declared: BTreeMap<ComponentId, NodeId> = desired

@@ -37,7 +37,7 @@ use crate::providers::http_client::HttpClient;
 use crate::providers::processes::{Processes, as_own_users};
 use crate::providers::sql::Transactions;
 use crate::state::{
-    ArtifactStore, Database, KeyValueTables, MessageTables, ProviderFiles, RecordTable,
+    ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles, RecordTable,
 };
 use crate::telemetry::{Logs, Telemetry, Tracer};
 
@@ -60,6 +60,7 @@ pub(crate) struct Node {
     /// The publishers that this node trusts by itself.
     trusted: Vec<PublisherKey>,
     keyvalue: KeyValueTables,
+    known_damage: KnownDamage,
     http_client: HttpClient,
     backends: Backends,
     backend_health: BackendHealth,
@@ -169,6 +170,7 @@ impl Node {
             artifacts: ArtifactStore::open(data_dir.artifacts())?,
             trusted,
             keyvalue: KeyValueTables::new(database.clone()),
+            known_damage: KnownDamage::default(),
             http_client: HttpClient::new()?,
             backends: Backends::default(),
             backend_health: BackendHealth::default(),
@@ -272,6 +274,11 @@ impl Node {
 
     pub(crate) fn keyvalue(&self) -> &KeyValueTables {
         &self.keyvalue
+    }
+
+    /// The damage that integrity checks have found here.
+    pub(crate) fn known_damage(&self) -> &KnownDamage {
+        &self.known_damage
     }
 
     pub(crate) fn http_client(&self) -> &HttpClient {

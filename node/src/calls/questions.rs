@@ -73,6 +73,8 @@ impl Node {
             "calls" => Ok(self.answer_calls(question)),
             "peer-calls" => Ok(self.answer_peer_calls()),
             "stores" => Ok(self.answer_stores(question)),
+            "check-stores" => Ok(self.answer_check(question)),
+            "repair-store" => Ok(self.answer_repair(question)),
             "move-store" => self.answer_move(question).await,
             "delete-store" => self.answer_delete(question),
             "open-store" => self.answer_open(question),

@@ -25,7 +25,7 @@ impl Nodes {
         let (reach, certificates) = (reach(&reply), certificates(&reply));
         let clock = reply.clock_off.as_ref().map(|off| format!("\n{off}: set it right\n"));
         let (versions, clock) = (versions(&reply), clock.unwrap_or_default());
-        let (duplicates, refusals) = (duplicates(&reply), refusals(&reply));
+        let (duplicates, refusals) = (duplicates(&reply), refusals(&reply) + &damage(&reply));
         print(&format!(
             "{}\n{table}{reach}{refusals}{duplicates}{certificates}{versions}{clock}",
             reply.mesh
@@ -67,6 +67,20 @@ fn refusals(reply: &NodesReply) -> String {
     let names = reply.names();
     let text = members.map(|RefusalInfo { node, reason, .. }| {
         format!("\n{} refuses this node: {reason}\n", names.short(*node))
+    });
+    text.collect()
+}
+
+/// The nodes that have found damage on their disks.
+fn damage(reply: &NodesReply) -> String {
+    let names = reply.names();
+    let text = reply.nodes.iter().filter(|node| !node.damaged.is_empty()).map(|node| {
+        let stores: Vec<String> = node.damaged.iter().map(ToString::to_string).collect();
+        format!(
+            "\n{} has damaged data: {}; see: wattle store check\n",
+            names.short(node.id),
+            stores.join(", ")
+        )
     });
     text.collect()
 }

@@ -1,5 +1,6 @@
 //! `wattle store`.
 
+mod check;
 mod copy;
 mod ls;
 mod mv;
@@ -27,6 +28,15 @@ pub(super) enum StoreVerb {
     Copy(copy::Copy),
     /// Delete the data of a store that no app declares any more.
     Rm(rm::Rm),
+    /// Read all stored data on all nodes, and compare it with its checksums.
+    ///
+    /// Exits with status 1 if something is damaged or could not be checked. Apps keep running. If no node runs on the data
+    /// folder, only that folder is checked.
+    Check(check::Check),
+    /// Remove the damaged data of a store, and keep the rest.
+    ///
+    /// Damaged keys and objects are deleted. A damaged SQL database is set aside, and starts empty.
+    Repair(check::Repair),
 }
 
 impl StoreVerb {
@@ -36,6 +46,8 @@ impl StoreVerb {
             Self::Mv(verb) => verb.run().await,
             Self::Copy(verb) => verb.run().await,
             Self::Rm(verb) => verb.run().await,
+            Self::Check(verb) => verb.run().await,
+            Self::Repair(verb) => verb.run().await,
         }
     }
 }

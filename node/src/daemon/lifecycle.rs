@@ -37,7 +37,7 @@ use crate::exporters::{Exporter, MetricsPage, OtlpSettings};
 use crate::gateway::{Gateway, GatewayOptions};
 use crate::scheduler;
 use crate::state::RecordTable;
-use crate::stores::look_after_stores;
+use crate::stores::{check_stores, look_after_stores};
 use crate::telemetry::Telemetry;
 use crate::timers;
 use crate::updates;
@@ -193,6 +193,7 @@ pub(crate) async fn run(work: Handle, options: UpOptions, ready: impl FnOnce()) 
     tasks.spawn(updates::run(Arc::clone(&node), mesh.clone(), stop.clone()));
     tasks.spawn(prefetch(Arc::clone(&node), mesh.clone(), stop.clone()));
     tasks.spawn(look_after_stores(Arc::clone(&node), stop.clone()));
+    tasks.spawn(check_stores(Arc::clone(&node), stop.clone()));
     tasks.spawn(messenger::run(messenger.clone(), stop.clone()));
     tasks.spawn(brokers::run(Arc::clone(&node), mesh.clone(), messenger.clone(), stop.clone()));
     let timers = tasks.spawn(timers::run(Arc::clone(&node), mesh.clone(), stop.clone()));

@@ -4,16 +4,21 @@
 //! The file `formats` has a line for each, `NAME NUMBER`. Without the file, as in a folder of version 0.1, all are the
 //! first.
 
+use std::fs::{self, File};
 use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 
-use super::{read_lines, replace_file};
+use super::{PROVIDERS, SQL_CHECKSUMS, read_lines, replace_file};
 
 const FILE: &str = "formats";
 
+/// The first line. Version 0.2 keeps it, but after its own lines, which shows that it has used the folder.
+const CHECKSUMS: &str = "checksums";
+
 /// What this version writes, and the newest that it reads.
-const OWN: [(&str, u32); 12] = [
+const OWN: [(&str, u32); 13] = [
+    (CHECKSUMS, 1),
     ("artifacts", 1),
     ("audit", 1),
     ("handoffs", 1),
@@ -50,6 +55,10 @@ pub(super) fn check(root: &Path) -> Result<()> {
             None => others.extend([line, "\n"]),
         }
     }
+    if !text.starts_with(CHECKSUMS) {
+        drop_sql_checksums(&root.join(PROVIDERS), 3)
+            .context("can't delete outdated checksums of SQL databases")?;
+    }
     let own: String = OWN.iter().map(|(name, number)| format!("{name} {number}\n")).collect();
     let now = own + &others;
     match now == text {
@@ -58,11 +67,40 @@ pub(super) fn check(root: &Path) -> Result<()> {
     }
 }
 
+/// Deletes the checksum files `depth` folders below `folder`. Version 0.2 writes to databases without updating them.
+fn drop_sql_checksums(folder: &Path, depth: usize) -> std::io::Result<()> {
+    let file = folder.join(SQL_CHECKSUMS);
+    if depth == 0 && file.is_file() {
+        fs::remove_file(file)?;
+        File::open(folder)?.sync_all()?;
+    } else if depth > 0 && folder.is_dir() {
+        fs::read_dir(folder)?
+            .try_for_each(|entry| drop_sql_checksums(&entry?.path(), depth - 1))?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
+
+    #[test]
+    fn checksums_of_sql_databases_are_dropped_only_after_version_0_2_has_run() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, database) =
+            (folder.path().join(FILE), folder.path().join("providers/shop/orders/default"));
+        check(folder.path()).unwrap();
+        fs::create_dir_all(&database).unwrap();
+        fs::write(database.join(SQL_CHECKSUMS), [1; 8]).unwrap();
+        check(folder.path()).unwrap();
+        assert!(database.join(SQL_CHECKSUMS).exists());
+        let text = fs::read_to_string(&path).unwrap();
+        let (first, rest) = text.split_once('\n').unwrap();
+        fs::write(&path, format!("{rest}{first}\n")).unwrap();
+        check(folder.path()).unwrap();
+        assert!(!database.join(SQL_CHECKSUMS).exists());
+        assert_eq!(fs::read_to_string(&path).unwrap(), text);
+    }
 
     #[test]
     fn formats_are_written_down_and_newer_ones_refused_by_name() {

@@ -56,6 +56,7 @@ pub(crate) fn families(node: &Node) -> Vec<Family> {
         node: node.id(),
         uptime: node.uptime().as_secs(),
         memory: resident_memory(),
+        damaged: node.known_damage().stores().len() as u64,
         mesh: node.mesh().map(|mesh| mesh.metrics()),
         repeats: node.repeats().counts(),
         denied: node.grants().counts(),
@@ -96,6 +97,8 @@ struct Counted {
     uptime: u64,
     /// In bytes.
     memory: u64,
+    /// The number of damaged stores.
+    damaged: u64,
     /// None while the node is still starting, as are the messages.
     mesh: Option<MetricsSnapshot>,
     repeats: [(&'static str, &'static str, u64); 2],
@@ -125,6 +128,8 @@ impl Counted {
             gauge("node_info", "Always 1, with the id and the version of the node").with(info, 1),
             gauge("uptime_seconds", "Seconds since the node started").with(vec![], self.uptime),
             gauge("memory_bytes", "The node's resident memory").with(vec![], self.memory),
+            gauge("stores_damaged", "Stores in which the latest check found damage")
+                .with(vec![], self.damaged),
         ];
         if let Some(mesh) = &self.mesh {
             all.extend(
@@ -308,6 +313,7 @@ pub(super) mod tests {
             node: NodeId::from_bytes([7; 32]),
             uptime: 60,
             memory: 1 << 20,
+            damaged: 0,
             mesh: Some(MetricsSnapshot::default()),
             repeats: [("calls_retried", "Again", 0), ("calls_hedged", "Twice", 0)],
             denied: vec![("out", "host", 3), ("out", "function", 0), ("in", "host", 0)],

@@ -5,6 +5,7 @@
 mod amqp;
 #[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
 mod broker_settings;
+mod embedded;
 #[cfg(feature = "files")]
 mod files;
 #[cfg(feature = "mqtt")]
@@ -37,6 +38,7 @@ use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::{Backend, Version};
 use wattle_mesh::net::Records;
 
+pub(crate) use self::embedded::{check_files, count_entries, repair_files};
 use super::blobstore::Containers;
 use super::inference::Models;
 use super::keyvalue::KeyPage;

@@ -58,7 +58,7 @@ pub(super) fn runs(node: &Node, desired: &DesiredState) -> Runs {
         Status::Starting | Status::Running => None,
     });
     let away = node.brokers().away().into_iter().chain(node.backend_health().away());
-    let away = away.map(|(id, why)| {
+    let away = away.chain(node.known_damage().stores()).map(|(id, why)| {
         let declaration = declared(&id);
         (id, Failure { declaration, why: why.chars().take(MAX_WHY).collect() })
     });

@@ -5,11 +5,12 @@ use std::io::{ErrorKind, Read as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use wattle_contracts::artifact::{self, ArtifactError, MAX_ARTIFACT};
 use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_runtime::open_plain;
 
+use super::{ARTIFACTS, Damage};
 use crate::data_dir;
 
 /// How the name of the note ends that an artifact was set aside. Its time is that of the file.
@@ -55,7 +56,7 @@ impl ArtifactStore {
         trusted: &[PublisherKey],
     ) -> Result<Vec<PublisherKey>, StoreArtifactError> {
         let publishers = check(wanted, bytes, trusted)?;
-        if !self.holds(wanted) {
+        if !self.read(wanted).is_ok_and(|held| held == bytes) {
             data_dir::replace_file(&self.path(wanted), bytes).map_err(StoreArtifactError::Disk)?;
         }
         Ok(publishers)
@@ -69,12 +70,7 @@ impl ArtifactStore {
         trusted: &[PublisherKey],
     ) -> Result<Option<Verified>, StoreArtifactError> {
         let path = self.path(wanted);
-        let read = open_plain(&path, MAX_ARTIFACT as u64).and_then(|(size, mut file)| {
-            let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
-            file.read_to_end(&mut bytes)?;
-            Ok(bytes)
-        });
-        let bytes = match read {
+        let bytes = match self.read(wanted) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => {
@@ -93,6 +89,46 @@ impl ArtifactStore {
             }
             Err(error) => Err(error),
         }
+    }
+
+    fn read(&self, digest: Digest) -> std::io::Result<Vec<u8>> {
+        let (size, mut file) = open_plain(&self.path(digest), MAX_ARTIFACT as u64)?;
+        let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
+        file.read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// The artifacts whose files differ from their digest, or can't be read.
+    fn damaged(&self, is_cancelled: &dyn Fn() -> bool) -> Result<Vec<Digest>> {
+        let mut damaged = Vec::new();
+        for digest in self.list() {
+            ensure!(!is_cancelled(), "the check was cancelled");
+            match self.read(digest) {
+                Ok(bytes) if Digest::of(&bytes) == digest => {}
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                _ => damaged.push(digest),
+            }
+        }
+        Ok(damaged)
+    }
+
+    /// Verifies every artifact.
+    pub(crate) fn check(&self, is_cancelled: &dyn Fn() -> bool) -> Result<Vec<Damage>> {
+        let damage = |digest| Damage {
+            remedy: format!(
+                "deploy its app again, or have it fetched from another node: wattle store repair {ARTIFACTS}"
+            ),
+            ..Damage::repairable(ARTIFACTS, format!("the file of {digest} differs from its digest"))
+        };
+        Ok(self.damaged(is_cancelled)?.into_iter().map(damage).collect())
+    }
+
+    /// Deletes the damaged artifacts, so that they are fetched again.
+    pub(crate) fn remove_damaged(&self, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+        for digest in self.damaged(is_cancelled)? {
+            fs::remove_file(self.path(digest)).or_else(missing_is_gone)?;
+        }
+        Ok(())
     }
 
     /// The file, to send it to a neighbour (who verifies it).

@@ -1,9 +1,14 @@
 //! The one embedded database of a node (redb), and a writer that commits for many at once.
 
 mod batch;
+mod check;
 mod file;
+mod losses;
+mod pages;
+mod rebuild;
+mod verified;
+mod walk;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -16,12 +21,17 @@ use tokio::sync::oneshot;
 
 use self::batch::{Haste, Queued};
 use self::file::DatabaseFile;
+pub(crate) use self::file::SharedLosses;
+pub(crate) use self::verified::{DamagedPage, catch_damage};
 use super::reserve::Reserve;
 
 /// How many writes may wait for the disk before a writer has to.
 const QUEUE: usize = 4096;
 /// After so long without a write, the allocator state is saved for a quick repair.
 const IDLE_TIME: Duration = Duration::from_secs(1);
+
+const WRITE_ABORTED: &str =
+    "the write was aborted, probably by damage on the disk; see: wattle store check";
 
 /// A change to the database. It is told whether it is on disk through a channel of its own.
 type Job = Box<dyn FnOnce(Result<&WriteTransaction, &str>) -> Completion + Send>;
@@ -54,14 +64,12 @@ impl Database {
 
     /// The same, on a disk that has the room that `reserve` says.
     pub(super) fn open_on(path: &Path, reserve: Reserve) -> Result<Self> {
-        let opened = catch_unwind(|| DatabaseFile::open(path))
-            .map_err(|_| anyhow::anyhow!("the database panicked"))
-            .and_then(|opened| opened);
-        let file = opened.with_context(|| {
+        let file = DatabaseFile::open(path).with_context(|| {
             format!(
                 "can't open the database {}; if it was copied while its node ran, copy again with \
-                 `wattle backup`, which may be done then; if the disk is damaged, move the file away and \
-                 start again: records come back from other nodes, key-value data does not",
+                 `wattle backup`, which may be done then; if the disk is damaged, restore a backup (`wattle \
+                 restore`), or move the file away and start again: records come back from other nodes, \
+                 key-value data does not",
                 path.display()
             )
         })?;
@@ -78,7 +86,12 @@ impl Database {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Reads at a consistent point.
+    /// The stores that have lost data.
+    pub(crate) fn losses(&self) -> &SharedLosses {
+        self.inner.file.losses()
+    }
+
+    /// Reads at a consistent point. Use the transaction inside [`Database::read_again`] or [`catch_damage`].
     pub(crate) fn read(&self) -> Result<redb::ReadTransaction> {
         self.inner.file.ensure_open()?.begin_read().context("can't read the database")
     }
@@ -86,8 +99,8 @@ impl Database {
     /// What `read` gives, which reads by [`Database::read`]: once more where the database was closed meanwhile, as it is after
     /// a write that has failed.
     pub(crate) fn read_again<T>(read: impl Fn() -> Result<T>) -> Result<T> {
-        match read() {
-            Err(error) if file::is_closed(&error) => read(),
+        match catch_damage(&read) {
+            Err(error) if file::is_closed(&error) => catch_damage(&read),
             outcome => outcome,
         }
     }
@@ -120,7 +133,7 @@ impl Database {
     {
         let (done, told) = oneshot::channel();
         self.submit(haste, change, move |outcome| drop(done.send(outcome)))?;
-        told.await.context("the database's writer has stopped")?
+        told.await.context(WRITE_ABORTED)?
     }
 
     /// The same for what is stored for components, some `bytes`: refused where the disk has room
@@ -152,7 +165,7 @@ impl Database {
     {
         let (done, told) = sync_channel(1);
         self.submit(Haste::Now, change, move |outcome| drop(done.send(outcome)))?;
-        told.recv().context("the database's writer has stopped")?
+        told.recv().context(WRITE_ABORTED)?
     }
 
     fn submit<T, F, D>(&self, haste: Haste, change: F, done: D) -> Result<()>
@@ -212,15 +225,21 @@ fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Queued
             give_room_back(file, reserve);
         }
         let batch = batch::gather(first, queue, batch::MAX_DELAY);
-        // redb answers to some damage of its file with a panic. The writers of the batch are told
-        // that it failed, by their channels; the others are not to lose their writer.
-        let written = catch_unwind(AssertUnwindSafe(|| write_batch(file, batch)));
-        let written = written.unwrap_or_else(|_| {
-            file.close();
-            Err("the database panicked: its file may be damaged".into())
-        });
-        if let Err(error) = written {
-            tracing::error!(%error, "can't write to the database");
+        let writing = file.lock_writes();
+        // If a change unwinds, the writers of its batch learn from their closed channels that it failed.
+        match catch_damage(|| Ok(write_batch(file, batch))) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::error!(%error, "can't write to the database"),
+            Err(error) => {
+                tracing::error!(%error, "can't write to the database");
+                // The next write to that page would fail its whole batch again.
+                if !error.is::<DamagedPage>() {
+                    file.close();
+                } else if let Err(error) = file.rebuild(&writing, &|| false) {
+                    tracing::error!(error = format!("{error:#}"), "can't rebuild the database");
+                    file.close();
+                }
+            }
         }
     }
 }
@@ -228,8 +247,7 @@ fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Queued
 /// Makes the file as small as it can be. That takes a while, and is only done on a disk that needs the room.
 fn give_room_back(file: &DatabaseFile, reserve: &Reserve) {
     let begun = Instant::now();
-    let compacted = catch_unwind(AssertUnwindSafe(|| file.compact()));
-    match compacted.unwrap_or_else(|_| Err(anyhow::anyhow!("the database panicked"))) {
+    match catch_damage(|| file.compact()) {
         Ok((before, after)) => {
             reserve.room_given();
             let (before, after) = (before >> 20, after >> 20);
@@ -242,10 +260,8 @@ fn give_room_back(file: &DatabaseFile, reserve: &Reserve) {
 
 /// Runs a batch in one transaction, and tells each of its writers.
 fn write_batch(file: &DatabaseFile, batch: Vec<Job>) -> Result<(), String> {
-    let begun = file
-        .ensure_open()
-        .and_then(|database| database.begin_write().context("no transaction can be begun"))
-        .map_err(|error| format!("can't write to the database: {error:#}"));
+    let begun =
+        file.begin_write().map_err(|error| format!("can't write to the database: {error:#}"));
     let transaction = match begun {
         Ok(transaction) => transaction,
         Err(error) => {
@@ -300,6 +316,9 @@ impl Database {
         Hanging { go_on, holder }
     }
 }
+
+#[cfg(test)]
+mod damage_tests;
 
 #[cfg(test)]
 mod tests {

@@ -7,24 +7,28 @@ mod handoff;
 mod list;
 mod outside;
 mod receive;
+mod spacer;
 mod transfer;
 
 use std::sync::Arc;
 
 use anyhow::{Context as _, Error, Result, bail};
-use redb::{ReadOnlyTable, ReadableTable, TableDefinition, TableError, WriteTransaction};
+use redb::{ReadOnlyTable, ReadableTable, Table, TableDefinition, TableError, WriteTransaction};
 use tokio::sync::{Mutex, Semaphore};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
 
 use self::guard::{Guard, Held};
 use self::list::Marks;
-use super::Database;
+use super::database::SharedLosses;
+use super::{Database, catch_damage};
 
 pub(crate) use self::departure::Departure;
+pub(super) use self::guard::HANDOFFS;
 pub(crate) use self::guard::KeyOf;
 pub(crate) use self::handoff::{Access, Handoff, Sender, StoreAway};
 pub(crate) use self::outside::Outside;
+pub(super) use self::spacer::{SPACER_MARK, is_spacer, store_of};
 pub(crate) use self::transfer::{Row, StoreSize};
 
 /// (provider, bucket, key) to value. Ordered, so that listing a bucket is a range.
@@ -36,6 +40,8 @@ pub(super) const VALUES: TableDefinition<'_, (&str, &str, &str), &[u8]> =
 const MAX_READERS: usize = 4;
 
 type Values = ReadOnlyTable<(&'static str, &'static str, &'static str), &'static [u8]>;
+
+type WritableValues<'t> = Table<'t, (&'static str, &'static str, &'static str), &'static [u8]>;
 
 /// Everything stored under `wasi:keyvalue` on this node.
 #[derive(Clone)]
@@ -139,10 +145,11 @@ impl KeyValueTables {
             Op::DeleteMany(keys) => self.delete(store, bucket, keys).await,
             Op::Increment(key, delta) => {
                 let bytes = key.len() as u64;
-                let guard = Arc::clone(&self.guard);
+                let (guard, losses) = (Arc::clone(&self.guard), self.database.losses().clone());
                 let add = move |transaction: &WriteTransaction| {
                     guard.write(&store, &bucket, [&key])?;
-                    increment(transaction, &store, &bucket, &key, delta)
+                    let mut table = open_to_write(transaction, &losses, &store, &bucket, [&key])?;
+                    increment(&mut table, &store, &bucket, &key, delta)
                 };
                 let sum = self.database.write_with_room(bytes, add).await?;
                 Ok(KeyValueReply::Number(sum))
@@ -150,8 +157,16 @@ impl KeyValueTables {
         }
     }
 
+    /// The table, for reading `store`. Refused if that store has lost data.
+    fn values(&self, store: &str) -> Result<Option<Values>> {
+        // In this order, since opening the database again may find losses.
+        let table = self.all_values()?;
+        self.database.losses().get().check(store)?;
+        Ok(table)
+    }
+
     /// Nothing was written yet where there is no table.
-    fn values(&self) -> Result<Option<Values>> {
+    fn all_values(&self) -> Result<Option<Values>> {
         match self.database.read()?.open_table(VALUES) {
             Ok(table) => Ok(Some(table)),
             Err(TableError::TableDoesNotExist(_)) => Ok(None),
@@ -160,18 +175,18 @@ impl KeyValueTables {
     }
 
     fn get(&self, store: &str, bucket: &str, key: &str) -> Result<Option<Vec<u8>>> {
-        let Some(table) = self.values()? else { return Ok(None) };
+        let Some(table) = self.values(store)? else { return Ok(None) };
         Ok(table.get((store, bucket, key))?.map(|value| value.value().to_vec()))
     }
 
     fn exists(&self, store: &str, bucket: &str, key: &str) -> Result<bool> {
-        let Some(table) = self.values()? else { return Ok(false) };
+        let Some(table) = self.values(store)? else { return Ok(false) };
         Ok(table.get((store, bucket, key))?.is_some())
     }
 
     /// Gives up as soon as there is too much: it is never all in memory.
     fn get_many(&self, store: &str, bucket: &str, keys: &[String]) -> Result<KeyValueReply> {
-        let Some(table) = self.values()? else {
+        let Some(table) = self.values(store)? else {
             return Ok(KeyValueReply::Values(vec![None; keys.len()]));
         };
         let mut values = Vec::with_capacity(keys.len());
@@ -210,11 +225,13 @@ impl KeyValueTables {
         pairs: Vec<(String, Vec<u8>)>,
     ) -> Result<KeyValueReply> {
         let bytes: u64 = pairs.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
-        let guard = Arc::clone(&self.guard);
+        let (guard, losses) = (Arc::clone(&self.guard), self.database.losses().clone());
         self.database
             .write_with_room(bytes, move |transaction| {
                 guard.write(&store, &bucket, pairs.iter().map(|(key, _)| key))?;
-                let mut table = transaction.open_table(VALUES)?;
+                let keys = pairs.iter().map(|(key, _)| key);
+                let mut table = open_to_write(transaction, &losses, &store, &bucket, keys)?;
+                spacer::insert(&mut table, &store)?;
                 for (key, value) in &pairs {
                     table.insert((&*store, &*bucket, &**key), value.as_slice())?;
                 }
@@ -229,10 +246,11 @@ impl KeyValueTables {
         bucket: String,
         keys: Vec<String>,
     ) -> Result<KeyValueReply> {
-        let guard = Arc::clone(&self.guard);
+        let (guard, losses) = (Arc::clone(&self.guard), self.database.losses().clone());
         let remove = move |transaction: &WriteTransaction| {
             guard.write(&store, &bucket, &keys)?;
-            let (mut table, mut bytes) = (transaction.open_table(VALUES)?, 0);
+            let mut table = open_to_write(transaction, &losses, &store, &bucket, &keys)?;
+            let mut bytes = 0;
             for key in &keys {
                 let removed = table.remove((&*store, &*bucket, &**key))?;
                 bytes += removed.map_or(0, |value| (key.len() + value.value().len()) as u64);
@@ -245,19 +263,38 @@ impl KeyValueTables {
     }
 }
 
+/// The table, for changing `keys`. Their pages are read first: damage found in the middle of a change would fail the
+/// other writes of the batch too.
+fn open_to_write<'t, 'k>(
+    transaction: &'t WriteTransaction,
+    losses: &SharedLosses,
+    store: &str,
+    bucket: &str,
+    keys: impl IntoIterator<Item = &'k String>,
+) -> Result<WritableValues<'t>> {
+    losses.get().check(store)?;
+    let table = transaction.open_table(VALUES)?;
+    catch_damage(|| {
+        for key in keys {
+            table.get((store, bucket, key.as_str()))?;
+        }
+        Ok(())
+    })?;
+    Ok(table)
+}
+
 fn failed(error: &Error) -> KeyValueReply {
     KeyValueReply::Failed(format!("{error:#}"))
 }
 
 /// A counter is its decimal digits, so that `get` of one can be read, and `set` can start one.
 fn increment(
-    transaction: &WriteTransaction,
+    table: &mut WritableValues<'_>,
     store: &str,
     bucket: &str,
     key: &str,
     delta: u64,
 ) -> Result<u64> {
-    let mut table = transaction.open_table(VALUES)?;
     let old = match table.get((store, bucket, key))? {
         None => 0,
         Some(value) => match std::str::from_utf8(value.value()).ok().and_then(|t| t.parse().ok()) {
@@ -268,6 +305,7 @@ fn increment(
     let Some(sum) = u64::checked_add(old, delta) else {
         bail!("`{key}` would pass the largest number of 64 bits");
     };
+    spacer::insert(table, store)?;
     table.insert((store, bucket, key), sum.to_string().as_bytes())?;
     Ok(sum)
 }

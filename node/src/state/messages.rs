@@ -18,7 +18,7 @@ use wattle_contracts::wire;
 use wattle_mesh::core::outbox::{ClockNote, OutboxTime, Settled, StoredGroup, StoredMessage};
 use wattle_mesh::net::{KeptMessage, MessageStore, StoreError, StoredMessages};
 
-use super::Database;
+use super::{DamagedPage, Database, catch_damage};
 
 /// A message without its body, by its sequence.
 pub(super) const HEADS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("messages");
@@ -132,6 +132,15 @@ impl MessageTables {
     }
 }
 
+/// Replaces a lost [`NEXT`] by a number above all that a node can have given out.
+pub(super) fn skip_sequences(transaction: &WriteTransaction) -> Result<()> {
+    let mut table = transaction.open_table(NEXT)?;
+    let next = table.get(())?.map_or(0, |next| next.value());
+    let micros = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+    table.insert((), micros.max(next.saturating_add(SEQUENCE_GAP_AFTER_BACKUP)))?;
+    Ok(())
+}
+
 fn failed(error: anyhow::Error) -> StoreError {
     StoreError(format!("{error:#}"))
 }
@@ -199,7 +208,13 @@ fn bodies(database: &Database, sequences: &[u64]) -> Result<Vec<Option<Vec<u8>>>
     let Some(bodies) = table(database.read()?.open_table(BODIES))? else {
         return Ok(vec![None; sequences.len()]);
     };
-    let one = |sequence| Ok(bodies.get(sequence)?.map(|body| body.value().to_vec()));
+    // A damaged body counts as a missing one: its delivery fails, and those before it go on.
+    let one = |sequence| match catch_damage(|| {
+        Ok(bodies.get(sequence)?.map(|body| body.value().to_vec()))
+    }) {
+        Err(error) if error.is::<DamagedPage>() => Ok(None),
+        body => body,
+    };
     sequences.iter().map(one).collect()
 }
 
@@ -272,7 +287,7 @@ impl MessageStore for MessageTables {
             let (database, sequences) = (self.database.clone(), sequences.to_vec());
             let read = move || {
                 let _place = place;
-                bodies(&database, &sequences).map_err(failed)
+                Database::read_again(|| bodies(&database, &sequences)).map_err(failed)
             };
             let broke_off = |error| Err(StoreError(format!("reading messages broke off: {error}")));
             tokio::task::spawn_blocking(read).await.unwrap_or_else(broke_off)

@@ -303,6 +303,10 @@ fn table_of(kind: Kind, generation: u64) -> String {
     format!("{name}-{generation}")
 }
 
+pub(super) fn is_table_of_records(name: &str) -> bool {
+    name == IN_USE_NAME || generation_of(name).is_some()
+}
+
 /// The number in the name of a table of records; `None` for other tables.
 fn generation_of(name: &str) -> Option<u64> {
     let number = name.strip_prefix("records-").or_else(|| name.strip_prefix("lost-"))?;

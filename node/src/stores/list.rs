@@ -6,7 +6,8 @@ use wattle_contracts::id::ComponentId;
 
 use crate::apps::home_in;
 use crate::calls::Node;
-use crate::state::{Handoff, StoreSize};
+use crate::providers::backends::count_entries;
+use crate::state::{Damage, DamagedPage, Handoff, StoreSize, note_damage};
 
 /// What a node has of one store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +17,9 @@ pub(crate) struct StoreInfo {
     /// The provider that has its data, where it was switched to one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) switched_to: Option<ComponentId>,
+    /// Whether damage was found in it. Its size may be incomplete then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) damaged: bool,
     #[serde(flatten)]
     pub(crate) size: StoreSize,
 }
@@ -45,20 +49,28 @@ impl Node {
         wanted: impl Fn(&ComponentId) -> bool,
     ) -> Result<Vec<StoreInfo>> {
         let (tables, desired) = (self.keyvalue(), self.fresh_desired_state());
-        let mut stores = Vec::new();
+        let (mut stores, known_damage) = (Vec::new(), self.known_damage().stores());
         for name in tables.stores().await? {
             let Ok(store) = name.parse::<ComponentId>() else { continue };
             if !wanted(&store) {
                 continue;
             }
-            let (handoff, size) = (tables.handoff(&name)?, tables.size(&name).await?);
+            let (size, damaged) = match tables.size(&name).await {
+                Err(error) if error.is::<DamagedPage>() || error.is::<Damage>() => {
+                    (StoreSize::default(), true)
+                }
+                size => (size?, known_damage.contains_key(&store)),
+            };
+            let handoff = tables.handoff(&name)?;
             let home = home_in(&desired, &store);
             let state = match (&handoff, home) {
                 (Some(Handoff::Moved { record: None, .. }), Some(home)) if home == self.id() => {
                     StoreState::Disputed
                 }
                 // Only the note is left that it has moved.
-                (Some(Handoff::Moved { .. }), _) if size == StoreSize::default() => continue,
+                (Some(Handoff::Moved { .. }), _) if size == StoreSize::default() && !damaged => {
+                    continue;
+                }
                 (Some(Handoff::Receiving { .. } | Handoff::Discarding { .. }), _) => {
                     StoreState::Arriving
                 }
@@ -73,7 +85,7 @@ impl Node {
                 Some(Handoff::Switched { to }) if state == StoreState::Switched => Some(to),
                 _ => None,
             };
-            stores.push(StoreInfo { store, state, switched_to, size });
+            stores.push(StoreInfo { store, state, switched_to, damaged, size });
         }
         let files = self.provider_files();
         for store in files.providers()?.into_iter().filter(wanted) {
@@ -82,8 +94,16 @@ impl Node {
                 Some(_) => StoreState::Copy,
                 None => StoreState::Undeclared,
             };
-            let size = files.size(&store)?;
-            stores.push(StoreInfo { store, state, switched_to: None, size });
+            let (mut size, folder) = (files.size(&store)?, files.of(&store));
+            let damaged = known_damage.contains_key(&store);
+            let entries = tokio::task::spawn_blocking(move || count_entries(&folder)).await?;
+            // One store that can't be read must not hide the others.
+            size.entries = entries.unwrap_or_else(|error| {
+                tracing::warn!(%store, error = format!("{error:#}"), "can't count the entries of a store");
+                note_damage();
+                0
+            });
+            stores.push(StoreInfo { store, state, switched_to: None, damaged, size });
         }
         Ok(stores)
     }

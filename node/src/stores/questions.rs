@@ -12,6 +12,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_mesh::net::BodyStream;
 
 use super::STORES_OF_ALL;
+use super::check::CheckStatus;
 use super::copy::{CopyStatus, OpenStatus};
 use super::move_task::MoveStatus;
 use super::requests::DeleteStatus;
@@ -31,6 +32,19 @@ impl Node {
             };
             stream::iter(lines)
         }))
+    }
+
+    /// Checks the stores of an app, or all data for [`STORES_OF_ALL`].
+    pub(crate) fn answer_check(self: &Arc<Self>, question: &Question) -> BodyStream {
+        let (node, target) = (Arc::clone(self), question.target.clone());
+        let app = (target.to_string() != STORES_OF_ALL).then_some(target.app);
+        lines(stream::once(async move { Ok(CheckStatus::from(node.check_stores(app).await)) }))
+    }
+
+    /// Repairs a store, and reports the damage that is left.
+    pub(crate) fn answer_repair(self: &Arc<Self>, question: &Question) -> BodyStream {
+        let (node, store) = (Arc::clone(self), question.target.clone());
+        lines(stream::once(async move { Ok(CheckStatus::from(node.repair_store(store).await)) }))
     }
 
     /// Moves a store, and tells how far that is.

@@ -170,7 +170,12 @@ fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
     let mut notices: Vec<Notice> = found.into_iter().map(|(_, notice)| notice).collect();
     for provider in state.apps.apps.iter().flat_map(|app| &app.providers) {
         if let Some((node, why)) = provider.failing.first_key_value() {
-            let text = format!("{} does not answer {}: {why}", provider.id, name(node));
+            let verb = if why.starts_with(crate::state::KnownDamage::PREFIX) {
+                "on"
+            } else {
+                "does not answer"
+            };
+            let text = format!("{} {verb} {}: {why}", provider.id, name(node));
             notices.push(Notice { text, app: Some(provider.id.app.clone()), node: None });
         }
     }
@@ -181,6 +186,12 @@ fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
             notices.push(Notice::of_node(id, format!("{called} can't be reached")));
         } else if node.one_way {
             notices.push(Notice::of_node(id, format!("{called} does not hear this node")));
+        }
+        if !node.damaged.is_empty() {
+            notices.push(Notice::of_node(
+                id,
+                format!("{called} has damaged data: run wattle store check"),
+            ));
         }
         if node.duplicate_key {
             notices.push(Notice::of_node(id, format!("two nodes run with the key of {called}")));

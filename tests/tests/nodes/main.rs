@@ -24,6 +24,7 @@ mod captured;
 mod cells;
 mod commands;
 mod counter;
+mod damage;
 mod databases;
 mod detours;
 mod dev;

@@ -18,6 +18,7 @@ use crate::apps::{AppUpdate, DesiredState};
 use crate::calls::{Node, homes};
 use crate::exporters;
 use crate::memory::resident_memory;
+use crate::state::KnownDamage;
 use crate::timers::{LastRun, last_runs};
 use crate::updates::progress;
 
@@ -78,6 +79,11 @@ fn describe(node: &NodeView, view: &View, certificate: Option<CertificateInfo>) 
         let others = view.nodes.keys().filter(|other| **other != node.id);
         others.filter_map(|other| Some((*other, report.of(*other)?.name().into()))).collect()
     };
+    let damaged = node
+        .runs
+        .failing
+        .iter()
+        .filter(|(_, failure)| failure.why.starts_with(KnownDamage::PREFIX));
     NodeInfo {
         id: node.id,
         name: node.name.clone(),
@@ -90,6 +96,7 @@ fn describe(node: &NodeView, view: &View, certificate: Option<CertificateInfo>) 
         via: node.via,
         one_way: node.one_way,
         duplicate_key: node.duplicate_key,
+        damaged: damaged.map(|(store, _)| store.clone()).collect(),
         sees: node.sees.as_deref().map(seen).unwrap_or_default(),
         rtt_micros: node.rtt.and_then(|rtt| u64::try_from(rtt.as_micros()).ok()),
         addresses: node.addresses.iter().map(ToString::to_string).collect(),

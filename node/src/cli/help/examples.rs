@@ -76,6 +76,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("store rm", &["wattle store rm shop/carts"]),
+    ("store check", &["wattle store check", "wattle store check shop"]),
+    ("store repair", &["wattle store repair shop/carts"]),
     (
         "call",
         &[

@@ -234,6 +234,7 @@ mod tests {
             via: None,
             one_way: false,
             duplicate_key: false,
+            damaged: Vec::new(),
             sees: BTreeMap::new(),
             rtt_micros: rtt,
             addresses: Vec::new(),

@@ -15,6 +15,7 @@ use crate::api::{AppsReply, ClientError, Names, NodesReply};
 use crate::cli::NodeArgs;
 use crate::cli::output::{print, print_json, table};
 use crate::cli::questions::Asker;
+use crate::state::KnownDamage;
 use crate::stores::{STORES_OF_ALL, StoreInfo, StoreState};
 
 /// How many nodes are asked at a time.
@@ -43,7 +44,9 @@ pub(super) struct Row {
     /// The provider that answers in the place of one that is switched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) switched_to: Option<ComponentId>,
-    /// How many keys there are; `null` where the node has not said it.
+    /// Whether damage was found in it.
+    pub(super) damaged: bool,
+    /// The number of keys, rows or objects; `null` where the node has not said it.
     pub(super) entries: Option<u64>,
     /// The bytes of keys and values.
     pub(super) bytes: Option<u64>,
@@ -74,6 +77,10 @@ impl Ls {
                 reachable: is_known,
                 state: StoreState::Home,
                 switched_to: None,
+                damaged: provider
+                    .failing
+                    .get(&home)
+                    .is_some_and(|why| why.starts_with(KnownDamage::PREFIX)),
                 entries: nothing,
                 bytes: nothing,
             });
@@ -118,9 +125,19 @@ pub(super) async fn stored(
     for (node, answer) in answers {
         match answer.and_then(|answer| answer.map_err(|error: ClientError| error.to_string())) {
             Ok(stores) => rows.extend(stores.into_iter().map(
-                |StoreInfo { store, state, switched_to, size }| {
-                    let (entries, bytes) = (Some(size.entries), Some(size.bytes));
-                    Row { store, node, reachable: true, state, switched_to, entries, bytes }
+                |StoreInfo { store, state, switched_to, damaged, size }| {
+                    let (entries, bytes) =
+                        ((!damaged).then_some(size.entries), (!damaged).then_some(size.bytes));
+                    Row {
+                        store,
+                        node,
+                        reachable: true,
+                        state,
+                        switched_to,
+                        damaged,
+                        entries,
+                        bytes,
+                    }
                 },
             )),
             Err(why) => failed.push((node, why)),
@@ -134,6 +151,7 @@ impl Row {
     fn cells(&self, names: &Names) -> [String; 5] {
         let dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
         let state = match (self.state, self.reachable) {
+            _ if self.damaged => "damaged (see wattle store check)".into(),
             (StoreState::Home, true) => "".into(),
             (StoreState::Home, false) => "its home can't be reached".into(),
             (StoreState::Undeclared, _) => "no app declares it".into(),

@@ -4,29 +4,33 @@
 //! No name becomes a path: a file is called by the hash of its object's name, and begins with that name. So a name may
 //! be long, and two that differ in capitals alone stay two on every disk.
 
+mod check;
+mod checksums;
 mod container;
 mod draft;
 mod header;
 
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io;
+use std::fs;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
+use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio::runtime::Handle;
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
 use wattle_contracts::record::Backend;
 use wattle_runtime::BlobData;
 
+pub(super) use self::check::{check, count_objects, repair};
+use self::checksums::Object;
 use self::container::Container;
 use super::{Kind, Service};
 use crate::data_dir::make_private_folder;
-use crate::providers::blobstore::{Containers, ObjectPage, no_object};
+use crate::providers::blobstore::{Containers, ObjectPage, no_bytes, no_object};
 use crate::state::Reserve;
 
 pub(super) const KIND: Kind = Kind {
@@ -105,11 +109,11 @@ impl Containers for Files {
         object: &'a str,
     ) -> BoxFuture<'a, Result<Option<ObjectInfo>, String>> {
         let object = object.to_owned();
-        Box::pin(
-            self.with(container, move |container| {
-                Ok(container.open(&object)?.map(|(_, info)| info))
-            }),
-        )
+        Box::pin(self.with(container, move |container| {
+            let info =
+                |Object { header, size, .. }| ObjectInfo { created_at: header.created_at, size };
+            Ok(container.open(&object)?.map(info))
+        }))
     }
 
     fn read<'a>(
@@ -120,11 +124,24 @@ impl Containers for Files {
     ) -> BoxFuture<'a, Result<(u64, BlobData), String>> {
         let name = object.to_owned();
         Box::pin(async move {
-            let open = move |container: Container| container.open_at(&name, start);
-            let found = self.with(container, open).await?;
-            let (file, left) = found.ok_or_else(|| no_object(container, object))?;
-            let size = left.min(end.saturating_sub(start).saturating_add(1));
-            Ok((size, parts(file, size)))
+            let open = move |container: Container| {
+                let mut object =
+                    container.open(&name)?.ok_or_else(|| no_object(container.name(), &name))?;
+                let left = object
+                    .size
+                    .checked_sub(start)
+                    .ok_or_else(|| no_bytes(&name, object.size, start))?;
+                let size = left.min(end.saturating_sub(start).saturating_add(1));
+                // Read here, so that damage in a small object fails the request and not only its data.
+                let first = (size > 0).then(|| object.read(start, start + size)).transpose();
+                let first = first.map_err(|error| container::failed("read", &name, &error))?;
+                let next = start + first.as_ref().map_or(0, Bytes::len) as u64;
+                Ok((
+                    size,
+                    stream::iter(first.map(Ok)).chain(parts(object, next, start + size)).boxed(),
+                ))
+            };
+            self.with(container, open).await
         })
     }
 
@@ -137,7 +154,7 @@ impl Containers for Files {
         let name = object.to_owned();
         Box::pin(async move {
             let draft = move |container: Container| container.draft(&name);
-            let (file, draft) = self.with(container, draft).await?;
+            let (file, mut draft) = self.with(container, draft).await?;
             let failed = |error: io::Error| container::failed("write", object, &error);
             let mut file = BufWriter::with_capacity(PART, tokio::fs::File::from_std(file));
             let mut unsynced = 0;
@@ -145,6 +162,7 @@ impl Containers for Files {
                 let part = part?;
                 self.reserve.check(part.len() as u64).map_err(|error| format!("{error:#}"))?;
                 file.write_all(&part).await.map_err(failed)?;
+                draft.hash(&part);
                 unsynced += part.len();
                 if unsynced >= SYNC_INTERVAL {
                     file.flush().await.map_err(failed)?;
@@ -178,13 +196,16 @@ impl Containers for Files {
         let reserve = Arc::clone(&self.reserve);
         Box::pin(async move {
             let copy = move |container: Container| {
-                let Some((mut from, size)) = container.open_at(&name, 0)? else {
+                let Some(mut from) = container.open(&name)? else {
                     return Err(no_object(container.name(), &name));
                 };
-                reserve.check(size).map_err(|error| format!("{error:#}"))?;
-                let (mut file, draft) = other.draft(&target)?;
-                io::copy(&mut from, &mut file)
-                    .map_err(|error| container::failed("copy", &name, &error))?;
+                reserve.check(from.size).map_err(|error| format!("{error:#}"))?;
+                let (mut file, mut draft) = other.draft(&target)?;
+                let write = |part: &[u8]| {
+                    draft.hash(part);
+                    file.write_all(part)
+                };
+                from.read_all(write).map_err(|error| container::failed("copy", &name, &error))?;
                 other.keep(&file, draft)
             };
             self.with(container, copy).await
@@ -199,19 +220,23 @@ impl Containers for Files {
     }
 }
 
-/// The next `size` bytes of a file, as they are read.
-fn parts(file: File, size: u64) -> BlobData {
-    let file = tokio::fs::File::from_std(file).take(size);
-    let parts = stream::unfold(Some(file), |file| async move {
-        let (mut file, mut part) = (file?, BytesMut::with_capacity(PART));
-        match file.read_buf(&mut part).await {
-            Ok(0) if file.limit() == 0 => None,
-            Ok(0) => Some((Err("the file of the object is damaged: it is too short".into()), None)),
-            Ok(_) => Some((Ok(part.freeze()), Some(file))),
-            Err(error) => Some((Err(format!("can't read the object: {error}")), None)),
+/// The bytes of an object from `start` to `end` (exclusive), as they are read.
+fn parts(object: Object, start: u64, end: u64) -> BlobData {
+    let next = move |(mut object, start): (Object, u64)| async move {
+        if start >= end {
+            return Ok(None);
         }
-    });
-    parts.boxed()
+        let read = move || match object.read(start, end) {
+            Ok(part) => {
+                let next = start + part.len() as u64;
+                Ok(Some((part, (object, next))))
+            }
+            Err(error) => Err(container::failed("read", &object.header.name, &error)),
+        };
+        let part = tokio::task::spawn_blocking(read).await;
+        part.unwrap_or_else(|error| Err(format!("internal: {error}")))
+    };
+    stream::try_unfold((object, start), next).boxed()
 }
 
 /// The files of a folder; none if there is no such folder.
@@ -223,5 +248,7 @@ fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
     }
 }
 
+#[cfg(test)]
+mod damage_tests;
 #[cfg(test)]
 mod tests;

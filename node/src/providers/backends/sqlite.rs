@@ -1,9 +1,13 @@
 //! `wattle:sql` in a node itself: SQLite, with a folder for each database in that of its provider.
 
+mod check;
+mod checksums;
 mod connection;
 mod copy;
+mod log;
 mod pool;
 mod statement;
+mod vfs;
 
 use std::collections::HashMap;
 use std::fs;
@@ -15,6 +19,7 @@ use tokio::runtime::Handle;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_contracts::record::Backend;
 
+pub(super) use self::check::{check, count_rows, is_database, repair};
 pub(super) use self::copy::copy_files;
 use self::pool::{InUse, Pool};
 use super::{Kind, Service};
@@ -136,5 +141,7 @@ impl Drop for SqliteTransaction {
     }
 }
 
+#[cfg(test)]
+mod damage_tests;
 #[cfg(test)]
 mod tests;

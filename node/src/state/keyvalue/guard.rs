@@ -11,7 +11,8 @@ use super::handoff::{Access, Handoff, StoreAway};
 use crate::state::Database;
 
 /// What this node has of stores that move: by the store's name, a [`Handoff`] as JSON.
-pub(super) const HANDOFFS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("handoffs");
+pub(in crate::state) const HANDOFFS: TableDefinition<'_, &str, &[u8]> =
+    TableDefinition::new("handoffs");
 
 /// The names of changed keys that are remembered while a store is copied, in bytes.
 const MAX_CHANGED: usize = 64 << 20;
@@ -78,17 +79,21 @@ impl Guard {
         if self.locked().handoffs.is_some() {
             return Ok(());
         }
-        let mut handoffs = BTreeMap::new();
-        match database.read()?.open_table(HANDOFFS) {
-            Ok(table) => {
-                for row in table.iter()? {
-                    let (store, handoff) = row?;
-                    handoffs.insert(store.value().into(), serde_json::from_slice(handoff.value())?);
+        let handoffs = Database::read_again(|| {
+            let mut handoffs = BTreeMap::new();
+            match database.read()?.open_table(HANDOFFS) {
+                Ok(table) => {
+                    for row in table.iter()? {
+                        let (store, handoff) = row?;
+                        handoffs
+                            .insert(store.value().into(), serde_json::from_slice(handoff.value())?);
+                    }
                 }
+                Err(TableError::TableDoesNotExist(_)) => {}
+                Err(error) => return Err(error.into()),
             }
-            Err(TableError::TableDoesNotExist(_)) => {}
-            Err(error) => return Err(error.into()),
-        }
+            Ok(handoffs)
+        })?;
         self.locked().handoffs.get_or_insert(handoffs);
         Ok(())
     }

@@ -69,7 +69,7 @@ impl KeyValueTables {
         cursor: Option<u64>,
     ) -> Result<KeyValueReply> {
         let nothing = KeyValueReply::Keys(Vec::new(), None);
-        let Some(table) = self.values()? else { return Ok(nothing) };
+        let Some(table) = self.values(store)? else { return Ok(nothing) };
         let given = cursor.unwrap_or(0);
         let mark = self.marks.find(store, bucket, given);
         let (from, mut skip) = match &mark {
@@ -115,7 +115,7 @@ impl KeyValueTables {
         let store = store.to_owned();
         self.read_much(move |tables| {
             let (mut keys, mut bytes, mut read) = (Vec::new(), 0, 0);
-            let Some(table) = tables.values()? else { return Ok(keys) };
+            let Some(table) = tables.values(&store)? else { return Ok(keys) };
             let (bucket, key) = following(after.as_ref());
             for entry in table.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
                 let (found, value) = entry?;

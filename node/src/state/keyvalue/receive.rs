@@ -8,7 +8,7 @@ use redb::{ReadableTable as _, WriteTransaction};
 use super::guard::HANDOFFS;
 use super::handoff::{Handoff, HandoffError, Sender};
 use super::transfer::{Row, StoreSize};
-use super::{KeyValueTables, VALUES};
+use super::{KeyValueTables, VALUES, spacer};
 
 impl KeyValueTables {
     /// Makes ready for a copy of `store`, of about `size`, from its home.
@@ -19,6 +19,7 @@ impl KeyValueTables {
         size: StoreSize,
         is_home: bool,
     ) -> Result<()> {
+        self.database.losses().get().check(store)?;
         let _one = self.copies.lock().await;
         let begin = move |this: Option<&Handoff>, has_values| {
             Handoff::begin(this, has_values, is_home, from).map(Some)
@@ -40,6 +41,7 @@ impl KeyValueTables {
         let write = move |transaction: &WriteTransaction| {
             Handoff::takes(handoff_in(transaction, &store)?.as_ref(), from)?;
             let mut table = transaction.open_table(VALUES)?;
+            spacer::insert(&mut table, &store)?;
             for Row { bucket, key, value } in &rows {
                 let name = (&*store, &**bucket, &**key);
                 match value {

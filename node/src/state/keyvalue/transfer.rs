@@ -1,11 +1,12 @@
 //! The values of a whole store: read, counted and deleted in parts of bounded size.
 
 use anyhow::Result;
-use redb::{ReadableTable, Table, WriteTransaction};
+use redb::{ReadableTable, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
 use super::guard::KeyOf;
-use super::{KeyValueTables, VALUES};
+use super::{KeyValueTables, VALUES, WritableValues, spacer};
+use crate::state::{DamagedPage, catch_damage};
 
 /// A part ends after so many bytes of keys and values.
 const PART_BYTES: usize = 4 << 20;
@@ -47,23 +48,17 @@ pub(crate) struct StoreSize {
     pub(crate) bytes: u64,
 }
 
-type Values<'t> = Table<'t, (&'static str, &'static str, &'static str), &'static [u8]>;
-
 impl KeyValueTables {
     /// The names of all stores of which there are values here, or of which a move is on record.
     pub(crate) async fn stores(&self) -> Result<Vec<String>> {
         self.guard.load(&self.database)?;
         let mut names: Vec<String> = self.guard.handoffs().into_keys().collect();
-        let found = self.read_much(|tables| {
-            let Some(table) = tables.values()? else { return Ok(Vec::new()) };
-            let (mut found, mut from) = (Vec::<String>::new(), String::new());
-            while let Some(row) = table.range::<(&str, &str, &str)>((&*from, "", "")..)?.next() {
-                let name = row?.0.value().0.to_owned();
-                // No name is between this one and the next that there may be.
-                from = format!("{name}\0");
-                found.push(name);
+        let found = self.read_much(|tables| match catch_damage(|| tables.stores_with_rows()) {
+            // Only a walk through all pages gets past a damaged one.
+            Err(error) if error.is::<DamagedPage>() => {
+                Ok(tables.database.inspect(&|| false)?.stores.into_iter().collect())
             }
-            Ok(found)
+            found => found,
         });
         names.extend(found.await?);
         names.sort_unstable();
@@ -71,12 +66,26 @@ impl KeyValueTables {
         Ok(names)
     }
 
+    pub(super) fn stores_with_rows(&self) -> Result<Vec<String>> {
+        let Some(table) = self.all_values()? else { return Ok(Vec::new()) };
+        let (mut found, mut from) = (Vec::<String>::new(), String::new());
+        while let Some(row) = table.range::<(&str, &str, &str)>((&*from, "", "")..)?.next() {
+            let name = row?.0.value().0.to_owned();
+            // No name is between this one and the next that there may be.
+            from = format!("{name}\0");
+            if !spacer::is_spacer(&name) {
+                found.push(name);
+            }
+        }
+        Ok(found)
+    }
+
     /// How much there is of `store`.
     pub(crate) async fn size(&self, store: &str) -> Result<StoreSize> {
         let store = store.to_owned();
         self.read_much(move |tables| {
             let mut size = StoreSize::default();
-            let Some(table) = tables.values()? else { return Ok(size) };
+            let Some(table) = tables.values(&store)? else { return Ok(size) };
             for row in table.range::<(&str, &str, &str)>((&*store, "", "")..)? {
                 let (name, value) = row?;
                 let (of, bucket, key) = name.value();
@@ -95,7 +104,7 @@ impl KeyValueTables {
     pub(crate) async fn has_values(&self, store: &str) -> Result<bool> {
         let store = store.to_owned();
         self.read_much(move |tables| {
-            let Some(table) = tables.values()? else { return Ok(false) };
+            let Some(table) = tables.values(&store)? else { return Ok(false) };
             match table.range::<(&str, &str, &str)>((&*store, "", "")..)?.next() {
                 Some(row) => Ok(row?.0.value().0 == store),
                 None => Ok(false),
@@ -109,7 +118,7 @@ impl KeyValueTables {
         let store = store.to_owned();
         self.read_much(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
-            let Some(table) = tables.values()? else { return Ok(rows) };
+            let Some(table) = tables.values(&store)? else { return Ok(rows) };
             let (bucket, key) = following(after.as_ref());
             for row in table.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
                 let (name, value) = row?;
@@ -132,7 +141,7 @@ impl KeyValueTables {
         let store = store.to_owned();
         self.read_much(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
-            let table = tables.values()?;
+            let table = tables.values(&store)?;
             for (bucket, key) in keys.iter().take(PART_ROWS) {
                 if bytes >= PART_BYTES {
                     break;
@@ -172,7 +181,7 @@ pub(super) fn following(after: Option<&KeyOf>) -> KeyOf {
 }
 
 /// Removes some rows of a store, and gives back how many bytes they had.
-fn remove_part(table: &mut Values<'_>, store: &str) -> Result<u64> {
+fn remove_part(table: &mut WritableValues<'_>, store: &str) -> Result<u64> {
     let (mut names, mut bytes) = (Vec::<KeyOf>::new(), 0);
     for row in table.range::<(&str, &str, &str)>((store, "", "")..)? {
         let (name, value) = row?;
@@ -185,6 +194,9 @@ fn remove_part(table: &mut Values<'_>, store: &str) -> Result<u64> {
     }
     for (bucket, key) in &names {
         table.remove((store, &**bucket, &**key))?;
+    }
+    if names.is_empty() {
+        spacer::remove(table, store)?;
     }
     Ok(bytes as u64)
 }

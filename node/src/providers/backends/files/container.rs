@@ -1,18 +1,18 @@
 //! One container on the disk. Everything here may block.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Seek as _, SeekFrom};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use wattle_contracts::id::Digest;
-use wattle_contracts::provider::ObjectInfo;
 
+use super::checksums::{Object, damaged};
 use super::draft::{Draft, deleted, sync_folder_of};
 use super::header::Header;
 use super::{DRAFTS, names_in};
 use crate::data_dir::make_private_folder;
-use crate::providers::blobstore::{ObjectPage, PAGE, no_bytes, no_container};
-use crate::state::PLAIN_FILES;
+use crate::providers::blobstore::{ObjectPage, PAGE, no_container};
+use crate::state::{PLAIN_FILES, note_damage};
 
 /// So many digits of a file's name are that of its folder, too: one with all objects would be slow to list in pages.
 const SHARD: usize = 2;
@@ -26,11 +26,29 @@ pub(super) struct Container {
 
 /// What an object's file, or the place where it would be, has failed at.
 pub(super) fn failed(what: &str, name: &str, error: &io::Error) -> String {
+    if error.kind() == ErrorKind::InvalidData {
+        note_damage();
+    }
     format!("can't {what} `{name}`: {error}")
 }
 
 fn file_name(name: &str) -> String {
     Digest::of(name.as_bytes()).hex()
+}
+
+/// Opens the file of an object, which must be named after the name in its header.
+pub(super) fn open_object(path: &Path) -> io::Result<Object> {
+    let object = Object::open(File::open(path)?)?;
+    if path.ends_with(file_name(&object.header.name)) { Ok(object) } else { Err(damaged()) }
+}
+
+/// The folders of a container's objects, in their order.
+pub(super) fn shards(container: &Path) -> io::Result<Vec<String>> {
+    let names = names_in(container)?.into_iter();
+    let mut shards: Vec<String> = names.filter_map(|name| name.into_string().ok()).collect();
+    shards.retain(|name| name.len() == SHARD);
+    shards.sort_unstable();
+    Ok(shards)
 }
 
 impl Container {
@@ -65,9 +83,9 @@ impl Container {
     }
 
     pub(super) fn created_at(&self) -> Result<Option<u64>, String> {
-        let read = || Header::read(&mut File::open(self.folder.join(PLAIN_FILES))?);
+        let read = || Object::open(File::open(self.folder.join(PLAIN_FILES))?);
         match read() {
-            Ok(header) => Ok(Some(header.created_at)),
+            Ok(description) => Ok(Some(description.header.created_at)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(failed("read the container", &self.name, &error)),
         }
@@ -96,7 +114,7 @@ impl Container {
     pub(super) fn clear(&self) -> Result<(), String> {
         self.check_exists()?;
         let clear = || -> io::Result<()> {
-            for shard in self.shards()? {
+            for shard in shards(&self.folder)? {
                 let shard = self.folder.join(shard);
                 for name in names_in(&shard)? {
                     delete(&shard.join(name))?;
@@ -105,15 +123,6 @@ impl Container {
             Ok(())
         };
         clear().map_err(|error| failed("clear the container", &self.name, &error))
-    }
-
-    /// In their order.
-    fn shards(&self) -> io::Result<Vec<String>> {
-        let names = names_in(&self.folder)?.into_iter();
-        let mut shards: Vec<String> = names.filter_map(|name| name.into_string().ok()).collect();
-        shards.retain(|name| name.len() == SHARD);
-        shards.sort_unstable();
-        Ok(shards)
     }
 
     /// In the order of their files' names, of which `after` is the last that was listed.
@@ -125,7 +134,7 @@ impl Container {
     fn page(&self, after: Option<&str>) -> io::Result<ObjectPage> {
         let (mut names, mut last) = (Vec::new(), None);
         let after = after.unwrap_or_default();
-        for shard in self.shards()? {
+        for shard in shards(&self.folder)? {
             if after.get(..SHARD).is_some_and(|begun| shard.as_str() < begun) {
                 continue;
             }
@@ -137,8 +146,8 @@ impl Container {
                 if names.len() == PAGE {
                     return Ok((names, last));
                 }
-                match File::open(shard.join(&file)).and_then(|mut file| Header::read(&mut file)) {
-                    Ok(header) => names.push(header.name),
+                match open_object(&shard.join(&file)) {
+                    Ok(object) => names.push(object.header.name),
                     // Deleted since the folder was read.
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
@@ -149,30 +158,13 @@ impl Container {
         Ok((names, None))
     }
 
-    /// The file of an object, where its data begins, and what is known of it; `None` if there is none.
-    pub(super) fn open(&self, object: &str) -> Result<Option<(File, ObjectInfo)>, String> {
-        let open = || -> io::Result<(File, ObjectInfo)> {
-            let mut file = File::open(self.path(object))?;
-            let header = Header::read(&mut file)?;
-            let size = file.metadata()?.len().saturating_sub(header.size());
-            Ok((file, ObjectInfo { created_at: header.created_at, size }))
-        };
-        match open() {
+    /// `None` if there is no such object.
+    pub(super) fn open(&self, object: &str) -> Result<Option<Object>, String> {
+        match open_object(&self.path(object)) {
             Ok(found) => Ok(Some(found)),
             Err(error) if error.kind() == ErrorKind::NotFound => self.check_exists().map(|()| None),
             Err(error) => Err(failed("read", object, &error)),
         }
-    }
-
-    /// The file of an object at this place of its data, and how much is left from there.
-    pub(super) fn open_at(&self, object: &str, start: u64) -> Result<Option<(File, u64)>, String> {
-        let Some((mut file, ObjectInfo { size, .. })) = self.open(object)? else { return Ok(None) };
-        if start > size {
-            return Err(no_bytes(object, size, start));
-        }
-        let offset = i64::try_from(start).unwrap_or(i64::MAX);
-        file.seek(SeekFrom::Current(offset)).map_err(|error| failed("read", object, &error))?;
-        Ok(Some((file, size - start)))
     }
 
     /// A file for an object that is about to be written.

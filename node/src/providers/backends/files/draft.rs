@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::{Builder, TempDir, TempPath};
 
+use super::checksums::Hasher;
 use super::header::Header;
 use crate::data_dir::make_private_folder;
 
@@ -14,6 +15,7 @@ use crate::data_dir::make_private_folder;
 pub(super) struct Draft {
     path: TempPath,
     target: PathBuf,
+    hasher: Hasher,
 }
 
 impl Draft {
@@ -24,7 +26,12 @@ impl Draft {
         // Nobody else takes it for abandoned as long as it is open.
         file.lock()?;
         file.write_all(&header.encode())?;
-        Ok((file, Self { path, target }))
+        Ok((file, Self { path, target, hasher: Hasher::new(header) }))
+    }
+
+    /// Adds data that is written to the file to its checksums.
+    pub(super) fn hash(&mut self, data: &[u8]) {
+        self.hasher.update(data);
     }
 
     /// Where it is to be.
@@ -34,7 +41,8 @@ impl Draft {
 
     /// Puts the file where it belongs, in the place of one that may be there, once all of it is on the disk.
     pub(super) fn keep(self, file: &File) -> io::Result<()> {
-        let Self { path, target } = self;
+        let Self { path, target, hasher } = self;
+        hasher.store(file)?;
         file.sync_all()?;
         path.persist(&target).map_err(|error| error.error)?;
         sync_folder_of(&target)

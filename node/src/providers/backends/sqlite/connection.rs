@@ -9,7 +9,7 @@ use std::time::Duration;
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthAction, Authorization};
 use rusqlite::limits::Limit;
-use rusqlite::{Connection, InterruptHandle, OpenFlags};
+use rusqlite::{Connection, InterruptHandle};
 use wattle_contracts::provider::{SqlRows, SqlStatement};
 
 use crate::data_dir::{make_private_folder, open_private};
@@ -69,8 +69,7 @@ impl Guarded {
         let folder = path.parent().unwrap_or(path);
         make_private_folder(folder)?;
         drop(open_private(path)?);
-        let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let mut connection = Connection::open_with_flags(path, flags)?;
+        let mut connection = super::vfs::connect(path)?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
         connection.execute_batch(SETTINGS)?;
         for (setting, is_on) in [

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use rusqlite::{Connection, OpenFlags};
 
 use super::FILE;
 use crate::data_dir::make_private_folder;
@@ -33,8 +32,7 @@ fn copy(file: &Path, target: &Path) -> Result<()> {
     let folder = target.parent().unwrap_or(target);
     make_private_folder(folder)?;
     let new = tempfile::Builder::new().prefix(".tmp").tempfile_in(folder)?;
-    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let from = Connection::open_with_flags(file, flags)?;
+    let from = super::vfs::connect(file)?;
     from.busy_timeout(BUSY_TIMEOUT)?;
     from.execute("VACUUM INTO ?1", [new.path().to_str().context("its path is not UTF-8")?])?;
     File::open(new.path())?.sync_all()?;

@@ -11,6 +11,7 @@ use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::timeout;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 
+use super::check::{damaged, is_damage};
 use super::connection::Guarded;
 
 /// How many connections there may be. One writes at a time, and the others read meanwhile.
@@ -69,6 +70,9 @@ impl InUse {
             let connection = match self.connection.take() {
                 Some(connection) => connection,
                 None => Guarded::open(&self.pool.path).map_err(|error| {
+                    if error.downcast_ref().is_some_and(is_damage) {
+                        return damaged();
+                    }
                     let why = format!("the database can't be opened: {error:#}");
                     SqlError::new(SqlErrorKind::Unavailable, why)
                 })?,

@@ -4,6 +4,7 @@ use rusqlite::types::{Null, ValueRef};
 use rusqlite::{Error, ErrorCode, Statement};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 
+use super::check::{damaged, is_damage};
 use super::connection::Guarded;
 use crate::providers::sql::Answer;
 
@@ -143,6 +144,9 @@ fn found(value: ValueRef<'_>, column: &str, is_boolean: bool) -> Result<SqlValue
 
 /// What a component is told of a failure.
 fn explain(error: Error) -> SqlError {
+    if is_damage(&error) {
+        return damaged();
+    }
     let (code, message) = match &error {
         Error::SqliteFailure(error, message) => {
             (error.code, message.clone().unwrap_or_else(|| error.to_string()))
