@@ -14,6 +14,8 @@ mod settings;
 mod ticker;
 #[cfg(feature = "wasi-0-3")]
 mod wasi_3_draft;
+#[cfg(test)]
+mod wipe_tests;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -334,16 +336,6 @@ mod tests {
             Engine::new(EngineConfig { instances: 10, ..EngineConfig::default() }).unwrap();
         assert_eq!(engine.allocator(), &Allocator::Pooling { instances: 10 });
         assert_eq!(engine.live_instances(), Some(0));
-    }
-
-    /// No test can have a page swapped out. But wasmtime keeps this file open where it would pass over such pages.
-    #[test]
-    fn memory_is_wiped_without_asking_which_pages_are_present() {
-        let _engine =
-            Engine::new(EngineConfig { instances: 1, ..EngineConfig::default() }).unwrap();
-        let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
-        let mut open = open.filter_map(|file| std::fs::read_link(file.path()).ok());
-        assert!(!open.any(|file| file.ends_with("pagemap")));
     }
 
     #[test]

@@ -124,9 +124,8 @@ pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmti
         .table_elements(TABLE_ELEMENTS)
         .linear_memory_keep_resident(config.keep_resident(free_memory()))
         .table_keep_resident(KEEP_RESIDENT)
-        // It would wipe only the pages that are present, and leave to the next instance what the kernel has swapped out or
-        // is moving at that moment (docs/decisions/0001).
-        .pagemap_scan(wasmtime::Enabled::No);
+        // Wipes only the pages that were written, on Linux 6.7 and later (docs/decisions/0001).
+        .pagemap_scan(wasmtime::Enabled::Auto);
     let mut config = common(config, abi);
     config.allocation_strategy(pool);
     wasmtime::Engine::new(&config)

@@ -29,7 +29,7 @@ pub(crate) fn make() -> Result<wasmtime::Engine> {
         .table_elements(20_000)
         .linear_memory_keep_resident(EngineConfig::default().keep_resident(free_memory()))
         .table_keep_resident(TABLE_KEEP_RESIDENT)
-        .pagemap_scan(Enabled::No);
+        .pagemap_scan(Enabled::Auto);
     let mut config = Config::new();
     config
         .wasm_component_model(true)
