@@ -225,6 +225,7 @@ pub(crate) async fn run(work: Handle, options: UpOptions, ready: impl FnOnce()) 
         () = node.told_to_leave() => "wattle leave",
     };
     tracing::info!(signal, "stopping: finishing the calls under way");
+    systemd::stopping(options.drain);
     audit.note(AuditEvent::Stopped { by: signal.into() });
     node.stopping().cancel();
     // From outside in: no new requests and messages, then no new calls, then nothing.

@@ -1,15 +1,29 @@
-//! Telling systemd that the node is ready (sd_notify(3)).
+//! Notifications to systemd (sd_notify(3)).
 
 use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
 
-/// Reports it to the service manager that started this process.
+/// Time that a node needs to stop after its drain.
+const STOP_MARGIN: Duration = Duration::from_secs(20);
+
+/// Reports that the node is ready.
 pub(super) fn ready() {
+    notify("READY=1");
+}
+
+/// Reports that the node is stopping, and extends the unit's timeout so that it does not cut `drain` short.
+pub(super) fn stopping(drain: Duration) {
+    let time = drain.saturating_add(STOP_MARGIN);
+    notify(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", time.as_micros()));
+}
+
+fn notify(message: &str) {
     let Some(to) = std::env::var_os("NOTIFY_SOCKET").filter(|to| !to.is_empty()) else { return };
-    if let Err(error) = send(&to, b"READY=1") {
-        tracing::warn!(%error, "the service manager is not told that this node is ready");
+    if let Err(error) = send(&to, message.as_bytes()) {
+        tracing::warn!(%error, "failed to notify the service manager");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Packages: for Debian, for any Linux, and for containers.
 
 mod binary;
+mod checks;
 mod debian;
 mod files;
 mod image;
@@ -58,7 +59,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
 }
 
-/// Packages the binary that was just tested. What is in the package is tried with `--try`: that starts a systemd of its own,
+/// Packages the binary that was just tested, and checks the archive and the image. The Debian package is tried with `--try`: that starts a systemd of its own,
 /// which not every machine with these tests lets happen.
 pub(crate) fn test(binary: &Path) -> Result<()> {
     let work = tempfile::Builder::new().prefix("package-").tempdir_in(paths::target())?;
@@ -66,7 +67,8 @@ pub(crate) fn test(binary: &Path) -> Result<()> {
     let tree = files::lay_out(&binary, &made(&work.path().join("tree"))?)?;
     let out = made(&work.path().join("out"))?;
     let packer = Packer { binary, tree, out, work: work.path().into(), quick: true };
-    debian::pack(&packer).map(drop)
+    debian::pack(&packer)?;
+    checks::run(&tarball::pack(&packer)?, &image::pack(&packer)?, work.path())
 }
 
 /// What each kind of package is made from.
@@ -90,6 +92,8 @@ impl Packer {
     fn tar(&self, folder: &Path, to: &Path, owner: u32) -> Command {
         let mut tar = Command::new("tar");
         tar.args(["--sort=name", "--numeric-owner", "--format=gnu"])
+            // Whatever the umask of the person who packs.
+            .arg("--mode=go+rX,go-w")
             .args([
                 format!("--owner={owner}"),
                 format!("--group={owner}"),

@@ -1,6 +1,8 @@
 //! Debian packages.
 
+use std::fs;
 use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
@@ -24,6 +26,35 @@ pub(crate) fn install(names: &[&str]) -> Result<()> {
                 names.join(" ")
             )
         })
+}
+
+/// Downloads a package for any processor and unpacks it below `folder`, without installing it. Returns the root of its files.
+pub(crate) fn unpack(name: &str, architecture: &str, folder: &Path) -> Result<PathBuf> {
+    let lists = folder.join("lists");
+    fs::create_dir_all(lists.join("partial"))?;
+    let apt_get = || {
+        let mut apt_get = Command::new("apt-get");
+        // Package lists of its own, so that those of the machine stay as they are.
+        for option in [
+            format!("APT::Architecture={architecture}"),
+            format!("APT::Architectures={architecture}"),
+            format!("Dir::State::Lists={}", lists.display()),
+            format!("Dir::Cache={}", folder.display()),
+            "Dir::State::Status=/dev/null".into(),
+        ] {
+            apt_get.args(["-o", &option]);
+        }
+        apt_get.current_dir(folder).arg("--quiet");
+        apt_get
+    };
+    command::run(apt_get().arg("update"))?;
+    command::run(apt_get().args(["download", name]))?;
+    let mut files = fs::read_dir(folder)?.flatten().map(|entry| entry.path());
+    let package = files.find(|path| path.extension().is_some_and(|extension| extension == "deb"));
+    let package = package.with_context(|| format!("apt-get did not download {name}"))?;
+    let root = folder.join("files");
+    command::run(Command::new("dpkg-deb").arg("--extract").arg(package).arg(&root))?;
+    Ok(root)
 }
 
 fn apt_get() -> Result<Command> {

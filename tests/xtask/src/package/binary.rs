@@ -135,11 +135,13 @@ impl Binary {
 
     /// The libraries that it loads, where they are on this machine.
     pub(super) fn libraries(&self) -> Result<Vec<PathBuf>> {
-        match self.is_static {
-            true => Ok(Vec::new()),
-            false => Ok(libraries(&command::read(Command::new("ldd").arg(&self.path))?)),
-        }
+        if self.is_static { Ok(Vec::new()) } else { libraries_of(&self.path) }
     }
+}
+
+/// The libraries that a dynamically linked program of this machine loads.
+pub(super) fn libraries_of(program: &Path) -> Result<Vec<PathBuf>> {
+    Ok(libraries(&command::read(Command::new("ldd").arg(program))?))
 }
 
 /// For what an ELF file is (elf(5)).

@@ -10,8 +10,9 @@ use anyhow::{Context as _, Result};
 use super::{Packer, commit_time, made, write};
 use crate::command;
 
-/// What dpkg runs, as which user and when: deb-postinst(5), deb-prerm(5), deb-postrm(5).
-const SCRIPTS: [(&str, &str); 3] = [
+/// What dpkg runs, as which user and when: deb-preinst(5), deb-postinst(5), deb-prerm(5), deb-postrm(5).
+const SCRIPTS: [(&str, &str); 4] = [
+    ("preinst", include_str!("debian/preinst")),
     ("postinst", include_str!("debian/postinst")),
     ("prerm", include_str!("debian/prerm")),
     ("postrm", include_str!("debian/postrm")),
@@ -30,6 +31,8 @@ pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
     for (name, script) in SCRIPTS {
         write(&root.join("DEBIAN").join(name), script, 0o755)?;
     }
+    // Whatever the umask of the person who packs.
+    command::run(Command::new("chmod").args(["--recursive", "go+rX,go-w"]).arg(&root))?;
     let package = packer.file(format!("wattle_{}_{machine}.deb", packer.binary.version));
     let compression: &[&str] = if packer.quick { &["-Zgzip", "-z1"] } else { &["-Zxz"] };
     let mut dpkg_deb = Command::new("dpkg-deb");

@@ -1,5 +1,5 @@
-//! The image for containers: one layer with the program, the libraries that it loads and the certificates that it trusts,
-//! in the layout of the Open Container Initiative, which `podman load`, `docker load` and `skopeo` read.
+//! The image for containers: one layer with the program, a shell for process providers, their libraries and the CA
+//! certificates. The archive has the layout of the Open Container Initiative, and the `manifest.json` of `docker save`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::{Packer, made, write};
-use crate::command;
+use super::{Packer, binary, made, write};
+use crate::{command, packages};
 
 /// As whom the node runs. Its data folder belongs to it.
 const USER: u32 = 999;
@@ -18,6 +18,12 @@ const DATA: &str = "var/lib/wattle";
 
 /// Whom the node believes where it speaks to servers outside of the mesh.
 const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
+
+/// Default settings: like `wattle up -d`, the image serves HTTP unless `--http` says otherwise.
+const SETTINGS: &str = "http = \"0.0.0.0:8080\"\n";
+
+/// The shell that starts process providers.
+const SHELL: &str = "bin/sh";
 
 pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
     let layout = made(&packer.work.join("image"))?;
@@ -38,6 +44,11 @@ pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
     });
     let version = &packer.binary.version;
     let config = blob(&layout, "application/vnd.oci.image.config.v1+json", &config)?;
+    let name = format!("localhost/wattle:{version}");
+    let for_docker = json!([
+        { "Config": blob_path(&config)?, "RepoTags": [name], "Layers": [blob_path(&layer)?] }
+    ]);
+    write(&layout.join("manifest.json"), for_docker.to_string(), 0o644)?;
     let manifest = json!({
         "schemaVersion": 2,
         "mediaType": "application/vnd.oci.image.manifest.v1+json",
@@ -47,7 +58,7 @@ pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
     let mut manifest = blob(&layout, "application/vnd.oci.image.manifest.v1+json", &manifest)?;
     let names = json!({
         "org.opencontainers.image.ref.name": version,
-        "io.containerd.image.name": format!("localhost/wattle:{version}"),
+        "io.containerd.image.name": name,
     });
     if let Some(fields) = manifest.as_object_mut() {
         fields.insert("annotations".into(), names);
@@ -61,7 +72,7 @@ pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
     write(&layout.join("oci-layout"), json!({ "imageLayoutVersion": "1.0.0" }).to_string(), 0o644)?;
     let archive = packer.file(format!("wattle-{version}-{}.oci.tar", packer.binary.machine.debian));
     let _ = fs::remove_file(&archive);
-    let parts = ["oci-layout", "index.json", "blobs"];
+    let parts = ["oci-layout", "index.json", "manifest.json", "blobs"];
     command::run(packer.tar(&layout, &archive, 0).arg("--create").args(parts))?;
     Ok(archive)
 }
@@ -70,7 +81,10 @@ pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
 fn layer(packer: &Packer, layout: &Path) -> Result<(Value, String)> {
     let root = made(&packer.work.join("root"))?;
     write(&root.join("usr/bin/wattle"), fs::read(&packer.binary.path)?, 0o755)?;
-    for library in packer.binary.libraries()? {
+    let (shell, shell_libraries) = shell(packer)?;
+    write(&root.join(SHELL), fs::read(shell)?, 0o755)?;
+    write(&root.join("etc/wattle/wattle.toml"), SETTINGS, 0o644)?;
+    for library in packer.binary.libraries()?.into_iter().chain(shell_libraries) {
         write(&root.join(library.strip_prefix("/")?), fs::read(&library)?, 0o755)?;
     }
     match fs::read(CERTIFICATES) {
@@ -98,6 +112,27 @@ fn layer(packer: &Packer, layout: &Path) -> Result<(Value, String)> {
     let described =
         take(layout, "application/vnd.oci.image.layer.v1.tar+gzip", &tar.with_extension("tar.gz"))?;
     Ok((described, format!("sha256:{content}")))
+}
+
+/// A shell for the image's processor, with its libraries: this machine's, or else Debian's static BusyBox.
+fn shell(packer: &Packer) -> Result<(PathBuf, Vec<PathBuf>)> {
+    let machine = packer.binary.machine;
+    if machine == binary::this_machine()? {
+        let shell = Path::new("/").join(SHELL);
+        let libraries = binary::libraries_of(&shell)?;
+        return Ok((shell, libraries));
+    }
+    let folder = made(&packer.work.join("shell"))?;
+    let files = packages::unpack("busybox-static", machine.debian, &folder)?;
+    let shell = ["usr/bin/busybox", "bin/busybox"].map(|path| files.join(path));
+    let shell = shell.into_iter().find(|path| path.is_file());
+    Ok((shell.context("the package busybox-static has no busybox")?, Vec::new()))
+}
+
+/// The path in the archive of the blob that `descriptor` names.
+fn blob_path(descriptor: &Value) -> Result<String> {
+    let digest = descriptor.get("digest").and_then(Value::as_str);
+    Ok(format!("blobs/{}", digest.context("a descriptor has no digest")?.replace(':', "/")))
 }
 
 fn blob(layout: &Path, media_type: &str, content: &Value) -> Result<Value> {

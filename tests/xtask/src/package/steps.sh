@@ -38,6 +38,13 @@ if [ ! -e restarted ]; then
     as ann wattle sign counter.wasm --key .config/wattle/publisher.key
     as ann wattle apply app.toml || fail "no app runs"
 
+    # Process providers inherit the node's view of devices.
+    node=$(systemctl show --property=MainPID --value wattle)
+    grep -qw "$(getent group dialout | cut -d: -f3)" "/proc/$node/status" || fail "the node is not in the group dialout"
+    mknod /dev/ttyUSB9 c 188 9 2>/dev/null || touch /dev/ttyUSB9
+    [ -e "/proc/$node/root/dev/ttyUSB9" ] || fail "the node does not see a serial port"
+    [ "$(systemctl show --property=DeviceAllow --value wattle)" = "" ] || fail "the unit limits devices"
+
     touch restarted
     trap - EXIT
     systemctl reboot
@@ -56,7 +63,13 @@ dpkg --remove wattle
 ! systemctl is-active --quiet wattle || fail "the node goes on without its package"
 [ ! -e /usr/bin/wattle ] || fail "it is still there after it was removed"
 [ -s /var/lib/wattle/node.key ] || fail "the data is gone with the package"
+dpkg --install wattle.deb
+systemctl is-enabled --quiet wattle || fail "the service is not enabled after a reinstallation"
+until as ann wattle apps 2>/dev/null | grep -q "1/1"; do
+    ! systemctl is-failed --quiet wattle || fail "the node does not come back with the package"
+    sleep 0.1
+done
 dpkg --purge wattle
 [ ! -e /var/lib/wattle ] || fail "the data is there after a purge"
-echo "installed, used, restarted, upgraded, removed and purged"
+echo "installed, used, restarted, upgraded, removed, reinstalled and purged"
 touch passed

@@ -4,6 +4,8 @@
 #   ./install.sh --remove    removes what was installed; the data of nodes stays
 # PREFIX is where to: /usr/local or ~/.local, if it is not set.
 set -eu
+# The service runs as a user of its own, and must be able to read what is installed.
+umask 022
 
 case "${1-}" in
 '') remove='' ;;
@@ -41,14 +43,25 @@ if [ "$remove" ]; then
     exit 0
 fi
 
-"$here/bin/wattle" --version >/dev/null || {
-    echo "install.sh: this machine can't run bin/wattle: is the archive one for $(uname -m)?" >&2
+if ! error=$("$here/bin/wattle" --version 2>&1); then
+    glibc=$(echo "$error" | sed -n 's/.*GLIBC_\([0-9.]*\). not found.*/\1/p' | sort -t. -k1,1n -k2,2n | tail -n 1)
+    if [ "$glibc" ]; then
+        echo "install.sh: bin/wattle needs glibc $glibc, and this machine has an older one: use an archive built for musl" >&2
+    else
+        echo "install.sh: this machine ($(uname -m)) can't run bin/wattle: $error" >&2
+        echo "install.sh: check that the archive is for this processor, and that this file system allows programs to run" >&2
+    fi
     exit 1
-}
+fi
 (cd "$here" && find bin share -type f) | while read -r file; do
     mkdir -p "$prefix/$(dirname "$file")"
     # By a new file: one that runs can't be written over.
     cp "$here/$file" "$prefix/$file.new"
+    # The archive may have been unpacked under a strict umask.
+    case $file in
+    bin/*) chmod 0755 "$prefix/$file.new" ;;
+    *) chmod 0644 "$prefix/$file.new" ;;
+    esac
     mv -f "$prefix/$file.new" "$prefix/$file"
 done
 
@@ -56,13 +69,24 @@ if [ "$is_root" ] && command -v useradd >/dev/null; then
     getent group wattle >/dev/null || groupadd --system wattle
     getent passwd wattle >/dev/null || useradd --system --gid wattle --home-dir /var/lib/wattle \
         --no-create-home --shell "$(command -v nologin || echo /bin/false)" wattle
+    # Serial ports, for process providers.
+    ! getent group dialout >/dev/null || usermod --append --groups dialout wattle
+    reinstalled=''
+    [ -e "$unit" ] || [ ! -e /var/lib/wattle/node.paper ] || reinstalled=yes
     mkdir -p /var/lib/wattle /etc/systemd/system
     chown wattle:wattle /var/lib/wattle
     chmod 0700 /var/lib/wattle
     sed "s|/usr/bin/wattle|$prefix/bin/wattle|" "$here/lib/systemd/system/wattle.service" >"$unit"
+    chmod 0644 "$unit"
     if [ "$has_systemd" ]; then
         systemctl daemon-reload
-        systemctl try-restart wattle.service
+        if [ "$reinstalled" ]; then
+            # The machine is still a member of its mesh.
+            systemctl enable wattle.service
+            systemctl start --no-block wattle.service
+        else
+            systemctl try-restart wattle.service
+        fi
     fi
 fi
 

@@ -1,0 +1,32 @@
+//! Checks of the archive and the image that need neither systemd nor a container engine.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+
+use super::{made, write};
+use crate::{command, packages};
+
+/// The checks take some seconds.
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Installs from `tarball` and runs a node from `image`, in namespaces of their own.
+pub(super) fn run(tarball: &Path, image: &Path, work: &Path) -> Result<()> {
+    let unshare = || {
+        let mut unshare = Command::new("unshare");
+        // With the first process all others end, and with them all mounts.
+        unshare.args(["--mount", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]);
+        unshare
+    };
+    if !packages::is_root() || command::ask(unshare().arg("true")).is_none() {
+        eprintln!("LEFT OUT: the checks of the archive and the image need root and namespaces");
+        return Ok(());
+    }
+    let folder = made(&work.join("checks"))?;
+    write(&folder.join("checks.sh"), include_str!("checks.sh"), 0o755)?;
+    let mut checks = unshare();
+    checks.current_dir(&folder).args(["sh", "checks.sh"]).arg(tarball).arg(image);
+    command::run_within(TIMEOUT, &mut checks).context("checking the archive and the image")
+}
