@@ -271,9 +271,10 @@ mod tests {
 
     /// Scripts were written with them: a verb or flag may get another name, which stands beside the old one.
     #[test]
-    fn every_verb_and_flag_of_version_0_1_is_there() {
+    fn every_released_verb_and_flag_is_there() {
         let mut missing = Vec::new();
-        for line in include_str!("cli/surface-0.1.txt").lines() {
+        let released = [include_str!("cli/surface-0.1.txt"), include_str!("cli/surface-0.2.txt")];
+        for line in released.into_iter().flat_map(str::lines) {
             let (verb, flags) = line.split_once(':').unwrap();
             let wattle = Cli::command();
             let mut names = verb.split(' ').filter(|name| !name.is_empty());

@@ -1,12 +1,14 @@
-//! What was released goes on: a data folder that version 0.1 wrote opens whole, and a mesh of its nodes is upgraded one by
-//! one. The second needs the released binary, `wattle-89bce0b.xz`, in `$WATTLE_RELEASED` or in `released` beside the
-//! repository's `shared` folder.
+//! Released versions keep working: their data folders open whole, and a mesh of their nodes is upgraded one by one. The
+//! upgrades need the released binaries, `wattle-COMMIT.xz`, in `$WATTLE_RELEASED` or in `released` beside the repository's
+//! `shared` folder.
+
+mod folders;
+mod promises;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use serde_json::Value;
 use wattle_tests::http::served;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
@@ -17,128 +19,32 @@ use wattle_tests::{TestMesh, TestNode, Up, paths, ports};
 
 use crate::secrets;
 
-/// What the key-value store, the secret and the messages of the kept folder hold.
-const COUNTED: u64 = 5;
-const NOTES: [&str; 2] = ["kept for later", "and this"];
-
-/// The folder that a node of version 0.1 wrote, with everything in it that a node keeps. Its component files are days
-/// old.
-fn kept_folder(mesh: &TestMesh) -> PathBuf {
-    let archive = paths::in_repository("tests/released/0.1.tar.gz");
-    let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg(&archive).arg("-C").arg(mesh.folder());
-    assert!(tar.status().unwrap().success());
-    mesh.folder().join("data")
+/// A released version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Release {
+    version: &'static str,
+    commit: &'static str,
 }
 
-#[tokio::test]
-async fn a_data_folder_of_version_0_1_opens_whole() {
-    let mesh = TestMesh::new().await;
-    let data = kept_folder(&mesh);
-    let publisher = "publisher:yG4MiDsFjvoZXUhV89Pq5v73sCXU1rohz7KfGx1ySzNWUnQuZ";
-    let up = mesh.node("keeper").data(data.clone()).http().label("role", "later");
-    // Its publisher stands in the records.
-    let mut node = up.trusting_nobody().admitted().start().await;
-    assert_eq!(node.id(), "12D3KooWKxUG7TkcCB3aXzg7UoaaZvQFcrgCtYpyXAu8P2gs3JvE");
+const V0_1: Release = Release { version: "0.1", commit: "89bce0b" };
+const V0_2: Release = Release { version: "0.2", commit: "a9750b9b" };
 
-    for component in ["counter/counter", "vault/keeper", "messages/ledger"] {
-        node.sees_running(component, &[&node]).await;
-    }
-    assert_eq!(served(node.http().await, "any.example", "/").await.number(), COUNTED + 1);
-    eventually("the secret is opened", PATIENCE, async || {
-        let said = node.call("vault/keeper", "fingerprint", "\"token\"").await;
-        holds(said.as_ref().is_ok_and(|said| said.starts_with("ok(some(\"28 ")), said)
-    })
-    .await;
-    eventually("the messages that waited are handled", PATIENCE, async || {
-        let entries = node.call("messages/ledger", "entries", "1, 10").await;
-        let has_all = |text: &String| NOTES.iter().all(|note| text.contains(note));
-        holds(entries.as_ref().is_ok_and(has_all), entries)
-    })
-    .await;
-
-    let json = async |verb: &[&str]| -> Value {
-        node.verb(verb.iter().copied().chain(["--json"])).await.json()
-    };
-    let says = |what: &Value, parts: &[&str]| {
-        let text = what.to_string();
-        for part in parts {
-            assert!(text.contains(part), "no `{part}` in {text}");
+impl Release {
+    /// The binary, unpacked into `folder`. Without it, `test` is reported as left out.
+    fn binary(self, test: &str, folder: &Path) -> Option<PathBuf> {
+        let given = std::env::var_os("WATTLE_RELEASED").map(PathBuf::from);
+        let place = given.unwrap_or_else(|| paths::in_repository("../shared/released"));
+        let binary = folder.join(format!("wattle-{}", self.version));
+        // A child process writes it: a file that this process has open for writing while another thread forks can't be run.
+        let mut unpack = Command::new("sh");
+        unpack.args(["-c", r#"xz -dc "$0" >"$1" && chmod 755 "$1""#]).stderr(Stdio::null());
+        unpack.arg(place.join(format!("wattle-{}.xz", self.commit))).arg(&binary);
+        if !unpack.status().is_ok_and(|status| status.success()) {
+            left_out(test, "the released binary is not here (WATTLE_RELEASED), or there is no xz");
+            return None;
         }
-    };
-    says(&json(&["config", "ls"]).await, &["greeting", "hello", "visits"]);
-    says(&json(&["link", "ls"]).await, &["spare", "counter/counts"]);
-    says(&json(&["publisher", "ls"]).await, &["ours", publisher]);
-    says(&json(&["operator", "ls"]).await, &["ann", "bob"]);
-    says(&json(&["history", "app/gone"]).await, &["\"is_delete\":true"]);
-    let guest = "admitted/12D3KooWL1g9WH5UqXwtA86HtTAffkUAp55DbAfYNsR8Q2mQq62m";
-    says(&json(&["history", guest]).await, &["guest"]);
-    for (route, fields) in api() {
-        let answer = node.api(&route).await;
-        let has = |field: &&str| has_field(&answer, field);
-        let missing: Vec<&str> = fields.iter().copied().filter(|field| !has(field)).collect();
-        assert!(missing.is_empty(), "{route} has no {missing:?}: {answer}");
+        Some(binary)
     }
-    node.verb(["audit", "verify"]).await.ok();
-    assert!(!node.process().log().contains("damaged"), "{}", node.process().log());
-
-    // Its operator's key still signs.
-    node.verb(["config", "put", "counter/counter", "greeting=good day"]).await.ok();
-    says(&json(&["config", "ls"]).await, &["good day"]);
-    // Component files that no start has asked for stay where they are.
-    node.restart().await;
-    let files = std::fs::read_dir(data.join("artifacts")).unwrap();
-    let components = files.filter(|file| {
-        let path = file.as_ref().unwrap().path();
-        path.extension().is_some_and(|extension| extension == "wasm")
-    });
-    assert_eq!(components.count(), 3);
-    assert!(data.join("lock").is_file(), "version 0.1 can still open it");
-}
-
-/// The routes of the API of version 0.1, each with the fields that its answer had for the kept folder.
-fn api() -> Vec<(String, Vec<&'static str>)> {
-    let text = include_str!("../../released/api.txt");
-    let routes = text.split("\n\n").skip(1).map(|route| {
-        let mut lines = route.lines();
-        (lines.next().unwrap().to_owned(), lines.map(str::trim).collect())
-    });
-    routes.collect()
-}
-
-/// Whether a value has a field, by its path; `*` is an element of a list.
-fn has_field(value: &Value, path: &str) -> bool {
-    let Some(rest) = path.strip_prefix('/') else { return true };
-    let (name, _) = rest.split_once('/').unwrap_or((rest, ""));
-    let inner = &rest[name.len()..];
-    match name {
-        "*" => value.as_array().is_some_and(|all| all.iter().any(|one| has_field(one, inner))),
-        _ => value.get(name).is_some_and(|value| has_field(value, inner)),
-    }
-}
-
-/// The released binary, if it is at hand.
-fn released(folder: &Path) -> Option<PathBuf> {
-    let given = std::env::var_os("WATTLE_RELEASED").map(PathBuf::from);
-    let beside = paths::in_repository("../shared/released");
-    let place = given.unwrap_or(beside);
-    let packed = match place.is_dir() {
-        true => place.join("wattle-89bce0b.xz"),
-        false => place,
-    };
-    if packed.is_file() && packed.extension().is_none_or(|extension| extension != "xz") {
-        return Some(packed);
-    }
-    let binary = folder.join("wattle-0.1");
-    let out = std::fs::File::create(&binary).ok()?;
-    let mut unpack = Command::new("xz");
-    unpack.arg("-dkc").arg(&packed).stdout(out).stderr(Stdio::null());
-    if !unpack.status().is_ok_and(|status| status.success()) {
-        return None;
-    }
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(&binary, mode).ok()?;
-    Some(binary)
 }
 
 /// What a function answers to the operator with this key.
@@ -149,7 +55,7 @@ async fn call(node: &TestNode, key: &Path, words: [&str; 3]) -> String {
 }
 
 /// Starts three nodes of `old`, replaces them one by one by `new`, and gives back how many requests failed meanwhile.
-async fn replaced(old: &Path, new: &Path) -> usize {
+async fn replaced(release: Release, old: &Path, new: &Path) -> usize {
     let mesh = TestMesh::new().await;
     let names = ["a", "b", "c"];
     // Where clients find them again.
@@ -215,7 +121,7 @@ async fn replaced(old: &Path, new: &Path) -> usize {
     nodes[1].restart().await;
     meet(&[&nodes[0], &nodes[1], &nodes[2]], 2 * PATIENCE).await;
     served(nodes[1].http().await, "any.example", "/").await;
-    if new != old {
+    if new != old && release == V0_1 {
         // The node that can't answer is named, and the lines of the others are shown.
         let key = admin.to_str().unwrap();
         eventually("it is known to be of version 0.1 again", PATIENCE, async || {
@@ -228,21 +134,27 @@ async fn replaced(old: &Path, new: &Path) -> usize {
     seen.failed.len()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_of_version_0_1_are_replaced_one_by_one_and_go_back() {
+async fn is_replaced_and_goes_back(release: Release, test: &str) {
     let folder = tempfile::tempdir().unwrap();
-    let Some(old) = released(folder.path()) else {
-        let test = "nodes_of_version_0_1_are_replaced_one_by_one_and_go_back";
-        return left_out(
-            test,
-            "the released binary is not here (WATTLE_RELEASED), or there is no xz",
-        );
-    };
-    let before = replaced(&old, &old).await;
-    let now = replaced(&old, &paths::wattle()).await;
-    println!("failed requests: {before} with version 0.1 alone, {now} while it is replaced");
+    let Some(old) = release.binary(test, folder.path()) else { return };
+    let before = replaced(release, &old, &old).await;
+    let now = replaced(release, &old, &paths::wattle()).await;
+    let version = release.version;
+    println!("failed requests: {before} with version {version} alone, {now} while it is replaced");
     // Both are some of a few hundred, those that are under way when a node stops: chance and a busy machine make a
     // difference, an upgrade that splits the mesh makes hundreds.
     let most = 2 * before + 10;
-    assert!(now <= most, "{now} requests failed, where {before} do with version 0.1 alone");
+    assert!(now <= most, "{now} requests failed, where {before} do with version {version} alone");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_of_version_0_1_are_replaced_one_by_one_and_go_back() {
+    is_replaced_and_goes_back(V0_1, "nodes_of_version_0_1_are_replaced_one_by_one_and_go_back")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_of_version_0_2_are_replaced_one_by_one_and_go_back() {
+    is_replaced_and_goes_back(V0_2, "nodes_of_version_0_2_are_replaced_one_by_one_and_go_back")
+        .await;
 }
