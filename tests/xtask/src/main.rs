@@ -2,6 +2,7 @@
 
 mod bench;
 mod check;
+mod combine;
 mod command;
 mod conda_package;
 mod fuzz;
@@ -38,6 +39,8 @@ enum Verb {
     Setup,
     /// Everything that must pass: set-up, guests, tests, and the demo
     Test(test::Options),
+    /// Run seeded sequences of updates, backups and faults on whole nodes; needs root
+    Combine(combine::Options),
     /// Measure, with the release profile
     Bench(bench::Options),
     /// Try any bytes on everything that reads what others wrote
@@ -63,6 +66,7 @@ fn run(verb: &Verb) -> Result<()> {
         Verb::Guests(options) => guests::run(options),
         Verb::Setup => setup::run(),
         Verb::Test(options) => test::run(options),
+        Verb::Combine(options) => combine::run(options),
         Verb::Bench(options) => bench::run(options),
         Verb::Fuzz(options) => fuzz::run(options),
         Verb::Package(options) => package::run(options),

@@ -192,4 +192,10 @@ pub(crate) const GUESTS: &[Guest] = &[
         may_import: &["wasi:http/", "wasi:io/"],
         exports: HTTP,
     },
+    Guest {
+        file: "till.wasm",
+        made_by: MadeBy::Rust("till"),
+        may_import: &["wasi:", "wattle:messaging/types@"],
+        exports: &["wasi:http/incoming-handler@0.2.12", "wattle:messaging/incoming-handler@0.1.0"],
+    },
 ];

@@ -1,0 +1,126 @@
+//! A machine with a network namespace and a clock of its own, whose node runs in the background.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use rustix::process::{Pid, Signal, kill_process};
+use wattle_tests::clock::Clock;
+use wattle_tests::command::{self, Answer};
+use wattle_tests::network::Place;
+use wattle_tests::paths;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+
+/// Number of lines of a node's log that a failure shows.
+const LOG_LINES: usize = 40;
+
+pub(super) struct Machine {
+    pub(super) name: &'static str,
+    pub(super) place: Place,
+    pub(super) clock: Clock,
+    home: PathBuf,
+    /// The home folder with the admin's keys, which every command but `wattle up` uses.
+    admin_home: PathBuf,
+    node: Option<Pid>,
+}
+
+/// A response of the guest `till`.
+#[derive(Debug)]
+pub(super) struct Response {
+    /// 0 if there was none in time.
+    pub(super) status: u16,
+    /// `None` if the gateway responded by itself.
+    pub(super) version: Option<u32>,
+    pub(super) text: String,
+}
+
+impl Machine {
+    pub(super) fn new(folder: &Path, name: &'static str, admin: &str, place: Place) -> Self {
+        let home = folder.join(name);
+        fs::create_dir_all(&home).unwrap();
+        let clock = Clock::new(folder, name);
+        Self { name, place, clock, home, admin_home: folder.join(admin), node: None }
+    }
+
+    pub(super) fn data(&self) -> PathBuf {
+        self.home.join("data")
+    }
+
+    pub(super) fn backup(&self) -> PathBuf {
+        self.home.join("backup")
+    }
+
+    /// Runs a command that needs no node.
+    pub(super) async fn run(&self, args: &[&str]) -> Answer {
+        command::run(self.prepare(Command::new(program()), &self.admin_home, args).into()).await
+    }
+
+    /// Runs a command on this machine's node.
+    pub(super) async fn wattle(&self, args: &[&str]) -> Answer {
+        self.run(&[args, &["--data", self.data().to_str().unwrap()]].concat()).await
+    }
+
+    /// Runs `wattle up -d`, and returns what it printed.
+    pub(super) async fn up(&mut self, flags: &[&str]) -> String {
+        let data = self.data();
+        let args = [&["up", "-d", "--data", data.to_str().unwrap()], flags].concat();
+        let up = self.prepare(self.place.command(&program()), &self.home, &args);
+        let answer = command::run(up.into()).await;
+        // Also after a failure, which may leave the node running.
+        if let Ok(socket) = tokio::net::UnixStream::connect(data.join("api.sock")).await {
+            self.node = socket.peer_cred().unwrap().pid().and_then(Pid::from_raw);
+        }
+        answer.ok()
+    }
+
+    /// Ends the node with a signal, and waits until it is gone.
+    pub(super) async fn stop(&mut self, signal: Signal) {
+        let node = self.node.take().unwrap();
+        kill_process(node, signal).expect("the node has not ended by itself");
+        eventually("the node ends", PATIENCE, async || {
+            let status = fs::read_to_string(format!("/proc/{node}/status")).unwrap_or_default();
+            let is_zombie = status.contains("State:\tZ") && status.contains("Threads:\t1\n");
+            holds(status.is_empty() || is_zombie, status)
+        })
+        .await;
+    }
+
+    /// Sends a request to the gateway of this machine.
+    pub(super) async fn get(&self, app: &str, path: &str) -> Response {
+        let mut curl = self.place.command(Path::new("curl"));
+        curl.args(["--silent", "--noproxy", "*", "--max-time", "3", "--write-out", "%{http_code}"]);
+        curl.args(["--header", &format!("host: {app}"), &format!("http://127.0.0.1:8080{path}")]);
+        let output = command::run(curl.into()).await.stdout;
+        let (body, status) = output.split_at(output.len() - 3);
+        let (first, text) = body.split_once(' ').unwrap_or_default();
+        let version = first.parse().ok();
+        let text = if version.is_some() { text } else { body };
+        Response { status: status.parse().unwrap(), version, text: text.into() }
+    }
+
+    fn prepare(&self, mut command: Command, home: &Path, args: &[&str]) -> Command {
+        command.args(args).current_dir(home).env_clear().env("PATH", "/usr/sbin:/usr/bin:/bin");
+        command.env("HOME", home).env("XDG_RUNTIME_DIR", &self.home);
+        self.clock.apply_to(&mut command);
+        command
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        if let Some(node) = self.node {
+            let _ = kill_process(node, Signal::KILL);
+        }
+        if std::thread::panicking() {
+            let log = fs::read_to_string(self.data().join("node.log")).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            let end = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
+            eprintln!("--- the end of the log of {}\n{end}\n---", self.name);
+        }
+    }
+}
+
+/// The binary under test: `cargo xtask combine` names an optimised one.
+fn program() -> PathBuf {
+    std::env::var_os("WATTLE_TEST_PROGRAM").map_or_else(paths::wattle, PathBuf::from)
+}
