@@ -4,6 +4,7 @@ mod app_files;
 mod apply;
 mod artifact_fetch;
 mod component_loader;
+mod downgrade;
 mod drafts;
 mod from_manifest;
 mod link_check;

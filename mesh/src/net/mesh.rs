@@ -284,6 +284,11 @@ impl Mesh {
         self.inner.registry.rights()
     }
 
+    /// The version of the wire that a node must read to hold this mesh's records.
+    pub fn needs(&self) -> u16 {
+        self.inner.registry.needs()
+    }
+
     /// The members because of which nothing can be recorded that needs this version of the wire.
     pub fn behind(&self, version: u16, now: UnixMillis) -> Vec<NodeId> {
         let registry = &self.inner.registry;

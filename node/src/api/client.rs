@@ -18,7 +18,7 @@ pub(crate) use self::transport::{ApiTransport, NetworkAddress};
 use super::json_lines::json_lines;
 use super::rollback::RollbackTargets;
 use super::signing::{Asked, sign_draft};
-use super::trust::{BatchRequest, DRAFT, DraftsReply, RecordRequest, WITH_VERSIONS};
+use super::trust::{BatchRequest, DRAFT, DraftsReply, NOTICE, RecordRequest, WITH_VERSIONS};
 use super::types::ApiError;
 use crate::data_dir;
 use crate::deploy::Draft;
@@ -287,6 +287,9 @@ impl Client {
         };
         let request = request.body(Full::new(body)).map_err(ClientError::broken)?;
         let response = sender.send_request(request).await.map_err(ClientError::broken)?;
+        if let Some(notice) = response.headers().get(NOTICE).and_then(|text| text.to_str().ok()) {
+            eprintln!("wattle: note: {notice}");
+        }
         if matches!(response.status(), StatusCode::OK | StatusCode::ACCEPTED) {
             return Ok(response);
         }

@@ -36,6 +36,7 @@ mod describe;
 mod history;
 mod links;
 mod messages;
+mod notice;
 mod publishers;
 mod questions;
 mod secrets;
@@ -85,6 +86,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .merge(trust::routes())
         .fallback(async || failure(StatusCode::NOT_FOUND, "the API has no such path"))
         .layer(axum::middleware::from_fn(trust::draft))
+        .layer(axum::middleware::from_fn_with_state(Arc::clone(&node), notice::downgrade))
         .layer(DefaultBodyLimit::max(MAX_ARTIFACT))
         .with_state(Shared { node, stop })
 }

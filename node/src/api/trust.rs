@@ -5,6 +5,9 @@ use wattle_contracts::id::{AuthorityKey, MeshId, NodeId};
 
 use crate::wired::Wired;
 
+/// The response header with a notice that the command line prints for the operator.
+pub(crate) const NOTICE: &str = "wattle-notice";
+
 /// The header by which a client says that it signs what it asks for itself.
 pub(crate) const DRAFT: &str = "wattle-draft";
 

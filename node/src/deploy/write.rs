@@ -40,7 +40,9 @@ impl Node {
             RecordKey::App(name) => {
                 let held = self.declaring().lock().await;
                 // The command line of version 0.1 signs no earlier versions.
-                self.keep_version(name, record.app()).await;
+                if !self.allows_downgrade_after(&record.body) {
+                    self.keep_version(name, record.app()).await;
+                }
                 Some(held)
             }
             _ => None,

@@ -1,0 +1,18 @@
+//! The possibility of a downgrade to Wattle 0.1, which ends with the first record that 0.1 can't read.
+
+use wattle_contracts::record::RecordBody;
+use wattle_contracts::wire;
+
+use crate::calls::Node;
+
+impl Node {
+    /// Whether Wattle 0.1 can read all records of the mesh. A mesh for development is never downgraded.
+    pub(crate) fn allows_downgrade(&self) -> bool {
+        !self.is_dev() && self.mesh().is_some_and(|mesh| mesh.needs() == wire::VERSION)
+    }
+
+    /// Whether a downgrade stays possible after an app's record gets `body`, provided that no earlier version is kept.
+    pub(super) fn allows_downgrade_after(&self, body: &RecordBody) -> bool {
+        self.allows_downgrade() && !matches!(body, RecordBody::Open(_))
+    }
+}
