@@ -26,5 +26,5 @@ pub fn holds(data: &[u8]) {
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    ["1h 30min", "1.5d", "250us", "64MiB", "1.5 GB", "70%", "0"].map(Into::into).into()
+    ["1h 30min", "1.5d", "250us", "64MiB", "1.5 GB", "70%", "0"].map(Vec::from).to_vec()
 }

@@ -32,7 +32,8 @@ pub struct Imported {
 /// Reads the manifest of another system. `file` is its name in errors.
 pub fn import(file: &str, bytes: &[u8]) -> Result<Imported, ManifestError> {
     let text = decode(file, bytes)?;
-    let is_yaml = Path::new(file).extension().is_some_and(|end| end == "yaml" || end == "yml");
+    let extension = Path::new(file).extension().map(|end| end.to_ascii_lowercase());
+    let is_yaml = extension.is_some_and(|end| end == "yaml" || end == "yml");
     let mut imported = if is_yaml { of_yaml(file, &text) } else { of_toml(file, &as_toml(&text)) }?;
     // As it will be read: routes, for instance, are written in more than one way. Each is parsed alone, since a conflict
     // between two is for the user to resolve in the new manifest.
@@ -218,6 +219,9 @@ fn named<T: FromStr<Err: Display>>(
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     let name: String = text.chars().map(plain).take(MAX_NAME).collect();
     let name = name.trim_matches('-').trim_start_matches(|c: char| !c.is_ascii_lowercase());
+    if name.is_empty() {
+        return Err(format!("{what} needs a name with a letter from a to z, unlike `{text}`"));
+    }
     if name != text {
         notes.push(format!("{what} `{text}` is called `{name}`"));
     }

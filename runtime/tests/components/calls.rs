@@ -243,30 +243,6 @@ fn an_import_that_cannot_be_linked_is_named() {
 }
 
 #[test]
-fn a_resource_of_the_host_can_be_used_by_a_world_or_an_interface() {
-    let (engine, node) = (engine(), Node::new());
-    let bound = |more: &str| {
-        let imports = format!(
-            r#"(import "wasi:io/streams@0.2.1" (instance $streams (export "output-stream" (type (sub resource)))))
-            (alias export $streams "output-stream" (type $stream))
-            {more}"#
-        );
-        let component = component(&engine, &wat::importing(&imports));
-        actor_with(&component, "t/uses", &node, Limits::default()).map(drop)
-    };
-    bound(r#"(import "output-stream" (type (eq $stream)))"#).unwrap();
-    bound(
-        r#"(import "a:b/c" (instance
-            (alias outer 1 $stream (type $outer))
-            (export "output-stream" (type (eq $outer)))
-            (export "count" (func (result u32)))))"#,
-    )
-    .unwrap();
-    let error = bound(r#"(import "own" (type (sub resource)))"#).unwrap_err();
-    assert!(matches!(error, BindError::NotAnInterface { .. }), "{error}");
-}
-
-#[test]
 fn two_versions_of_one_host_interface_can_be_imported() {
     let (engine, node) = (engine(), Node::new());
     let random = |version| {

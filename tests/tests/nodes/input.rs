@@ -138,6 +138,67 @@ async fn an_import_of_wasi_that_no_node_serves_is_refused_at_apply() {
 }
 
 #[tokio::test]
+async fn a_world_or_an_interface_may_use_a_resource_of_the_host() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    let apply = async |app: &str, import: &str| {
+        let wat = format!(
+            r#"(component
+                (import "wasi:io/streams@0.2.1" (instance $streams (export "output-stream" (type (sub resource)))))
+                (alias export $streams "output-stream" (type $stream))
+                {import}
+                (core module $m (func (export "two") (result i32) i32.const 2))
+                (core instance $i (instantiate $m))
+                (func (export "two") (result u32) (canon lift (core func $i "two"))))"#
+        );
+        let wasm = mesh.write("uses.wasm", wat::parse_str(wat).unwrap());
+        mesh.publisher().sign(&wasm, &wasm).await;
+        let manifest = format!("app = '{app}'\n[component.uses]\nwasm = 'uses.wasm'\n");
+        node.apply(&mesh.write("app.toml", manifest)).await
+    };
+    let world = r#"(import "output-stream" (type (eq $stream)))"#;
+    let interface = r#"(import "a:b/types" (instance
+        (alias outer 1 $stream (type $outer))
+        (export "output-stream" (type (eq $outer)))))"#;
+    for (app, import) in [("world", world), ("interface", interface)] {
+        apply(app, import).await.ok();
+        assert_eq!(node.call(&format!("{app}/uses"), "two", "").await.unwrap(), "2");
+    }
+    let error = apply("own", r#"(import "own" (type (sub resource)))"#).await.refused();
+    assert!(error.contains("imports `own`, which is not an interface"), "{error}");
+}
+
+#[tokio::test]
+async fn two_components_on_one_route_are_noted_by_import_and_refused_by_apply() {
+    let mesh = TestMesh::new().await;
+    let component = |name: &str| {
+        format!(
+            "    - name: {name}\n      type: component\n      properties: {{ image: 'file://{name}.wasm' }}\n"
+        )
+    };
+    let link = |name: &str| {
+        format!(
+            "        - type: link\n          properties: {{ target: {name}, namespace: wasi, package: http, \
+             interfaces: [incoming-handler] }}\n"
+        )
+    };
+    let wadm = format!(
+        "kind: Application\nmetadata: {{ name: shop }}\nspec:\n  components:\n{}{}    - name: server\n      \
+         type: capability\n      properties: {{ image: 'ghcr.io/wasmcloud/http-server:0.23.0' }}\n      traits:\n{}{}",
+        component("start"),
+        component("rest"),
+        link("start"),
+        link("rest"),
+    );
+    let imported = wattle(["import", text(&mesh.write("WADM.YAML", wadm))]).await;
+    assert!(imported.stderr.contains("it has the route `/`, as `start` has"), "{imported:#?}");
+    let manifest = mesh.write("app.toml", imported.ok());
+    let apply = ["apply", text(&manifest), "--wait", "0", "--data", text(mesh.folder())];
+    let error = wattle(apply).await.refused();
+    assert!(error.contains("the route `/` leads to `start` already"), "{error}");
+}
+
+#[tokio::test]
 async fn a_viewer_sees_that_something_fails_but_not_why() {
     let (mesh, api) = (TestMesh::new().await, ports::tcp());
     let flags = ["--api", &api.to_string(), "--outbox-tries", "1"];
