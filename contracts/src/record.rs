@@ -35,7 +35,7 @@ pub use app::{
     App, ComponentSpec, HttpRoute, ImportSpec, LimitSpec, LinkSpec, ProviderKind, ProviderSpec,
     SubscriptionSpec,
 };
-pub use app_version::AppVersion;
+pub use app_version::{AppVersion, VersionHealth};
 pub use backend::Backend;
 pub use bridge::{BridgeDirection, BridgeSpec, Outlet};
 pub use causal_context::CausalContext;

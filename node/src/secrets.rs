@@ -5,6 +5,8 @@
 //! put. One that may run it now and can't open it asks one that can, which seals it to that node
 //! alone, by the same rule: the node carries the labels that the component asks for.
 //!
+//! A secret of a component that is not declared yet is sealed to the node through which it is put, and to no other.
+//!
 //! A secret that the app declares to be a value of its node is read there, unless one was put in its place.
 
 use std::collections::BTreeMap;
@@ -17,9 +19,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind, Source};
-use wattle_contracts::id::{ComponentId, ConfigName, NodeId, NodeValueName};
+use wattle_contracts::id::{ComponentId, ConfigName, Labels, NodeId, NodeValueName};
 use wattle_contracts::record::{
-    ConfigKey, ProviderKind, ProviderSpec, RecordBody, RecordKey, Secret, Version,
+    App, ConfigKey, ProviderKind, ProviderSpec, RecordBody, RecordKey, Secret, Version,
 };
 use wattle_contracts::secret::SecretError;
 use wattle_contracts::wire;
@@ -31,6 +33,7 @@ use zeroize::Zeroizing;
 use crate::apps::{DesiredState, Target};
 use crate::calls::{Node, contract};
 use crate::deploy::{ChangeError, Notes};
+use crate::timestamp::rfc3339;
 
 /// What a node is asked that hands a secret over.
 const RESEAL_CONTRACT: &str = "wattle:secrets/handover";
@@ -63,6 +66,19 @@ fn secret_in<'r>(records: &'r Records, about: &ConfigKey) -> Option<(&'r Secret,
         RecordBody::Secret(secret) => Some((secret, record.version)),
         _ => None,
     }
+}
+
+/// The component or provider `id`, also if only an update that is under way or has failed declares it.
+fn owner<'a>(desired: &'a DesiredState, id: &ComponentId) -> Result<Target<'a>, CallError> {
+    desired.target(id).or_else(|unknown| {
+        let updated = desired.update(&id.app).map(|update| &update.declared);
+        updated.and_then(|app| owner_in(app, id)).ok_or(unknown)
+    })
+}
+
+fn owner_in<'a>(app: &'a App, id: &ComponentId) -> Option<Target<'a>> {
+    let component = app.components.get(&id.name).map(Target::Component);
+    component.or_else(|| app.providers.get(&id.name).map(Target::Provider))
 }
 
 impl Node {
@@ -231,7 +247,7 @@ impl Node {
         desired: &DesiredState,
         component: &ComponentId,
     ) -> Result<Vec<NodeId>, CallError> {
-        let on = match desired.target(component)? {
+        let on = match owner(desired, component)? {
             Target::Component(spec) => &spec.on,
             Target::Provider(ProviderSpec { kind: ProviderKind::Backend(backend), on, .. })
                 if !backend.is_embedded() =>
@@ -244,6 +260,11 @@ impl Node {
                 return Err(CallError::new(ErrorKind::NotLinked, message));
             }
         };
+        self.members_with(on)
+    }
+
+    /// The known nodes that carry the labels `on`, have not left and were not revoked.
+    fn members_with(&self, on: &Labels) -> Result<Vec<NodeId>, CallError> {
         let view = self.mesh_started()?.view();
         let rights = self.mesh_started()?.rights();
         let may = view.nodes.values().filter(|node| carries(&node.about.labels, on));
@@ -253,7 +274,12 @@ impl Node {
 
     /// To whom a secret of `component` is to be sealed.
     pub(crate) fn secret_nodes(&self, component: &ComponentId) -> Result<Vec<NodeId>, ChangeError> {
-        let nodes = self.may_have(&self.fresh_desired_state(), component);
+        let desired = self.fresh_desired_state();
+        if owner(&desired, component).is_err() {
+            // Its labels are unknown. This node hands the secret over to the nodes that turn out to carry them.
+            return Ok(vec![self.id()]);
+        }
+        let nodes = self.may_have(&desired, component);
         let nodes = nodes.map_err(|error| ChangeError::Unknown(error.message))?;
         match nodes.is_empty() {
             true => Err(ChangeError::Unknown(format!(
@@ -264,6 +290,36 @@ impl Node {
         }
     }
 
+    /// Notes about the secrets that components of `app` get when they are first declared: those put in advance, and those
+    /// that a removed component has left.
+    pub(crate) fn earlier_secrets(&self, app: &App) -> Notes {
+        let (desired, records) =
+            (self.desired(), self.mesh().map(Mesh::records).unwrap_or_default());
+        let notes = records.iter().filter_map(|record| {
+            let (RecordKey::Secret(about), RecordBody::Secret(secret)) = (&record.key, &record.body)
+            else {
+                return None;
+            };
+            let id = &about.component;
+            if id.app != app.name || desired.target(id).is_ok() {
+                return None;
+            }
+            let on = match owner_in(app, id)? {
+                Target::Component(spec) => &spec.on,
+                Target::Provider(spec) => &spec.on,
+            };
+            let (name, at) = (&about.name, rfc3339(record.version.at.millis));
+            let mut note = format!("`{id}` gets the secret `{name}` that was put at {at}");
+            if !self.members_with(on).ok()?.into_iter().all(|node| secret.is_for(node)) {
+                note.push_str(
+                    "; some of its nodes have to fetch it from another node, until you put it again",
+                );
+            }
+            Some(note)
+        });
+        notes.collect()
+    }
+
     /// Puts a sealed secret, or takes one back.
     pub(crate) async fn put_secret(
         &self,
@@ -272,6 +328,11 @@ impl Node {
     ) -> Result<Notes, ChangeError> {
         let node_error = |error: CallError| ChangeError::Node(error.message);
         let records = self.mesh_started().map_err(node_error)?.records();
+        let (desired, id) = (self.fresh_desired_state(), &about.component);
+        let unknown = owner(&desired, id).err().filter(|_| secret.is_some());
+        let note = unknown.map(|unknown| {
+            format!("{}: the secret takes effect when `{id}` is declared", unknown.message)
+        });
         let body = match secret {
             Some(secret) => {
                 secret
@@ -285,6 +346,6 @@ impl Node {
             None => RecordBody::Tombstone,
         };
         self.change(RecordKey::Secret(about), body).await?;
-        Ok(Vec::new())
+        Ok(note.into_iter().collect())
     }
 }

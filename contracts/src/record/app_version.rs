@@ -2,7 +2,7 @@
 //!
 //! It holds the replaced record as its writer signed it, so that nobody else can say what an app was declared as. The
 //! records of an app are a ring: each replaces the one that is [`AppVersion::EARLIER`] versions older, and none is deleted,
-//! which would leave a tombstone each time.
+//! which would leave a tombstone each time. One more record pins a healthy version that the ring would overwrite.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,6 +15,22 @@ use crate::wire;
 /// The name of this kind of record.
 const KIND: &str = "app-version";
 
+/// The name of the record that pins a version. Version 0.2 replicates it without reading it.
+const PINNED: &str = "pinned";
+
+/// The health of a version at the moment when it was replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum VersionHealth {
+    /// Its update finished, or it needed none.
+    Healthy,
+    /// Its update failed.
+    Failed,
+    /// Its update had not finished, or it could not start.
+    #[serde(other)]
+    Unproven,
+}
+
 /// A declaration of an app that was replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppVersion {
@@ -24,6 +40,8 @@ pub struct AppVersion {
     pub declared: Version,
     /// What it was declared by; `None` where that was too large to be kept.
     pub record: Option<Box<Record>>,
+    /// Its health; `None` if version 0.2 recorded it.
+    pub health: Option<VersionHealth>,
 }
 
 /// The same as it is written.
@@ -34,6 +52,8 @@ struct Written {
     /// In the form of the wire, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     record: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    health: Option<VersionHealth>,
 }
 
 impl AppVersion {
@@ -45,16 +65,30 @@ impl AppVersion {
 
     /// `record`, which something else is to replace, as the version `number` of its app.
     pub fn new(number: u64, record: &Record) -> Self {
-        Self { number, declared: record.version, record: Some(Box::new(record.clone())) }
+        Self {
+            number,
+            declared: record.version,
+            record: Some(Box::new(record.clone())),
+            health: None,
+        }
     }
 
     /// The key under which the version `number` of `app` is kept, and others before and after it.
     pub fn key(app: &AppName, number: u64) -> RecordKey {
+        Self::named_key(app, (number % Self::EARLIER).to_string())
+    }
+
+    /// The key of the pinned version of `app`.
+    pub fn pinned_key(app: &AppName) -> RecordKey {
+        Self::named_key(app, PINNED.to_owned())
+    }
+
+    fn named_key(app: &AppName, name: String) -> RecordKey {
         RecordKey::Other(Box::new(OtherKey {
             kind: LocalName::fixed(KIND),
             right: Right::App(app.clone()),
             kept: Kept::Latest,
-            name: (number % Self::EARLIER).to_string(),
+            name,
         }))
     }
 
@@ -66,6 +100,7 @@ impl AppVersion {
             number: self.number,
             declared: self.declared,
             record: text.filter(|text| text.len() <= Self::MAX_TEXT),
+            health: self.health,
         };
         let body = Open::new(LocalName::fixed(KIND), &written);
         (Self::key(app, self.number), RecordBody::Open(Box::new(body)))
@@ -78,7 +113,8 @@ impl AppVersion {
         if open.kind.as_str() != KIND {
             return None;
         }
-        let Written { number, declared, record } = serde_json::from_slice(&open.bytes).ok()?;
+        let Written { number, declared, record, health } =
+            serde_json::from_slice(&open.bytes).ok()?;
         let record = match record {
             None => None,
             Some(text) => {
@@ -89,7 +125,8 @@ impl AppVersion {
                 Some(Box::new(is_that.then_some(record)?))
             }
         };
-        (*key == Self::key(app, number)).then(|| (app.clone(), Self { number, declared, record }))
+        let is_its_key = *key == Self::key(app, number) || *key == Self::pinned_key(app);
+        is_its_key.then(|| (app.clone(), Self { number, declared, record, health }))
     }
 }
 
@@ -128,6 +165,19 @@ mod tests {
         forged.body = shop("/mine").body;
         let (about, body) = AppVersion::new(12, &forged).to_record(&app);
         assert_eq!(AppVersion::read(&about, &body), None);
+    }
+
+    #[test]
+    fn a_version_keeps_its_health_in_the_ring_and_when_pinned() {
+        let app = "shop".parse().unwrap();
+        let health = Some(VersionHealth::Failed);
+        let version = AppVersion { health, ..AppVersion::new(12, &shop("/")) };
+        let (in_ring, body) = version.to_record(&app);
+        for key in [in_ring, AppVersion::pinned_key(&app)] {
+            assert_eq!(AppVersion::read(&key, &body), Some((app.clone(), version.clone())));
+        }
+        let later: VersionHealth = serde_json::from_str("\"degraded\"").unwrap();
+        assert_eq!(later, VersionHealth::Unproven);
     }
 
     #[test]

@@ -18,7 +18,9 @@ pub(crate) use self::transport::{ApiTransport, NetworkAddress};
 use super::json_lines::json_lines;
 use super::rollback::RollbackTargets;
 use super::signing::{Asked, sign_draft};
-use super::trust::{BatchRequest, DRAFT, DraftsReply, NOTICE, RecordRequest, WITH_VERSIONS};
+use super::trust::{
+    BatchRequest, DRAFT, DRAFT_PINNED, DraftsReply, NOTICE, RecordRequest, WITH_VERSIONS,
+};
 use super::types::ApiError;
 use crate::data_dir;
 use crate::deploy::Draft;
@@ -282,7 +284,7 @@ impl Client {
             request = request.header(header::AUTHORIZATION, authorization);
         }
         let request = match (&self.operator_key, path.starts_with("/v1/records")) {
-            (Some(_), false) => request.header(DRAFT, WITH_VERSIONS),
+            (Some(_), false) => request.header(DRAFT, WITH_VERSIONS).header(DRAFT_PINNED, "1"),
             _ => request,
         };
         let request = request.body(Full::new(body)).map_err(ClientError::broken)?;

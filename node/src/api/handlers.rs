@@ -165,6 +165,7 @@ async fn artifact(
 
 async fn apply(
     State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
     request: Result<Json<ApplyRequest>, JsonRejection>,
 ) -> Response {
     let request = match request {
@@ -172,10 +173,12 @@ async fn apply(
         Err(error) => return failure(error.status(), error.body_text()),
     };
     match shared.node.apply(&request).await {
-        Ok((app, unguarded)) => {
-            let mut notes = shared.node.overrides_of(&app);
-            notes.extend(unguarded);
-            notes.extend(shared.node.silent_backends(&app).await);
+        Ok((app, mut notes)) => {
+            notes.extend(shared.node.overrides_of(&app));
+            // A draft is not signed yet, and connecting to its backends uses the app's secrets.
+            if caller.covers(&app.name) {
+                notes.extend(shared.node.silent_backends(&app).await);
+            }
             let clock_off = shared.node.mesh().and_then(|mesh| mesh.clock_off());
             notes.extend(clock_off.map(|off| format!("{off}: set it right")));
             Json(ApplyReply { app: app.name, notes }).into_response()
@@ -190,7 +193,7 @@ async fn remove(State(shared): State<Shared>, Path(name): Path<String>) -> Respo
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
     match shared.node.remove(&name).await {
-        Ok(()) => Json(ApplyReply { app: name, notes: Vec::new() }).into_response(),
+        Ok(notes) => Json(ApplyReply { app: name, notes }).into_response(),
         Err(error) => apply_failure(&error),
     }
 }
@@ -221,7 +224,7 @@ fn apply_failure(error: &ApplyError) -> Response {
         }
         ApplyError::NoHome { .. }
         | ApplyError::RouteTaken { .. }
-        | ApplyError::HomeAway { .. }
+        | ApplyError::Store(_)
         | ApplyError::Changed { .. }
         | ApplyError::Unguarded(_)
         | ApplyError::NotCounted(_) => StatusCode::CONFLICT,

@@ -14,6 +14,9 @@ pub(crate) const DRAFT: &str = "wattle-draft";
 /// What that header says if the client signs earlier versions of apps, too. Version 0.1 says `1`.
 pub(crate) const WITH_VERSIONS: &str = "2";
 
+/// The header by which a client says that it also signs the pinned version of an app. Version 0.2 refuses that draft.
+pub(crate) const DRAFT_PINNED: &str = "wattle-draft-pinned";
+
 /// The answer to a request whose client signs itself: what is to be signed, and what is to be said
 /// when it was.
 #[derive(Debug, Serialize, Deserialize)]

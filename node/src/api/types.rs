@@ -12,7 +12,7 @@ use wattle_contracts::id::{
     AppName, CellName, ComponentId, ContractId, Digest, Labels, LinkName, LocalName, NodeId,
     NodeValueName, PublisherKey,
 };
-use wattle_contracts::record::{LinkOptions, Publisher};
+use wattle_contracts::record::{LinkOptions, Publisher, VersionHealth};
 
 pub(crate) use self::apps::*;
 pub(crate) use self::messages::{
@@ -356,6 +356,9 @@ pub(crate) struct VersionInfo {
     pub(crate) number: u64,
     /// Whether it holds now.
     pub(crate) is_current: bool,
+    /// Its health now, or when it was replaced. Nodes of version 0.2 don't report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) health: Option<VersionHealth>,
     /// When it was declared, by its writer's clock: milliseconds since the Unix epoch.
     pub(crate) at_millis: u64,
     /// The key that signed it.

@@ -1,8 +1,12 @@
 //! The versions of an app, by the records: what it says now, and what it said before.
 
+mod timeline;
+
 use wattle_contracts::id::AppName;
 use wattle_contracts::record::{App, AppVersion, Record, RecordKey};
 use wattle_mesh::net::Records;
+
+pub(crate) use self::timeline::{Earlier, Timeline};
 
 /// What an app says and said.
 #[derive(Debug)]
@@ -21,7 +25,46 @@ impl Versions {
         let key = RecordKey::App(app.clone());
         let kept =
             (0..AppVersion::EARLIER).filter_map(|slot| records.get(&AppVersion::key(app, slot)));
-        Self::new(records.get(&key), kept, records.lost(&key))
+        let pinned = records.get(&AppVersion::pinned_key(app));
+        Self::new(records.get(&key), kept, records.lost(&key)).with_pinned(pinned)
+    }
+
+    /// Adds the pinned version, unless newer healthy versions have made it obsolete.
+    fn with_pinned(mut self, record: Option<&Record>) -> Self {
+        let pinned = record.and_then(|record| AppVersion::read(&record.key, &record.body));
+        let Some((_, pinned)) = pinned else { return self };
+        let number = pinned.number;
+        if let Err(at) = self.earlier.binary_search_by_key(&number, |version| version.number) {
+            self.earlier.insert(at, pinned);
+            if !self.timeline().protected().contains(&number) {
+                self.earlier.remove(at);
+            }
+        }
+        self
+    }
+
+    /// The versions with their health.
+    pub(crate) fn timeline(&self) -> Timeline<'_> {
+        let current = self.current.as_ref().and_then(app_of);
+        Timeline::new(current, self.earlier.iter().rev().map(earlier))
+    }
+
+    /// The healthy version that must be pinned before `kept` overwrites it in the ring, if there is one.
+    pub(crate) fn displaced_by(&self, kept: &AppVersion) -> Option<AppVersion> {
+        let all = std::iter::once(kept).chain(self.earlier.iter().rev());
+        let timeline = Timeline::new(None, all.map(earlier));
+        let slot = |version: &AppVersion| version.number % AppVersion::EARLIER;
+        let displaced = self.earlier.iter().rfind(|version| slot(version) == slot(kept))?;
+        let health = timeline.health(displaced.number);
+        let is_protected = timeline.protected().contains(&displaced.number);
+        is_protected.then(|| AppVersion { health, ..displaced.clone() })
+    }
+
+    /// The declarations that a revert may need.
+    pub(crate) fn protected(&self) -> impl Iterator<Item = &App> {
+        let numbers = self.timeline().protected();
+        let protected = self.earlier.iter().filter(move |one| numbers.contains(&one.number));
+        protected.filter_map(app_of)
     }
 
     /// By the record of an app, those that keep its earlier versions, and the changes of it that lost against others made at
@@ -59,6 +102,14 @@ impl Versions {
     }
 }
 
+fn app_of(version: &AppVersion) -> Option<&App> {
+    version.record.as_deref()?.app()
+}
+
+fn earlier(version: &AppVersion) -> Earlier<'_> {
+    Earlier { number: version.number, app: app_of(version), health: version.health }
+}
+
 /// Whether two declarations of an app are one version of it. That a store has moved makes none, nor how an update gets there.
 pub(crate) fn is_same_version(one: &App, other: &App) -> bool {
     let without_homes = |app: &App| {
@@ -73,8 +124,10 @@ pub(crate) fn is_same_version(one: &App, other: &App) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
+    use rand::rngs::SmallRng;
+    use rand::{Rng as _, SeedableRng as _};
     use wattle_contracts::key::SigningKey;
-    use wattle_contracts::record::{Hlc, HttpRoute, RecordBody};
+    use wattle_contracts::record::{Hlc, HttpRoute, RecordBody, VersionHealth};
 
     use super::*;
 
@@ -120,6 +173,38 @@ mod tests {
         let removed = sign(RecordKey::App(name()), 900, RecordBody::Tombstone);
         let versions = Versions::new(Some(&removed), ring.values(), std::iter::empty());
         assert_eq!((versions.number(), versions.earlier.last().unwrap().number), (0, 25));
+    }
+
+    #[test]
+    fn the_last_healthy_version_survives_any_number_of_failures() {
+        let mut has_pinned = false;
+        for seed in 0..4 {
+            let mut random = SmallRng::seed_from_u64(seed);
+            let mut ring: BTreeMap<RecordKey, Record> = BTreeMap::new();
+            let (mut pinned, mut last_healthy) = (None, None);
+            for number in 1..=30 {
+                let declared = shop(10 * number);
+                let versions = Versions::new(Some(&declared), ring.values(), std::iter::empty())
+                    .with_pinned(pinned.as_ref());
+                assert_eq!(versions.number(), number);
+                assert_eq!(versions.timeline().revert_target(), last_healthy, "seed {seed}");
+                assert!(versions.earlier.len() as u64 <= AppVersion::EARLIER + 1);
+                let is_healthy = number == 1 || random.random_ratio(1, 12);
+                let health =
+                    if is_healthy { VersionHealth::Healthy } else { VersionHealth::Failed };
+                last_healthy = is_healthy.then_some(number).or(last_healthy);
+                let kept =
+                    AppVersion { health: Some(health), ..AppVersion::new(number, &declared) };
+                if let Some(displaced) = versions.displaced_by(&kept) {
+                    let (_, body) = displaced.to_record(&name());
+                    pinned = Some(sign(AppVersion::pinned_key(&name()), number, body));
+                }
+                let (key, body) = kept.to_record(&name());
+                ring.insert(key.clone(), sign(key, number, body));
+            }
+            has_pinned |= pinned.is_some();
+        }
+        assert!(has_pinned);
     }
 
     #[test]

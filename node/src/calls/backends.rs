@@ -179,7 +179,10 @@ impl Node {
     /// declared it.
     pub(crate) async fn silent_backends(&self, app: &App) -> Vec<String> {
         let backends = app.providers.iter().filter_map(|(name, spec)| match &spec.kind {
-            ProviderKind::Backend(backend) if self.serves(spec) => Some((name, backend)),
+            // Checking an embedded store would create it, although the app may yet be refused or rolled back.
+            ProviderKind::Backend(backend) if self.serves(spec) && !backend.is_embedded() => {
+                Some((name, backend))
+            }
             _ => None,
         });
         let asked = backends.map(|(name, backend)| async move {

@@ -19,7 +19,7 @@ use wattle_runtime::CallContext;
 use super::node::Node;
 use super::peer_calls::PeerCallCounts;
 use super::retry::RetryableCall;
-use crate::apps::{DesiredState, Target};
+use crate::apps::{DesiredState, HOME_IS_GONE, Target};
 use crate::providers::http_message::failure_of_host;
 use crate::telemetry::end_span;
 
@@ -120,6 +120,10 @@ impl Node {
     ) -> Result<Reply, CallError> {
         let call = RetryableCall::new(header, payload, body);
         let outcome = self.attempt(home, &call).await;
+        if outcome.is_err() && self.is_gone(home) {
+            let message = format!("`{}`: {HOME_IS_GONE}", call.header.route.target);
+            return Err(CallError::new(ErrorKind::Unreachable, message));
+        }
         self.or_retry(&UNCONSTRAINED, call, Some(home), outcome).await
     }
 

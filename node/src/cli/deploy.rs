@@ -4,12 +4,10 @@ mod flat;
 mod plan;
 pub(super) mod urls;
 
-use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Write as _};
-use std::path::PathBuf;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use serde::Serialize;
 use wattle_contracts::artifact;
@@ -19,9 +17,9 @@ use wattle_project::Project;
 
 pub(super) use self::plan::{CODE, Kind, Plan, manifest_of};
 pub(super) use self::urls::{Url, urls};
-use super::apply::{Changes, FirstCalls, SignedApp, until_running};
-use super::output::{notes, print, print_json};
-use super::{NodeArgs, build, compiling, versions};
+use super::apply::{Declare, SignedApp, State, command_line};
+use super::output::{print, print_json};
+use super::{NodeArgs, build, versions};
 use crate::api::{Client, Names, NodesReply, PublishersReply};
 use crate::data_dir;
 use crate::user_keys::UserKeys;
@@ -45,12 +43,8 @@ pub(super) struct Deploy {
     /// The private key that signs the components, in the place of your own.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// How long to wait until the components run, in seconds; 0 for not at all. If it is left out, 30 beside the time
-    /// for which they are being compiled.
-    #[arg(long, value_name = "SECONDS", value_parser = super::units::whole::<u64>(super::units::SECONDS))]
-    wait: Option<u64>,
     #[command(flatten)]
-    changes: Changes,
+    declare: Declare,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -59,8 +53,10 @@ pub(super) struct Deploy {
 #[derive(Serialize)]
 struct Deployed {
     app: AppName,
-    /// Whether it was declared, too.
+    /// Whether the changes were declared; false for a dry run, and if there are none.
     applied: bool,
+    /// The promise of exit status 0; none for a dry run.
+    state: Option<State>,
     #[serde(flatten)]
     plan: Plan,
     notes: Vec<String>,
@@ -80,40 +76,47 @@ impl Deploy {
             }
         }
         let app =
-            SignedApp::read(&project.manifest, |is_built, file| signed(is_built, file, &key))?;
+            SignedApp::read(&project.manifest, |is_built, file| signed(is_built, file, &key))?
+                .declared_by(self.command());
         let name = app.manifest().app.clone();
         let declared = versions::in_force(&client, &name).await?;
         let plan = Plan::new(declared.as_ref(), app.manifest(), &app.code());
         if !self.node.json {
             print(&summary(&name, &plan))?;
         }
-        let mut deployed =
-            Deployed { app: name, applied: false, plan, notes: Vec::new(), urls: Vec::new() };
-        if !self.dry_run && !deployed.plan.changes.is_empty() {
-            if !deployed.plan.is_harmless() && !self.yes && is_interactive() {
-                if !confirmed()? {
-                    return print("nothing was changed\n");
-                }
-                if versions::in_force(&client, &deployed.app).await? != declared {
-                    bail!(
-                        "another operator has changed `{}` meanwhile, and nothing was changed now; to see what this would \
-                         change: wattle deploy --dry-run",
-                        deployed.app
-                    );
-                }
-            }
-            deployed.notes = self.apply(&client, &project, &app).await?;
-            deployed.applied = true;
+        if !self.dry_run && !plan.is_harmless() && !self.yes && is_interactive() {
+            confirm()?;
+            ensure!(
+                versions::in_force(&client, &name).await? == declared,
+                "another operator has changed `{name}` meanwhile, and nothing was changed now; to see what this would \
+                 change: wattle deploy --dry-run"
+            );
         }
+        let applied = if self.dry_run {
+            None
+        } else {
+            Some(self.declare.run(&self.node, &client, &app).await?)
+        };
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        deployed.urls = urls(&nodes.nodes, &app.manifest().http);
+        let urls = urls(&nodes.nodes, &app.manifest().http);
         if self.node.json {
-            return print_json(&deployed);
+            let (state, notes) = applied.map(|applied| (applied.state, applied.notes)).unzip();
+            let applied = state.is_some() && !plan.changes.is_empty();
+            let notes = notes.unwrap_or_default();
+            return print_json(&Deployed { app: name, applied, state, plan, notes, urls });
         }
-        match self.dry_run {
-            true => Ok(()),
-            false => print(&outcome(&deployed, &nodes.names())),
+        let Some(applied) = applied else { return Ok(()) };
+        print(&applied.text())?;
+        if applied.state == State::Declared || urls.is_empty() {
+            return Ok(());
         }
+        let names = nodes.names();
+        let urls: String = urls.iter().map(|url| format!("  {}\n", line(url, &names))).collect();
+        print(&format!("{name} answers at\n{urls}"))
+    }
+
+    fn command(&self) -> String {
+        deploy_command(&self.node, &self.folder, self.key.as_deref())
     }
 
     fn signing_key(&self) -> Result<SigningKey> {
@@ -122,33 +125,19 @@ impl Deploy {
             None => UserKeys::open()?.publisher_key_or_new(),
         }
     }
+}
 
-    /// Declares it, waits until it runs, and gives back what a developer should know.
-    async fn apply(
-        &self,
-        client: &Client,
-        project: &Project,
-        app: &SignedApp,
-    ) -> Result<Vec<String>> {
-        let first_calls = match self.wait {
-            Some(0) => None,
-            _ => Some(FirstCalls::before(&self.node, &project.manifest).await?),
-        };
-        let mut sent = BTreeSet::new();
-        let applied = app.apply(client, self.changes, &mut sent);
-        let mut reply = compiling::told(client, None, applied).await?;
-        if let Some(first_calls) = first_calls {
-            let patience = self.wait.map(Duration::from_secs);
-            let running = until_running(client, &reply.app, patience);
-            compiling::told(client, Some(&reply.app), running).await?;
-            reply.notes.extend(first_calls.failing(&reply.app, Duration::MAX).await?);
-        }
-        Ok(reply.notes)
-    }
+/// The command that deploys the project in `folder`.
+pub(super) fn deploy_command(node: &NodeArgs, folder: &Path, key: Option<&Path>) -> String {
+    let (folder, key) = (folder.display().to_string(), key.map(|key| key.display().to_string()));
+    let mut args = vec!["deploy"];
+    args.extend([folder.as_str()].into_iter().filter(|folder| !["", "."].contains(folder)));
+    args.extend(key.iter().flat_map(|key| ["--key", key.as_str()]));
+    command_line(node, &args)
 }
 
 /// Signs a component. One that another publisher has made and signed stays as it is.
-fn signed(is_built_here: bool, file: Vec<u8>, key: &SigningKey) -> Result<Vec<u8>> {
+pub(super) fn signed(is_built_here: bool, file: Vec<u8>, key: &SigningKey) -> Result<Vec<u8>> {
     match is_built_here || artifact::signers(&file)?.is_empty() {
         true => Ok(artifact::sign(&file, key)?),
         false => Ok(file),
@@ -185,23 +174,14 @@ pub(super) fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-pub(super) fn confirmed() -> Result<bool> {
+/// Asks the operator, and fails unless the answer is yes.
+pub(super) fn confirm() -> Result<()> {
     eprint!("Go on? [y/N] ");
     std::io::stderr().flush()?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
-}
-
-fn outcome(deployed: &Deployed, names: &Names) -> String {
-    let Deployed { app, applied, notes: said, urls, .. } = deployed;
-    let urls: String = urls.iter().map(|url| format!("  {}\n", line(url, names))).collect();
-    let answers = match urls.is_empty() {
-        true => String::new(),
-        false => format!("{app} answers at\n{urls}"),
-    };
-    let applied = if *applied { format!("applied {app}\n") } else { String::new() };
-    format!("{applied}{}{answers}", notes(said))
+    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
+    Ok(())
 }
 
 pub(super) fn line(Url { node, url, host, local }: &Url, names: &Names) -> String {

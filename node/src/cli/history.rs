@@ -5,7 +5,7 @@ use clap::Args;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::RecordKey;
+use wattle_contracts::record::{RecordKey, VersionHealth};
 
 use super::output::{print, print_json, rfc3339, shown, table};
 use super::{NodeArgs, versions};
@@ -73,10 +73,13 @@ async fn went_back(client: &Client, key: &RecordKey) -> Result<bool> {
 fn listed(versions: &[VersionInfo], went_back: bool) -> Result<String> {
     let mut text = String::new();
     for (version, changes) in versions.iter().zip(versions::changes(versions)?) {
-        let VersionInfo { number, is_current, at_millis, by, .. } = version;
-        let current = match (is_current, went_back) {
-            (true, true) => ", which failed, so that the one before runs",
-            (true, false) => ", current",
+        let VersionInfo { number, is_current, health, at_millis, by, .. } = version;
+        let current = match (is_current, health) {
+            (true, _) if went_back => ", which failed and was rolled back",
+            (true, Some(VersionHealth::Failed)) => ", current, failed",
+            (true, _) => ", current",
+            (false, Some(VersionHealth::Failed)) => ", failed",
+            (false, Some(VersionHealth::Unproven)) => ", never healthy",
             (false, _) => "",
         };
         let (at, by) = (rfc3339(*at_millis), shown(by));

@@ -2,25 +2,30 @@
 
 mod placement;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde::Serialize;
 use wattle_contracts::artifact;
 use wattle_contracts::id::{AppName, LocalName};
+use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
 use wattle_mesh::core::placement::Candidate;
+use wattle_project::{MANIFEST, Project};
 
 use self::placement::{Action, Step, Unplaced};
-use super::apply::SignedApp;
+use super::apply::{SignedApp, command_line};
 use super::deploy::{self, Plan};
 use super::output::{print, print_json, rfc3339, shown};
 use super::sim::{MAX_SEEDS, Rehearsal, RehearsalOutcome, Rehearsed};
 use super::{NodeArgs, versions};
 use crate::api::{AppsReply, HistoryReply, Names, NodesReply};
+use crate::data_dir;
+use crate::user_keys::UserKeys;
 
 /// The exit status where something would change, where the rehearsal of that went wrong, where the new version failed in it,
 /// and where it can't be said.
@@ -36,9 +41,13 @@ const FAILED: u8 = 255;
 /// that of the app's version: `wattle apply --if NUMBER APP.toml` refuses if somebody has changed the app since.
 #[derive(Args)]
 pub(super) struct PlanVerb {
-    /// The manifest.
-    #[arg(value_name = "APP.toml")]
+    /// The manifest, or a folder in a project. Components count as they were last built, signed as `wattle deploy` signs
+    /// them.
+    #[arg(value_name = "APP.toml", default_value = ".")]
     manifest: PathBuf,
+    /// The private key that would sign the components, instead of your own.
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
     /// Rehearse the update in a simulated copy of this mesh, with the app's real components, and say whether the new version
     /// would go back. Each time, a part of the mesh is cut off and a node crashes while nodes change over: all must run the
     /// same version afterwards. In JSON, `rehearsal.outcome` is `safe`, `goes-back`, `stops`, `unsafe` or `skipped`.
@@ -65,6 +74,9 @@ struct Planned {
     unplaced: Vec<Unplaced>,
     /// Why it would be refused.
     refusals: Vec<String>,
+    /// The paused or stopped update that applying the same manifest would continue or retry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unfinished: Option<String>,
     /// How the rehearsals went, if there were any.
     #[serde(skip_serializing_if = "Option::is_none")]
     rehearsal: Option<Rehearsed>,
@@ -83,24 +95,36 @@ impl PlanVerb {
 
     /// Shows it, and gives back the exit status.
     async fn show(&self) -> Result<u8> {
-        let app = SignedApp::read(&self.manifest, |_, file| {
-            match artifact::signers(&file)?.is_empty() {
-                true => bail!(
-                    "it is not signed, so that no node would run it: wattle sign FILE (of a project, wattle deploy --dry-run \
-                 shows the same)"
-                ),
-                false => Ok(file),
-            }
-        })?;
-        let (client, manifest) = (self.node.client()?, app.manifest());
-        let history = versions::of(&client, &manifest.app).await?;
+        let path = if self.manifest.is_dir() {
+            Project::find(&self.manifest)?.manifest
+        } else {
+            self.manifest.clone()
+        };
+        let (app, needs_signing) = self.read(&path, false)?;
+        ensure!(
+            !needs_signing || path.ends_with(MANIFEST),
+            "{} names a file that is not signed, and is no project that wattle deploy would sign: wattle sign FILE",
+            path.display()
+        );
+        let client = self.node.client()?;
+        let history = versions::of(&client, &app.manifest().app).await?;
         let apps: AppsReply = client.get("/v1/apps").await?;
         let declared = versions::declared(&history, &apps)?;
+        let plan_of = |app: &SignedApp| Plan::new(declared.as_ref(), app.manifest(), &app.code());
+        // `deploy` adds a signature to what is built here even if it has one, which makes it another file.
+        let deployed = self.read(&path, true).ok().map(|(app, _)| app);
+        let deployed = deployed.filter(|app| needs_signing || plan_of(app).changes.is_empty());
+        let app = deployed.unwrap_or(app);
+        let (manifest, plan) = (app.manifest(), plan_of(&app));
+        let update = apps.apps.iter().filter(|info| info.name == manifest.app);
+        let mut update = update.flat_map(|info| &info.update);
+        let unfinished = update.find(|update| {
+            update.state == "paused" || (update.state == "stopped" && update.nodes > 0)
+        });
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let alive = nodes.nodes.iter().filter(|node| node.is_self || node.status == "alive");
         let alive = alive.map(|node| Candidate { node: node.id, labels: &node.labels });
         let alive: Vec<Candidate<'_>> = alive.collect();
-        let plan = Plan::new(declared.as_ref(), manifest, &app.code());
         let (steps, unplaced) = placement::steps(declared.as_ref(), manifest, &plan, &alive);
         let mut planned = Planned {
             app: manifest.app.clone(),
@@ -109,17 +133,33 @@ impl PlanVerb {
             steps,
             unplaced,
             refusals: taken_routes(manifest, &apps),
+            unfinished: unfinished.map(|update| update.text.clone()),
             rehearsal: None,
         };
+        let folder = path.parent().unwrap_or(Path::new(""));
         if !self.node.json {
-            print(&text(&planned, &history, &nodes.names(), &self.manifest.display()))?;
+            let condition = history.version.map(|version| version.to_string());
+            let condition: Vec<&str> =
+                condition.iter().flat_map(|at| ["--if", at.as_str()]).collect();
+            let command = if needs_signing {
+                let project = if self.manifest.is_dir() { &self.manifest } else { folder };
+                let deploy = deploy::deploy_command(&self.node, project, self.key.as_deref());
+                [&[deploy.as_str()], condition.as_slice()].concat().join(" ")
+            } else {
+                let file = path.display().to_string();
+                command_line(
+                    &self.node,
+                    &[&["apply"], condition.as_slice(), &[file.as_str()]].concat(),
+                )
+            };
+            print(&text(&planned, &history, &nodes.names(), &command))?;
         }
         let has_changes = !planned.plan.changes.is_empty();
         if self.rehearse && has_changes {
             let rehearsal = Rehearsal {
                 before: declared.as_ref(),
                 after: manifest,
-                folder: self.manifest.parent().unwrap_or(Path::new("")),
+                folder,
                 changed: changed(manifest, &planned.plan),
                 recoded: recoded(manifest, &planned.plan),
             };
@@ -135,9 +175,34 @@ impl PlanVerb {
         Ok(match planned.rehearsal.map(|rehearsed| rehearsed.outcome) {
             Some(RehearsalOutcome::Unsafe { .. }) => UNSAFE,
             Some(RehearsalOutcome::GoesBack { .. } | RehearsalOutcome::Stops { .. }) => FAILS,
-            _ if has_changes => CHANGES,
+            _ if has_changes || planned.unfinished.is_some() => CHANGES,
             _ => 0,
         })
+    }
+
+    /// Reads an app, and signs its unsigned files in memory; with `as_deploy`, all that `wattle deploy` signs. Also returns
+    /// whether it has signed any.
+    fn read(&self, path: &Path, as_deploy: bool) -> Result<(SignedApp, bool)> {
+        let has_signed = Cell::new(false);
+        let app = SignedApp::read(path, |is_built_here, file| {
+            if (is_built_here && as_deploy) || artifact::signers(&file)?.is_empty() {
+                has_signed.set(true);
+                return deploy::signed(true, file, &self.signing_key()?);
+            }
+            Ok(file)
+        })?;
+        Ok((app, has_signed.get()))
+    }
+
+    /// The key that `wattle deploy` would use. A plan creates none.
+    fn signing_key(&self) -> Result<SigningKey> {
+        let path = match &self.key {
+            Some(path) => path.clone(),
+            None => UserKeys::open()?.publisher_key_path(),
+        };
+        data_dir::read_key(&path).context(
+            "it is not signed, so no node would run it: sign it (wattle sign FILE), or name the key of wattle deploy with --key",
+        )
     }
 }
 
@@ -174,13 +239,9 @@ fn taken_routes(manifest: &Manifest, apps: &AppsReply) -> Vec<String> {
     taken.collect()
 }
 
-fn text(
-    planned: &Planned,
-    history: &HistoryReply,
-    names: &Names,
-    manifest: &impl std::fmt::Display,
-) -> String {
-    let Planned { app, version, plan, steps, unplaced, refusals, rehearsal: _ } = planned;
+fn text(planned: &Planned, history: &HistoryReply, names: &Names, command: &str) -> String {
+    let Planned { app, version, plan, steps, unplaced, refusals, unfinished, rehearsal: _ } =
+        planned;
     let mut text: String =
         deploy::summary(app, plan).lines().map(|line| shown(line) + "\n").collect();
     let mut section = |title: &str, lines: Vec<String>| {
@@ -193,7 +254,8 @@ fn text(
     let unplaced = unplaced.iter().map(|Unplaced { of, why }| format!("{of}: {why}"));
     section("can't be placed:", unplaced.collect());
     section("would be refused:", refusals.clone());
-    if plan.changes.is_empty() {
+    section("unfinished:", unfinished.iter().cloned().collect());
+    if plan.changes.is_empty() && unfinished.is_none() {
         return text;
     }
     if let Some(current) = history.current.as_ref().filter(|current| !current.is_delete) {
@@ -202,10 +264,8 @@ fn text(
         text.push_str(&format!("declared now: {version}{at}, by {by}\n"));
     }
     text.push_str(&match version {
-        Some(version) => format!(
-            "to apply this, unless {app} changes before: wattle apply --if {version} {manifest}\n"
-        ),
-        None => format!("to apply this: wattle apply {manifest}\n"),
+        Some(_) => format!("to apply this, unless {app} changes before: {command}\n"),
+        None => format!("to apply this: {command}\n"),
     });
     text
 }
@@ -217,6 +277,7 @@ fn line(Step { of, action, node, from, why }: &Step, names: &Names) -> String {
         Action::Stop => format!("{of} stops on {node}: {why}"),
         Action::Change => format!("{of} changes on {node}: {why}"),
         Action::Move => format!("{of} moves from {from} to {node}: {why}"),
+        Action::Stay => format!("{of} stays on {node}: {why}"),
         Action::Hold => format!("{of} gets its home on {node}: {why}"),
     }
 }

@@ -25,6 +25,8 @@ pub(super) enum SecretVerb {
     /// It is sealed here to the nodes that may run the component, and opened only there, when the component asks for it
     /// (`wattle:secrets`).
     ///
+    /// The component need not be declared yet: the secret is then sealed to the node that is asked, which hands it over.
+    ///
     /// Put again, it takes the place of the one before, and the component has the new one with the
     /// next time that it asks: nothing is restarted.
     Put(Put),
@@ -153,7 +155,11 @@ fn from_input(about: &ConfigKey) -> Result<Zeroizing<Vec<u8>>> {
     Ok(value)
 }
 
-async fn change(node: &NodeArgs, about: &ConfigKey, secret: Option<Secret>) -> Result<ChangeReply> {
+pub(super) async fn change(
+    node: &NodeArgs,
+    about: &ConfigKey,
+    secret: Option<Secret>,
+) -> Result<ChangeReply> {
     let name = utf8_percent_encode(about.name.as_str(), NON_ALPHANUMERIC);
     let path = format!("/v1/secrets/{}/{name}", about.component);
     let body = match &secret {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::{App, RecordBody};
+use wattle_contracts::record::{App, AppVersion, RecordBody};
 use wattle_mesh::core::rollout::before;
 
 use super::deploy::Plan;
@@ -28,8 +28,7 @@ pub(super) async fn in_force(client: &Client, app: &AppName) -> Result<Option<Ap
 
 /// The same by what a node has said.
 pub(super) fn declared(history: &HistoryReply, apps: &AppsReply) -> Result<Option<App>> {
-    let body = history.current.as_ref().and_then(|current| current.body.as_ref());
-    let Some(app) = declared_by(body)? else { return Ok(None) };
+    let Some(app) = current(history)? else { return Ok(None) };
     let updates = apps.apps.iter().filter(|info| info.name == app.name);
     let went_back = updates.flat_map(|info| &info.update).any(UpdateInfo::went_back);
     Ok(Some(match app.update.as_deref().filter(|_| went_back) {
@@ -38,9 +37,14 @@ pub(super) fn declared(history: &HistoryReply, apps: &AppsReply) -> Result<Optio
     }))
 }
 
-/// The app that a version declared; `None` where that was too large to be kept.
+/// The current declaration of an app, including its update.
+pub(super) fn current(history: &HistoryReply) -> Result<Option<App>> {
+    declared_by(history.current.as_ref().and_then(|current| current.body.as_ref()))
+}
+
+/// The app that a version declared, including its update; `None` if it was too large to keep.
 pub(super) fn app_of(version: &VersionInfo) -> Result<Option<App>> {
-    Ok(declared_by(version.body.as_ref())?.map(|app| app.alone()))
+    declared_by(version.body.as_ref())
 }
 
 /// What each of these versions, the latest first, has changed; `None` where it is not known any more what was before, or what it
@@ -48,7 +52,9 @@ pub(super) fn app_of(version: &VersionInfo) -> Result<Option<App>> {
 pub(super) fn changes(versions: &[VersionInfo]) -> Result<Vec<Option<Plan>>> {
     let apps = versions.iter().map(app_of).collect::<Result<Vec<_>>>()?;
     let changes = versions.iter().zip(&apps).enumerate().map(|(at, (version, app))| {
-        let before = apps.get(at + 1).and_then(Option::as_ref);
+        // A pinned version follows the ring after a gap.
+        let is_adjacent = (at as u64) < AppVersion::EARLIER;
+        let before = apps.get(at + 1).and_then(Option::as_ref).filter(|_| is_adjacent);
         let is_known = version.number == 1 || before.is_some();
         app.as_ref().filter(|_| is_known).map(|app| Plan::between(before, app))
     });

@@ -13,10 +13,10 @@ use wattle_contracts::record::{
 use wattle_mesh::core::links::Links;
 use wattle_runtime::{Actor, ActorConfig, Component, is_host_contract};
 
-use super::AppFiles;
 use super::component_loader::{Adapters, limits, load};
 use super::from_manifest::{self, Found};
-use super::{link_check, process};
+use super::stores::StoreError;
+use super::{AppFiles, Notes, link_check, process};
 use crate::apps::DesiredState;
 use crate::calls::{Node, NodeHostServices};
 use crate::providers::http_message;
@@ -34,7 +34,7 @@ pub(crate) struct ApplyRequest {
     /// Whether it takes HTTP routes over from other apps.
     #[serde(default)]
     pub(crate) take_over: bool,
-    /// Whether a store is re-created whose home can't be reached.
+    /// Whether the app may continue without the data of a store that is lost or replaced.
     #[serde(default)]
     pub(crate) new_stores: bool,
     /// Whether every node takes the new version at once, whether that has proven itself or not.
@@ -46,6 +46,15 @@ pub(crate) struct ApplyRequest {
     /// The version that the app must be at; 0 where it must not be declared.
     #[serde(default, rename = "if", skip_serializing_if = "Option::is_none")]
     pub(crate) if_version: Option<u64>,
+    /// The operator's command, for errors that suggest repeating it with another flag.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) command: Option<String>,
+}
+
+impl ApplyRequest {
+    pub(super) fn command(&self) -> String {
+        self.command.clone().unwrap_or_else(|| format!("wattle apply {}", self.file))
+    }
 }
 
 /// Why an app is not declared. Nothing was changed.
@@ -71,12 +80,9 @@ pub(crate) enum ApplyError {
         "the route {route} belongs to app `{other}`: choose another host or path, or take it over with --take-over"
     )]
     RouteTaken { route: String, other: AppName },
-    /// The app was removed, and its store is on a node that is away.
-    #[error(
-        "the data of provider `{provider}` is on node {home}, which can't be reached now: start that node, or make an \
-         empty store with --new-stores"
-    )]
-    HomeAway { provider: LocalName, home: NodeId },
+    /// It would cut an app off from its data.
+    #[error(transparent)]
+    Store(#[from] StoreError),
     /// It is at another version than its operator has seen.
     #[error(
         "`{app}` is not at version {expected}, so nothing was changed: {now}. What that has changed: wattle history {app}"
@@ -108,18 +114,17 @@ pub(crate) enum ApplyError {
 }
 
 impl Node {
-    /// Declares an app, or declares it again. Returns it with a note if the change is not guarded.
+    /// Declares an app, or declares it again. The notes report the effect on its stores and secrets.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         request: &ApplyRequest,
-    ) -> Result<(App, Option<String>), ApplyError> {
+    ) -> Result<(App, Notes), ApplyError> {
         let manifest = Manifest::parse(&request.file, &request.manifest)?;
         if let Some(mesh) = self.mesh() {
             self.refresh_desired_state(mesh);
         }
         self.check_version(&manifest.app, request.if_version).await?;
         let desired = self.desired();
-        let before = desired.app(&manifest.app);
         if !request.take_over {
             check_routes(&desired, &manifest)?;
         }
@@ -175,61 +180,51 @@ impl Node {
                 why,
             })?;
         }
-        let mut homes = BTreeMap::new();
-        for (name, declared) in manifest.providers.iter().filter(|(_, one)| one.kind.is_stateful())
-        {
-            // A store stays where it is: declared again, it has the home that it had.
-            let kept = before.and_then(|app| app.providers.get(name)).and_then(|old| old.node);
-            let id = ComponentId::new(manifest.app.clone(), name.clone());
-            let kept = match kept {
-                Some(home) => Some(home),
-                None => match self.former_home(&id).await {
-                    Err(ApplyError::HomeAway { .. }) if request.new_stores => None,
-                    former => former?,
-                },
-            };
-            let home = match kept {
-                Some(home) => Some(home),
-                None => self.new_home(&id, &declared.on).await,
-            };
-            let home = home.ok_or_else(|| self.no_home(name.clone(), &declared.on))?;
-            homes.insert(name.clone(), home);
-        }
+        let mut notes = Notes::new();
+        let homes = self.choose_homes(&manifest, request, &mut notes).await?;
         let app = from_manifest::app(&manifest, found.collect(), &homes);
         for (name, declared) in &manifest.components {
             let Some((_, found)) = loaded.get(name) else { continue };
             self.check_component(&app, name, &found.component)
                 .map_err(|why| failed(request, name, declared, why))?;
         }
+        notes.extend(self.check_stores_for_apply(&app, request).await?);
+        notes.extend(self.earlier_secrets(&app));
         // Loading its components may have taken minutes.
         let _one_by_one = self.declaring().lock().await;
         self.check_version(&app.name, request.if_version).await?;
         let (app, unguarded) = self.updating(app, &manifest.update, request).await?;
+        notes.extend(unguarded);
         self.keep_version(&app.name, Some(&app)).await;
         self.put(RecordKey::App(app.name.clone()), RecordBody::of_app(app.clone())).await?;
-        Ok((app, unguarded))
+        Ok((app, notes))
     }
 
-    /// Where the data of a provider is whose app was declared before.
-    async fn former_home(&self, provider: &ComponentId) -> Result<Option<NodeId>, ApplyError> {
-        let (Some(home), Some(mesh)) = (self.find_home(provider).await, self.mesh()) else {
-            return Ok(None);
-        };
-        let home = mesh.present(home);
-        match mesh.view().alive().any(|node| node.id == home) {
-            true => Ok(Some(home)),
-            false => Err(ApplyError::HomeAway { provider: provider.name.clone(), home }),
-        }
-    }
-
-    /// Takes an app back.
-    pub(crate) async fn remove(&self, name: &AppName) -> Result<(), ApplyError> {
+    /// Removes an app. The notes report the data that stays.
+    pub(crate) async fn remove(&self, name: &AppName) -> Result<Notes, ApplyError> {
         if self.desired().app(name).is_none() {
             return Err(ApplyError::NoSuchApp(name.clone()));
         }
         let _one_by_one = self.declaring().lock().await;
+        let mut notes = self.check_stores_for_removal(name)?;
+        notes.extend(self.overrides_left_by(name));
         self.keep_version(name, None).await;
-        self.put(RecordKey::App(name.clone()), RecordBody::Tombstone).await
+        self.put(RecordKey::App(name.clone()), RecordBody::Tombstone).await?;
+        Ok(notes)
+    }
+
+    /// The links of `app` and all overrides, as they are once it is declared.
+    pub(super) fn links_with(&self, app: &App) -> Links {
+        let records = self.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+        let overrides = records.iter().filter_map(|record| match (&record.key, &record.body) {
+            (RecordKey::Link(key), RecordBody::Link(link)) => {
+                Some((&**key, &**link, record.version))
+            }
+            _ => None,
+        });
+        // Which of two links counts does not depend on their versions.
+        let unsigned = Version { at: Hlc::default(), writer: self.id() };
+        Links::new([(app, unsigned)], overrides)
     }
 
     /// Whether every import of a component is served: by the node itself, or through a link to
@@ -241,16 +236,7 @@ impl Node {
         component: &Component,
     ) -> Result<(), String> {
         let id = ComponentId::new(app.name.clone(), name.clone());
-        let records = self.mesh().map(|mesh| mesh.records()).unwrap_or_default();
-        let by_hand = records.iter().filter_map(|record| match (&record.key, &record.body) {
-            (RecordKey::Link(key), RecordBody::Link(link)) if key.from == id => {
-                Some((&**key, &**link, record.version))
-            }
-            _ => None,
-        });
-        // Which of two links counts does not depend on their versions.
-        let unsigned = Version { at: Hlc::default(), writer: self.id() };
-        let links = Links::new([(app, unsigned)], by_hand);
+        let links = self.links_with(app);
         for ImportSpec { contract, .. } in &link_check::imports(component) {
             let Some(import) = links.get(&id, contract) else {
                 // Compilers of some languages let every component import it. Its requests are denied.
@@ -338,7 +324,11 @@ impl Node {
         Actor::new(component, config, host_services).map(drop).map_err(|error| error.to_string())
     }
 
-    fn no_home(&self, provider: LocalName, on: &wattle_contracts::id::Labels) -> ApplyError {
+    pub(super) fn no_home(
+        &self,
+        provider: LocalName,
+        on: &wattle_contracts::id::Labels,
+    ) -> ApplyError {
         let written = |labels: &wattle_contracts::id::Labels| match labels.is_empty() {
             true => "no labels".to_string(),
             false => labels.iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(","),

@@ -19,6 +19,7 @@ pub(crate) struct Draft {
 struct Drafts {
     all: RefCell<Vec<Draft>>,
     with_versions: bool,
+    with_pinned: bool,
 }
 
 tokio::task_local! {
@@ -29,9 +30,10 @@ tokio::task_local! {
 /// drafts. The earlier versions of apps are among them if the client signs those as well.
 pub(crate) async fn drafting<T>(
     with_versions: bool,
+    with_pinned: bool,
     work: impl Future<Output = T>,
 ) -> (T, Vec<Draft>) {
-    let drafts = Drafts { all: RefCell::default(), with_versions };
+    let drafts = Drafts { all: RefCell::default(), with_versions, with_pinned };
     DRAFTS
         .scope(drafts, async {
             let done = work.await;
@@ -48,6 +50,11 @@ pub(crate) fn is_drafting() -> bool {
 /// Whether who signs here signs earlier versions of apps: this node does, and clients since version 0.2.
 pub(super) fn takes_versions() -> bool {
     DRAFTS.try_with(|drafts| drafts.with_versions).unwrap_or(true)
+}
+
+/// Whether the signer signs pinned versions: this node does, and clients since version 0.3.
+pub(super) fn takes_pinned() -> bool {
+    DRAFTS.try_with(|drafts| drafts.with_pinned).unwrap_or(true)
 }
 
 /// Takes note of a draft.

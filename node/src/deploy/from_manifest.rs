@@ -68,8 +68,13 @@ pub(super) fn app(
 pub(crate) fn is_declared(said: &App, manifest: &Manifest, files: &AppFiles) -> bool {
     let adapters = said.components.values().flat_map(|component| &component.adapters);
     let mut built_in = adapters.filter(|adapter| adapter.publisher.is_none());
-    if AppFiles::of(said) != *files || built_in.any(|one| Adapter::built_in(&one.digest).is_none())
-    {
+    built_in.all(|one| Adapter::built_in(&one.digest).is_some())
+        && is_of_manifest(said, manifest, files)
+}
+
+/// Whether `said` is the app of `manifest` with these files, whatever adapters a node has added from its own.
+pub(crate) fn is_of_manifest(said: &App, manifest: &Manifest, files: &AppFiles) -> bool {
+    if AppFiles::of(said) != *files {
         return false;
     }
     let components = files.artifacts.iter().map(|(name, digest)| {

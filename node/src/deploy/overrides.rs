@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{ComponentId, ConfigName, ContractId};
+use wattle_contracts::id::{AppName, ComponentId, ConfigName, ContractId};
 use wattle_contracts::record::{App, Config, ImportSpec, Link, LinkKey, LinkOptions, ProviderKind};
 use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey};
 use wattle_mesh::core::links::Origin;
@@ -198,6 +198,16 @@ impl Node {
         let links = count(links.count(), "link", "wattle link ls");
         let settings = count(settings.count(), "configuration value", "wattle config ls");
         links.into_iter().chain(settings).collect()
+    }
+
+    /// A note about the overrides that outlive the app `name`, if there are any.
+    pub(super) fn overrides_left_by(&self, name: &AppName) -> Option<String> {
+        let overrides = self.overrides_of(&App::new(name.clone()));
+        (!overrides.is_empty()).then(|| {
+            format!(
+                "the overrides of `{name}` stay, and apply to the next app of that name; see: wattle link ls, wattle config ls"
+            )
+        })
     }
 
     pub(crate) async fn change(&self, key: RecordKey, body: RecordBody) -> Result<(), ChangeError> {

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use wattle_contracts::id::{AppName, ComponentId, Digest, NodeId};
-use wattle_contracts::record::{App, AppVersion, Record, RecordKey};
+use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeId};
+use wattle_contracts::record::{App, AppVersion, ComponentSpec, Record, RecordKey, VersionHealth};
 use wattle_contracts::wire::OPEN_RECORDS;
+use wattle_mesh::core::rollout::Outcome;
+use wattle_mesh::core::routing::carries;
 use wattle_mesh::net::{Mesh, NodeView, WallClock};
 
 use super::apply::ApplyError;
@@ -28,16 +30,46 @@ impl Node {
     pub(super) async fn keep_version(&self, app: &AppName, next: Option<&App>) {
         let Some(mesh) = self.mesh().filter(|_| drafts::takes_versions()) else { return };
         let versions = Versions::of(&mesh.records(), app);
-        let Some(current) = versions.current.filter(|_| !versions.is_kept) else { return };
+        let Some(current) = versions.current.clone().filter(|_| !versions.is_kept) else { return };
         let declared = current.record.as_deref().and_then(Record::app);
         let is_same = declared.zip(next).is_some_and(|(now, next)| is_same_version(now, next));
         if is_same || !counts_versions(mesh).await {
             return;
         }
-        let (key, body) = current.to_record(app);
-        if let Err(error) = self.put(key, body).await {
-            tracing::warn!(%app, version = current.number, %error, "a version is not kept");
+        let current = AppVersion { health: self.health_of(app), ..current };
+        let displaced = versions.displaced_by(&current).filter(|_| drafts::takes_pinned());
+        let pinned = displaced.map(|old| (AppVersion::pinned_key(app), old.to_record(app).1));
+        // One after the other: the ring overwrites a version only after it is pinned.
+        for (key, body) in pinned.into_iter().chain([current.to_record(app)]) {
+            if let Err(error) = self.put(key, body).await {
+                tracing::warn!(%app, version = current.number, %error, "a version is not kept");
+                return;
+            }
         }
+    }
+
+    /// The health of the declared version of `app`. Without an update, only evidence counts against it: its nodes may
+    /// merely be unreachable.
+    pub(crate) fn health_of(&self, app: &AppName) -> Option<VersionHealth> {
+        let (desired, view) = (self.fresh_desired_state(), self.mesh()?.view());
+        let cannot_start = |(name, spec): (&LocalName, &ComponentSpec)| {
+            let id = ComponentId::new(app.clone(), name.clone());
+            let nodes = || view.nodes.values().filter(|node| carries(&node.about.labels, &spec.on));
+            let fails = nodes().any(|node| node.runs.failing.contains_key(&id));
+            let runs = nodes().any(|node| {
+                node.runs.components.contains_key(&id) && !node.runs.failing.contains_key(&id)
+            });
+            fails && !runs
+        };
+        Some(match desired.update(app).map(|update| &update.outcome) {
+            Some(Outcome::Done) => VersionHealth::Healthy,
+            Some(Outcome::WentBack(_) | Outcome::Stopped(_)) => VersionHealth::Failed,
+            Some(Outcome::UnderWay) => VersionHealth::Unproven,
+            None if desired.app(app)?.components.iter().any(cannot_start) => {
+                VersionHealth::Unproven
+            }
+            None => VersionHealth::Healthy,
+        })
     }
 
     /// Whether `app` is at the version `expected`, if one is; else who has changed it, and when.
@@ -94,7 +126,8 @@ impl Node {
         artifacts.prune(|digest| needed.contains(&digest), |digest| kept.contains(&digest), grace);
     }
 
-    /// The files of earlier versions that stay, the latest first, as far as [`MAX_VERSION_BYTES`] go.
+    /// The files of earlier versions that stay: those that a revert of a declared app may need, and the latest of the others
+    /// up to [`MAX_VERSION_BYTES`].
     fn artifacts_of_versions(&self) -> BTreeSet<Digest> {
         let Some(mesh) = self.mesh() else { return BTreeSet::new() };
         let records = mesh.records();
@@ -103,11 +136,16 @@ impl Node {
         versions.sort_by_key(|version| std::cmp::Reverse(version.declared));
         let apps = versions.iter().filter_map(|version| version.record.as_deref()?.app());
         let files: Vec<Digest> = apps.flat_map(artifacts_of).collect();
-        let needed = self.desired().artifacts();
-        within(MAX_VERSION_BYTES, files, |digest| match needed.contains(&digest) {
-            true => Some(0),
-            false => self.artifacts().size(digest),
-        })
+        let desired = self.desired();
+        let mut needed = desired.artifacts();
+        for app in desired.apps() {
+            needed.extend(Versions::of(&records, &app.name).protected().flat_map(artifacts_of));
+        }
+        let size =
+            |digest| if needed.contains(&digest) { Some(0) } else { self.artifacts().size(digest) };
+        let mut kept = within(MAX_VERSION_BYTES, files, size);
+        kept.extend(needed);
+        kept
     }
 }
 

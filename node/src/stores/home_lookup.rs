@@ -73,7 +73,8 @@ impl Node {
     /// for an empty one gives up what has moved.
     pub(super) async fn can_start_empty(&self, store: &ComponentId) -> anyhow::Result<bool> {
         let (tables, name) = (self.keyvalue(), store.to_string());
-        if self.has_data(store).await? || home_in(&self.fresh_desired_state(), store).is_some() {
+        let home = home_in(&self.fresh_desired_state(), store);
+        if self.has_data(store).await? || home.is_some_and(|home| !self.is_gone(home)) {
             return Ok(false);
         }
         match tables.handoff(&name)? {

@@ -16,7 +16,7 @@ use wattle_mesh::net::NodeView;
 use super::move_steps::Mover;
 use super::move_task::{Move, MoveStatus};
 use super::transfer_protocol::{Answer, Transfer};
-use crate::apps::{Target, home_in};
+use crate::apps::{HOME_IS_GONE, Target, home_in};
 use crate::calls::Node;
 use crate::deploy::{ChangeError, is_drafting};
 use crate::state::{Handoff, StoreSize};
@@ -82,6 +82,9 @@ impl Node {
             Ok(_) => return Err(unknown(format!("`{store}` is no store"))),
             Err(error) => return Err(unknown(error.message)),
         };
+        if spec.node.is_some_and(|home| self.is_gone(home)) {
+            return Err(unknown(format!("`{store}` can't move: {HOME_IS_GONE}")));
+        }
         if !spec.kind.is_key_value() {
             return Err(unknown(no_move(store)));
         }

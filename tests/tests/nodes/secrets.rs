@@ -186,11 +186,30 @@ async fn what_can_not_be_put_is_refused_with_the_reason() {
         let args = ["secret", "put", component, "token", "--file", file.to_str().unwrap()];
         node.verb(args).await.refused_in_one_line()
     };
-    let said = put("vault/keeper").await;
-    assert!(said.contains("no app `vault`"), "{said}");
     mesh.publisher().sign(&paths::guest("keeper"), &mesh.folder().join("keeper.wasm")).await;
     let manifest = mesh.write("app.toml", APP);
     node.verb(["apply".as_ref(), "--wait".as_ref(), "0".as_ref(), manifest.as_os_str()]).await;
     let said = put("vault/keeper").await;
     assert!(said.contains("nobody to seal a secret to"), "{said}");
+}
+
+#[tokio::test]
+async fn a_secret_is_put_before_its_component_and_outlives_its_app_only_with_a_note() {
+    let mesh = TestMesh::new().await;
+    let nodes = [mesh.node("desk"), mesh.node("vault").label("role", "vault"), mesh.node("till")];
+    let [desk, vault, till] = Up::start_all(nodes).await;
+    meet(&[&desk, &vault, &till], PATIENCE).await;
+    let said = put(&desk, FIRST).await;
+    assert!(said.contains("takes effect when `vault/keeper` is declared"), "{said}");
+    assert_eq!(secrets(&desk).await["secrets"][0]["sealed_to"], serde_json::json!([desk.id()]));
+    let manifest = ManifestText::new(APP).with("replicas = 2", "").write(&mesh, "app.toml").await;
+    let said = desk.apply(&manifest).await.ok();
+    assert!(said.contains("`vault/keeper` gets the secret `token`"), "{said}");
+    says(&vault, &fingerprint(FIRST)).await;
+
+    let said = desk.verb(["rm", "vault"]).await.ok();
+    assert!(said.contains("vault/keeper/token") && said.contains("rm vault --secrets"), "{said}");
+    desk.verb(["rm", "vault", "--secrets"]).await.ok();
+    assert!(!desk.apply(&manifest).await.ok().contains("secret"));
+    says(&vault, "ok(none)").await;
 }

@@ -14,7 +14,7 @@ use wattle_runtime::Allocator;
 
 use crate::api::caller::Caller;
 use crate::api::types::*;
-use crate::apps::{AppUpdate, DesiredState};
+use crate::apps::{AppUpdate, DesiredState, HOME_IS_GONE};
 use crate::calls::{Node, homes};
 use crate::exporters;
 use crate::memory::resident_memory;
@@ -189,6 +189,8 @@ fn describe_app(node: &Node, desired: &DesiredState, app: &App, view: &View) -> 
     });
     let providers = app.providers.iter().map(|(name, spec)| {
         let id = ComponentId::new(app.name.clone(), name.clone());
+        let gone = spec.node.filter(|home| node.is_gone(*home));
+        let gone = gone.map(|home| (home, HOME_IS_GONE.to_owned()));
         ProviderInfo {
             contract: spec.kind.contract().into(),
             home: spec.node,
@@ -197,7 +199,7 @@ fn describe_app(node: &Node, desired: &DesiredState, app: &App, view: &View) -> 
                 true => running(view, desired, &id),
                 false => Vec::new(),
             },
-            failing: failing(view, desired, &id),
+            failing: failing(view, desired, &id).into_iter().chain(gone).collect(),
             id,
         }
     });

@@ -1,6 +1,6 @@
 //! What became of the changes of one key.
 
-use wattle_contracts::record::{App, AppVersion, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{App, AppVersion, Record, RecordBody, RecordKey, VersionHealth};
 
 use crate::api::types::{Change, HistoryReply, VersionInfo};
 use crate::apps::{Versions, signer};
@@ -23,10 +23,15 @@ pub(super) async fn history(node: &Node, key: &RecordKey) -> HistoryReply {
         _ => None,
     };
     let listed = |all: &Versions| -> Vec<VersionInfo> {
+        let timeline = all.timeline();
         let current = all.current.iter().map(|version| (version, true));
         let all = current.chain(all.earlier.iter().rev().map(|version| (version, false)));
         let info = |(version, is_current): (&AppVersion, bool)| {
-            version_info(version, is_current, by(version.declared.writer))
+            let health = match key {
+                RecordKey::App(app) if is_current => node.health_of(app),
+                _ => timeline.health(version.number),
+            };
+            version_info(version, is_current, health, by(version.declared.writer))
         };
         all.map(info).collect()
     };
@@ -56,12 +61,18 @@ fn change(record: &Record, by: String) -> Change {
     }
 }
 
-fn version_info(version: &AppVersion, is_current: bool, by: String) -> VersionInfo {
+fn version_info(
+    version: &AppVersion,
+    is_current: bool,
+    health: Option<VersionHealth>,
+    by: String,
+) -> VersionInfo {
     let app = version.record.as_deref().and_then(Record::app);
     let components = app.into_iter().flat_map(|app| &app.components);
     VersionInfo {
         number: version.number,
         is_current,
+        health,
         at_millis: version.declared.at.millis,
         writer: version.declared.writer,
         by,

@@ -45,7 +45,8 @@ pub(super) async fn draft(request: Request, next: Next) -> Response {
         .headers()
         .get(DRAFT)
         .is_some_and(|value| value.as_bytes() == WITH_VERSIONS.as_bytes());
-    let (response, drafts) = drafting(with_versions, next.run(request)).await;
+    let with_pinned = request.headers().contains_key(DRAFT_PINNED);
+    let (response, drafts) = drafting(with_versions, with_pinned, next.run(request)).await;
     if response.status() != StatusCode::OK || drafts.is_empty() {
         return response;
     }

@@ -1,11 +1,9 @@
 //! The first calls of what was declared: a version may run everywhere, and fail each of them.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use wattle_contracts::id::AppName;
-use wattle_contracts::manifest::{MAX_TEXT_FILE, Manifest, as_toml, decode};
 
 use crate::api::AppsReply;
 use crate::cli::NodeArgs;
@@ -19,33 +17,21 @@ const FIRST_CALLS_TIMEOUT: Duration = Duration::from_secs(1);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Watches the first calls of an app.
-pub(in crate::cli) struct FirstCalls {
+pub(super) struct FirstCalls {
     asker: Asker,
     was_called: bool,
 }
 
 impl FirstCalls {
-    /// To be made before the app of `manifest` is declared.
-    pub(in crate::cli) async fn before(args: &NodeArgs, manifest: &Path) -> Result<Self> {
-        Self::before_app(args, app_of(manifest).as_ref()).await
-    }
-
-    /// The same for an app whose name is known.
-    pub(in crate::cli) async fn before_app(args: &NodeArgs, app: Option<&AppName>) -> Result<Self> {
+    /// To be created before `app` is declared.
+    pub(super) async fn before(args: &NodeArgs, app: &AppName) -> Result<Self> {
         let asker = Asker::new(args, &args.client()?.get("/v1/nodes").await?)?;
-        let known = match app {
-            Some(app) => look(&asker, app).await?,
-            None => AppsReply::default(),
-        };
+        let known = look(&asker, app).await?;
         Ok(Self { asker, was_called: has_calls(&known) })
     }
 
     /// Notes about the calls of `app` since then, if they fail.
-    pub(in crate::cli) async fn failing(
-        &self,
-        app: &AppName,
-        patience: Duration,
-    ) -> Result<Vec<String>> {
+    pub(super) async fn failing(&self, app: &AppName, patience: Duration) -> Result<Vec<String>> {
         let (begun, watch) = (Instant::now(), FIRST_CALLS_TIMEOUT.min(patience));
         loop {
             let reply = look(&self.asker, app).await?;
@@ -58,14 +44,6 @@ impl FirstCalls {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     }
-}
-
-/// The app that a manifest names. Errors in it are reported where it is sent.
-fn app_of(manifest: &Path) -> Option<AppName> {
-    let (file, bytes) =
-        (manifest.display().to_string(), crate::input::read_file(manifest, MAX_TEXT_FILE).ok()?);
-    let text = decode(&file, &bytes).ok()?;
-    Some(Manifest::parse(&file, &as_toml(&text)).ok()?.app)
 }
 
 /// The app with its calls on all nodes. `wattle apps` names the nodes that can't be asked.

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use http::Method;
 use wattle_contracts::id::{Digest, LocalName};
 use wattle_contracts::manifest::{MAX_TEXT_FILE, Manifest, ModelFolder, Process, as_toml, decode};
-use wattle_contracts::record::ProviderKind;
+use wattle_contracts::record::{App, ProviderKind};
 
 use super::Changes;
 use crate::api::signing::Asked;
 use crate::api::{ApplyReply, ArtifactReply, Client};
 use crate::cli::sign;
 use crate::cli::versions::{self, NOT_COUNTED};
-use crate::deploy::{AppFiles, ApplyRequest};
+use crate::deploy::{AppFiles, ApplyRequest, is_of_manifest};
 use crate::input::read_file;
 
 /// A manifest with the components that it names.
@@ -28,6 +28,8 @@ pub(crate) struct SignedApp {
     files: AppFiles,
     /// All of them.
     signed: Vec<SignedFile>,
+    /// The command that declares it, if that is known.
+    command: Option<String>,
 }
 
 struct SignedFile {
@@ -107,7 +109,27 @@ impl SignedApp {
                 }
             }
         }
-        Ok(Self { file, written, files, signed: all })
+        Ok(Self { file, written, files, signed: all, command: None })
+    }
+
+    /// An earlier version of an app, whose files the nodes have. `file` is its name in errors.
+    pub(in crate::cli) fn of_version(file: String, written: Manifest, files: AppFiles) -> Self {
+        Self { file, written, files, signed: Vec::new(), command: None }
+    }
+
+    /// The same with the command that declares it, which errors and notes suggest repeating.
+    pub(in crate::cli) fn declared_by(self, command: String) -> Self {
+        Self { command: Some(command), ..self }
+    }
+
+    pub(super) fn command(&self) -> String {
+        self.command.clone().unwrap_or_else(|| format!("wattle apply {}", self.file))
+    }
+
+    /// Whether `declared` is this version.
+    pub(super) fn is(&self, declared: &App) -> Result<bool> {
+        let sent = Manifest::parse(&self.file, &as_declared(self.written.clone()))?;
+        Ok(is_of_manifest(&declared.alone(), &sent, &self.files))
     }
 
     /// The manifest as it is written, with the signed files of programs and models.
@@ -168,19 +190,19 @@ impl SignedApp {
                 .with_context(|| format!("{} is refused", path.display()))?;
             sent.insert(*digest);
         }
-        declare(client, self.file.clone(), manifest, text, self.files.clone(), changes).await
+        declare(client, self, manifest, text, changes).await
     }
 }
 
-/// Declares the app of a manifest with this text, whose files nodes have. `file` is its name in errors.
-pub(in crate::cli) async fn declare(
+/// Declares `app`, whose files the nodes have, by a manifest with this text.
+async fn declare(
     client: &Client,
-    file: String,
+    app: &SignedApp,
     manifest: Manifest,
     text: String,
-    files: AppFiles,
     changes: Changes,
 ) -> Result<ApplyReply> {
+    let (file, files, command) = (app.file.clone(), app.files.clone(), app.command.clone());
     let Changes { if_version, take_over, new_stores, at_once, pause } = changes;
     if if_version.is_some() && versions::of(client, &manifest.app).await?.version.is_none() {
         bail!("{NOT_COUNTED}, so nothing was changed");
@@ -202,6 +224,7 @@ pub(in crate::cli) async fn declare(
         at_once,
         pause,
         if_version,
+        command,
     };
     let mut reply: ApplyReply = client.declare(Method::POST, "/v1/apps", &request, &asked).await?;
     if is_unproven {

@@ -19,7 +19,7 @@ pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Di
     let mut parts = Parts::new();
     for name in manifest.components.keys() {
         let mut settings = settings(take(&mut table, "component", name.as_str()));
-        for elsewhere in ["wasm", "source", "build", "adapters"] {
+        for elsewhere in ["wasm", "source", "build", "adapters", "files"] {
             settings.remove(elsewhere);
         }
         // One is as usual, and not written.
@@ -38,19 +38,23 @@ pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Di
         let (from, to, contract, name) =
             (named("from"), named("to"), named("contract"), named("name"));
         let name = if name.is_empty() { name } else { format!(", {name}") };
-        parts.insert(format!("link {from} -> {to} ({contract}{name})"), settings);
+        add(&mut parts, format!("link {from} -> {to} ({contract}{name})"), settings);
     }
     for route in list(&mut table, "http") {
         let mut settings = settings(route);
         let mut named = |name: &str| settings.remove(name).map(unquoted).unwrap_or_default();
         let (host, path) = (named("host"), named("path"));
-        parts.insert(format!("route {host}{path}"), settings);
+        add(&mut parts, format!("route {host}{path}"), settings);
     }
     for subscription in list(&mut table, "subscribe") {
         let mut settings = settings(subscription);
         let component = settings.remove("component").map(unquoted).unwrap_or_default();
         let group = settings.remove("group").map(|group| format!(" in group {}", unquoted(group)));
-        parts.insert(format!("subscription of {component}{}", group.unwrap_or_default()), settings);
+        add(
+            &mut parts,
+            format!("subscription of {component}{}", group.unwrap_or_default()),
+            settings,
+        );
     }
     for (at, bridge) in list(&mut table, "bridge").into_iter().enumerate() {
         parts.insert(format!("bridge {}", at + 1), settings(bridge));
@@ -61,6 +65,16 @@ pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Di
         parts.insert(format!("timer {}", spec.name), settings);
     }
     parts
+}
+
+/// Adds a part whose name may be taken, so that it hides no change of the other one.
+fn add(parts: &mut Parts, name: String, settings: BTreeMap<String, String>) {
+    let (mut unique, mut count) = (name.clone(), 1);
+    while parts.contains_key(&unique) {
+        count += 1;
+        unique = format!("{name} ({count})");
+    }
+    parts.insert(unique, settings);
 }
 
 fn take(table: &mut Table, kind: &str, name: &str) -> Table {

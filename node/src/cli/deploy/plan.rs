@@ -242,6 +242,12 @@ mod tests {
     }
 
     #[test]
+    fn the_folder_of_files_counts_as_code_and_not_as_a_setting() {
+        let text = MANIFEST.replace("config =", "files = \"public\"\nconfig =");
+        assert_eq!(Plan::new(Some(&app()), &read(&text), &digests("old")).changes, []);
+    }
+
+    #[test]
     fn new_code_is_one_line_and_harmless() {
         let plan = Plan::new(Some(&app()), &read(MANIFEST), &digests("new"));
         let short = |code: &str| Digest::of(code.as_bytes()).hex()[..12].to_owned();

@@ -29,7 +29,7 @@ const ELSEWHERE: &[(&[&str], &str)] = &[
     (&["delete", "destroy", "undeploy", "remove"], "`wattle rm APP` removes an app"),
     (
         &["rollback", "undo"],
-        "`wattle revert APP` declares the version before again, and `wattle history APP` lists them all",
+        "`wattle revert APP` declares the last healthy version again, and `wattle history APP` lists them all",
     ),
     (
         &["scale"],

@@ -34,6 +34,8 @@ pub(super) enum Action {
     Move,
     /// Hold the data of a new store.
     Hold,
+    /// Keep the data of a store that is dropped, or whose labels the node lacks.
+    Stay,
 }
 
 /// What no node could do.
@@ -80,6 +82,7 @@ pub(super) fn steps(
     }
     let (homes, homeless) = homes(declared, manifest, nodes);
     steps.extend(homes);
+    steps.extend(declared.into_iter().flat_map(|app| staying(app, manifest, nodes)));
     unplaced.extend(homeless);
     (steps, unplaced)
 }
@@ -90,6 +93,24 @@ pub(super) fn changed_settings(plan: &Plan, component: &LocalName) -> Vec<String
     let changes = plan.changes.iter();
     let changed = changes.filter(|change| change.kind == Kind::Changed && change.part == part);
     changed.flat_map(|change| &change.settings).map(|setting| setting.name.clone()).collect()
+}
+
+/// The stores whose data stays where it is, although the manifest suggests otherwise.
+fn staying(declared: &App, manifest: &Manifest, nodes: &[Candidate<'_>]) -> Vec<Step> {
+    let stores = declared.providers.iter().filter_map(|(name, spec)| {
+        let node = spec.node?;
+        let home = nodes.iter().find(|candidate| candidate.node == node);
+        let why = match manifest.providers.get(name).filter(|next| next.kind == spec.kind) {
+            None => "its data is no longer used, and is not deleted".into(),
+            Some(next) if next.on != spec.on && !carries(home?.labels, &next.on) => {
+                format!("a store does not follow `on` to {}", labels(&next.on))
+            }
+            Some(_) => return None,
+        };
+        let of = ComponentId::new(declared.name.clone(), name.clone());
+        Some(Step { of, action: Action::Stay, node, from: None, why })
+    });
+    stores.collect()
 }
 
 /// The homes of the stores that an app has not yet. Those that it has stay where they are.

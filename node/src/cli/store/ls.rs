@@ -13,7 +13,7 @@ use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use super::{bytes, is_there, name_unanswered};
 use crate::api::{AppsReply, ClientError, Names, NodesReply};
 use crate::cli::NodeArgs;
-use crate::cli::output::{print, print_json, table};
+use crate::cli::output::{print, print_json, shown, table};
 use crate::cli::questions::Asker;
 use crate::state::KnownDamage;
 use crate::stores::{STORES_OF_ALL, StoreInfo, StoreState};
@@ -93,6 +93,12 @@ impl Ls {
         }
         let names = nodes.names();
         name_unanswered(&failed, &names);
+        for provider in apps.apps.iter().flat_map(|app| &app.providers) {
+            let why = provider.home.and_then(|home| provider.failing.get(&home));
+            if let Some(why) = why.filter(|_| rows.iter().any(|row| row.store == provider.id)) {
+                eprintln!("wattle: {}: {}", provider.id, shown(why));
+            }
+        }
         let rows: Vec<_> = rows.iter().map(|row| row.cells(&names)).collect();
         print(&table(["STORE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows))
     }
