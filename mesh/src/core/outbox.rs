@@ -31,6 +31,7 @@ mod limits;
 mod queue;
 mod reach;
 mod refused;
+mod space;
 mod status;
 mod subscriptions;
 
@@ -46,10 +47,12 @@ pub use self::age::{AgeClock, BootTime, ClockNote, OutboxTime};
 pub use self::call::{CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, call_header};
 pub use self::handling::{Conditions, Handling, Next};
 pub use self::inbox::Inbox;
-pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL, Full};
+pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::queue::Queue;
 pub use self::reach::{Candidate, Reach, by_preference};
 pub use self::refused::{Refused, check_delivery, is_from_publisher, is_passed_on};
+use self::space::Space;
+pub use self::space::{Full, is_within_share};
 pub use self::status::{GroupStatus, ParkedMessage};
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
 use super::time::Time;
@@ -63,7 +66,7 @@ pub struct Outbox {
     config: Config,
     /// The sequence of the next message.
     next: u64,
-    bytes: u64,
+    space: Space,
     messages: BTreeMap<u64, Held>,
     queues: BTreeMap<Group, Queue>,
 }
@@ -175,7 +178,7 @@ impl Outbox {
         groups: impl IntoIterator<Item = (Group, StoredGroup)>,
     ) -> Self {
         let (messages, queues) = (BTreeMap::new(), BTreeMap::new());
-        let mut outbox = Self { config, next, bytes: 0, messages, queues };
+        let mut outbox = Self { config, next, space: Space::default(), messages, queues };
         for (group, known) in groups {
             outbox.queues.insert(group, Queue::new(known));
         }
@@ -191,8 +194,8 @@ impl Outbox {
     fn load(&mut self, message: StoredMessage) {
         let StoredMessage { sequence, subject, size, taken, groups } = message;
         self.next = self.next.max(sequence.saturating_add(1));
-        let held = self.hold(sequence, subject.clone(), size, taken);
-        held.groups = groups.iter().map(|(group, _)| group.clone()).collect();
+        let recipients = groups.iter().map(|(group, _)| group.clone()).collect();
+        self.hold(sequence, subject.clone(), size, taken, recipients);
         for (group, parked) in groups {
             let queue = self.queues.entry(group).or_default();
             match parked {
@@ -208,11 +211,11 @@ impl Outbox {
         subject: Subject,
         size: usize,
         taken: OutboxTime,
-    ) -> &mut Held {
+        groups: BTreeSet<Group>,
+    ) {
         let size = cost(&subject, size);
-        self.bytes = self.bytes.saturating_add(size);
-        let groups = BTreeSet::new();
-        self.messages.entry(sequence).or_insert(Held { subject, size, taken, groups })
+        self.space.add(size, &groups);
+        self.messages.insert(sequence, Held { subject, size, taken, groups });
     }
 
     /// Takes a message in, of which the driver then tells [`Outbox::written`]. Nothing of it is
@@ -229,28 +232,13 @@ impl Outbox {
             self.next += 1;
             return Ok(sequence);
         }
-        self.check_room(cost(subject, size))?;
+        self.check_room(cost(subject, size), groups)?;
         self.next += 1;
-        self.hold(sequence, subject.clone(), size, time).groups = groups.clone();
+        self.hold(sequence, subject.clone(), size, time, groups.clone());
         for group in groups {
             self.queues.entry(group.clone()).or_default().push(sequence, subject, size, false);
         }
         Ok(sequence)
-    }
-
-    fn check_room(&self, size: u64) -> Result<(), Full> {
-        let Config { max_messages, max_bytes, .. } = self.config;
-        if self.messages.len() < max_messages && self.bytes.saturating_add(size) <= max_bytes {
-            return Ok(());
-        }
-        let oldest = self.queues.iter().max_by_key(|(_, queue)| queue.len());
-        Err(Full {
-            messages: self.messages.len(),
-            bytes: self.bytes,
-            max_messages,
-            max_bytes,
-            most: oldest.map(|(group, queue)| (group.clone(), queue.len())),
-        })
     }
 
     /// Whether a message that was taken in is on disk now. One that is not is forgotten.
@@ -332,7 +320,7 @@ impl Outbox {
             let body = usize::try_from(body).unwrap_or(usize::MAX);
             let new = self.next;
             self.next += 1;
-            self.hold(new, subject.clone(), body, time).groups = [group.clone()].into();
+            self.hold(new, subject.clone(), body, time, [group.clone()].into());
             if let Some(queue) = self.queues.get_mut(group) {
                 queue.push(new, &subject, body, false);
             }
@@ -363,6 +351,13 @@ impl Outbox {
         }
     }
 
+    /// Stops the delivery of all messages that wait for `group`, and returns their sequences. The
+    /// driver records them as [`Settled::Handled`], then calls [`Outbox::settled`] for each. A
+    /// message that is in flight may still reach its handler, but is not sent again.
+    pub fn drop_waiting(&mut self, group: &Group) -> Vec<u64> {
+        self.queues.get_mut(group).map(Queue::drop_waiting).unwrap_or_default()
+    }
+
     fn left(&mut self, group: &Group, sequence: u64, on_disk: bool) {
         let gone = self.queues.get_mut(group).is_some_and(|queue| queue.left(sequence, on_disk));
         if gone {
@@ -385,9 +380,10 @@ impl Outbox {
     /// One group less has to settle a message.
     fn release(&mut self, sequence: u64, group: &Group) {
         let Some(held) = self.messages.get_mut(&sequence) else { return };
-        held.groups.remove(group);
+        if held.groups.remove(group) {
+            self.space.remove(held.size, group, &held.groups);
+        }
         if held.groups.is_empty() {
-            self.bytes = self.bytes.saturating_sub(held.size);
             self.messages.remove(&sequence);
         }
     }

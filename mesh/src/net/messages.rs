@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
 use wattle_contracts::message::{Group, MAX_BODY, MessageId};
@@ -31,6 +31,7 @@ use wattle_contracts::record::Record;
 pub use self::counts::MessageCounts;
 use self::counts::{Counters, one_more};
 use self::drain::DeliveryTracker;
+use self::live::LiveSlots;
 pub use self::store::{KeptMessage, Message, MessageHandler, MessageStore, StoredMessages};
 use self::traces::MessageTraces;
 use super::config::WallClock;
@@ -39,12 +40,18 @@ use super::mesh::Mesh;
 use super::records::Records;
 use crate::core::outbox::{
     AgeClock, CONTRACT, Config, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, MessageOrigin, Outbox,
-    OutboxTime, ParkedMessage, Subscriptions, call_header,
+    OutboxTime, ParkedMessage, Settled, Subscriptions, call_header,
 };
 use crate::core::time::Time;
 
 /// How many live messages may be under way from this node.
 const MAX_LIVE_MESSAGES: usize = 1024;
+
+/// Maximum number of dropped messages in one write, for which other writes have to wait.
+const DROP_BATCH: usize = 1024;
+
+/// The time for which a caller waits until dropped messages are gone from the disk.
+const DROP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Publishes, delivers and handles messages on one node. Cheap to clone.
 #[derive(Clone)]
@@ -68,7 +75,7 @@ struct Inner {
     wake: Notify,
     deliveries: DeliveryTracker,
     traces: MessageTraces,
-    live: Arc<Semaphore>,
+    live: Arc<LiveSlots>,
     counters: Counters,
 }
 
@@ -86,7 +93,10 @@ pub enum PublishError {
     #[error("{0}")]
     Full(Full),
     /// Too many live messages are under way.
-    #[error("{MAX_LIVE_MESSAGES} live messages are under way from this node already")]
+    #[error(
+        "too many live messages for its subscribers are under way from this node, which has room \
+         for {MAX_LIVE_MESSAGES} in all"
+    )]
     Busy,
     /// It could not be recorded.
     #[error("the message can't be kept: {0}")]
@@ -127,7 +137,7 @@ impl Messenger {
             wake: Notify::new(),
             deliveries: DeliveryTracker::default(),
             traces: MessageTraces::default(),
-            live: Arc::new(Semaphore::new(MAX_LIVE_MESSAGES)),
+            live: Arc::default(),
             counters: Counters::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -248,6 +258,27 @@ impl Messenger {
         };
         tokio::spawn(write).await.unwrap_or_else(|error| Err(StoreError(format!("{error}"))))?;
         Ok(count)
+    }
+
+    /// Deletes all messages for `group`, waiting or parked, and returns their number.
+    pub async fn drop_all(&self, group: &Group) -> Result<usize, StoreError> {
+        let parked = self.drop_parked(group).await?;
+        let sequences = self.outbox().0.drop_waiting(group);
+        let (count, messenger, group) = (sequences.len(), self.clone(), group.clone());
+        // In a task of its own: the caller may go away, and these are no longer delivered.
+        let write = tokio::spawn(async move {
+            for batch in sequences.chunks(DROP_BATCH) {
+                let one = |sequence: &u64| (group.clone(), *sequence, Settled::Handled);
+                messenger.settle(batch.iter().map(one).collect()).await;
+            }
+        });
+        let late =
+            "the disk has not deleted the messages yet, and the node keeps trying: see its log";
+        let written = tokio::time::timeout(DROP_TIMEOUT, write).await;
+        written
+            .map_err(|_| StoreError(late.into()))?
+            .map_err(|error| StoreError(error.to_string()))?;
+        Ok(parked + count)
     }
 
     fn me(&self) -> NodeId {

@@ -96,9 +96,9 @@ impl<'a> Needs<'a> {
             // Which app is in the body: looked at where that is read.
             "calls" | "commands" | "questions" => Self::Deployer,
             "stores" => of(rest),
-            "outbox" => match rest.strip_prefix("parked/") {
-                Some(rest) => of(rest),
-                None => Self::Owner,
+            "outbox" => match rest.split_once('/') {
+                Some(("parked" | "waiting", rest)) => of(rest),
+                _ => Self::Owner,
             },
             // A subject belongs to no app.
             "messages" | "leave" => Self::Admin,
@@ -174,12 +174,14 @@ mod tests {
             ("POST", "/v1/stores/shop/carts/home"),
             ("POST", "/v1/stores/shop/carts/copy"),
             ("DELETE", "/v1/outbox/parked/shop/books"),
+            ("DELETE", "/v1/outbox/waiting/shop/books"),
         ];
         let ruling = [
             ("POST", "/v1/leave"),
             ("POST", "/v1/messages"),
             ("GET", "/v1/calls/bank/vault"),
             ("POST", "/v1/outbox/parked/bank/books/retry"),
+            ("DELETE", "/v1/outbox/waiting/bank/books"),
             ("POST", "/v1/stores/bank/vault/home"),
         ];
         let nobody = [

@@ -28,8 +28,8 @@ enum OutboxVerb {
     Parked(Parked),
     /// Put what is parked for a group at the end of its queue.
     Retry(Change),
-    /// Delete what is parked for a group.
-    Drop(Change),
+    /// Delete a group's parked messages, or all of its messages.
+    Drop(DropMessages),
 }
 
 #[derive(Args)]
@@ -47,6 +47,15 @@ struct Change {
     node: NodeArgs,
 }
 
+#[derive(Args)]
+struct DropMessages {
+    #[command(flatten)]
+    change: Change,
+    /// Also delete the messages that still wait for delivery.
+    #[arg(long)]
+    waiting: bool,
+}
+
 impl Outbox {
     pub(super) async fn run(self) -> Result<()> {
         match self.verb {
@@ -58,13 +67,30 @@ impl Outbox {
                 let done: ParkedChange = verb.node.client()?.post(&path, &()).await?;
                 changed(&verb.node, &done, "tried again")
             }
-            Some(OutboxVerb::Drop(verb)) => {
-                let Group { app, name } = &verb.group;
-                let path = format!("/v1/outbox/parked/{app}/{name}");
-                let done: ParkedChange = verb.node.client()?.delete(&path).await?;
-                changed(&verb.node, &done, "dropped")
-            }
+            Some(OutboxVerb::Drop(verb)) => verb.run().await,
         }
+    }
+}
+
+impl DropMessages {
+    async fn run(self) -> Result<()> {
+        let Change { group, node } = &self.change;
+        let client = node.client()?;
+        let scope = if self.waiting { "waiting" } else { "parked" };
+        let path = format!("/v1/outbox/{scope}/{}/{}", group.app, group.name);
+        let done: ParkedChange = client.delete(&path).await?;
+        changed(node, &done, "dropped")?;
+        if !self.waiting
+            && let Ok(outbox) = client.get::<OutboxReply>("/v1/outbox").await
+            && let Some(left) = outbox.groups.iter().find(|left| left.group == *group)
+            && left.waiting > 0
+        {
+            eprintln!(
+                "{} more wait for delivery; to delete them too: wattle outbox drop {group} --waiting",
+                left.waiting
+            );
+        }
+        Ok(())
     }
 }
 

@@ -1,9 +1,6 @@
 //! How much an outbox keeps, for how long, and how it tries again.
 
-use std::fmt;
 use std::time::Duration;
-
-use wattle_contracts::message::Group;
 
 /// Messages that became too old are looked for so often.
 pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,34 +53,3 @@ impl Default for Config {
         }
     }
 }
-
-/// There is no room for one more message. Nothing of it was kept.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Full {
-    /// How many messages wait.
-    pub messages: usize,
-    /// How much they take, in bytes.
-    pub bytes: u64,
-    /// How many may.
-    pub max_messages: usize,
-    /// How much they may take, in bytes.
-    pub max_bytes: u64,
-    /// The group for which most wait, and how many.
-    pub most: Option<(Group, usize)>,
-}
-
-impl fmt::Display for Full {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "the outbox of this node is full: {} messages ({} bytes) wait, of at most {} ({} bytes)",
-            self.messages, self.bytes, self.max_messages, self.max_bytes
-        )?;
-        if let Some((group, count)) = &self.most {
-            write!(f, "; most are for `{group}` ({count}): see `wattle outbox`")?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for Full {}

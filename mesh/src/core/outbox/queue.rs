@@ -152,7 +152,10 @@ impl Queue {
         }
         self.busy = self.busy.saturating_sub(1);
         for sequence in &sending.sequences {
-            if let Some(entry) = self.entries.get_mut(sequence) {
+            // An operator may have dropped it meanwhile.
+            if let Some(entry) = self.entries.get_mut(sequence)
+                && entry.state == State::UnderWay
+            {
                 entry.state = State::Waiting;
             }
         }
@@ -242,12 +245,28 @@ impl Queue {
     }
 
     fn settle(&mut self, group: &Group, sequence: u64, how: Settled, actions: &mut Vec<Action>) {
+        if self.begin_settling(sequence) {
+            actions.push(Action::Settle { group: group.clone(), sequence, how });
+        }
+    }
+
+    /// Stops the delivery of a message. Returns false if it was stopped before.
+    fn begin_settling(&mut self, sequence: u64) -> bool {
+        match self.entries.get_mut(&sequence) {
+            Some(entry) if entry.state != State::Settling => entry.state = State::Settling,
+            _ => return false,
+        }
         self.leave_lane(sequence);
         self.doubt.remove(&sequence);
-        if let Some(entry) = self.entries.get_mut(&sequence) {
-            entry.state = State::Settling;
-        }
-        actions.push(Action::Settle { group: group.clone(), sequence, how });
+        true
+    }
+
+    /// Stops the delivery of all messages that are on disk, and returns their sequences.
+    pub(super) fn drop_waiting(&mut self) -> Vec<u64> {
+        let stored = self.entries.iter().filter(|(_, entry)| entry.state != State::Writing);
+        let mut sequences: Vec<u64> = stored.map(|(sequence, _)| *sequence).collect();
+        sequences.retain(|sequence| self.begin_settling(*sequence));
+        sequences
     }
 
     pub(super) fn settled(&mut self, sequence: u64, how: &Settled, next: u64) {

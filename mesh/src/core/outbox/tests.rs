@@ -3,6 +3,7 @@
 mod cases;
 mod handling;
 mod schedules;
+mod space;
 
 use std::collections::BTreeSet;
 

@@ -1,22 +1,61 @@
 //! Live messages: to the subscribers that can be reached now, at most once, with nobody waiting for
 //! it.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
-use wattle_contracts::id::{ComponentId, NodeId, Subject};
+use wattle_contracts::id::{AppName, ComponentId, NodeId, Subject};
 use wattle_contracts::message::LiveMessage;
 use wattle_contracts::wire;
 
 use super::counts::one_more;
-use super::{Message, Messenger, PublishError, check_size};
-use crate::core::outbox::{MessageOrigin, Reach as _};
+use super::{MAX_LIVE_MESSAGES, Message, Messenger, PublishError, check_size};
+use crate::core::outbox::{MessageOrigin, Reach as _, is_within_share};
 
 /// The function under which live messages travel.
 pub(super) const FUNCTION: &str = "handle-live";
 /// How long a live message may be under way, with its handling.
 const LIVE_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The number of live messages in flight, by the app that they are for.
+#[derive(Default)]
+pub(super) struct LiveSlots(Mutex<BTreeMap<AppName, usize>>);
+
+/// One live message in flight, counted until this is dropped.
+struct LiveSlot {
+    slots: Arc<LiveSlots>,
+    app: AppName,
+}
+
+impl LiveSlots {
+    /// Counts a message for `app`, unless it has used up its share.
+    fn take(self: &Arc<Self>, app: &AppName) -> Option<LiveSlot> {
+        let mut counts = self.counts();
+        let free = MAX_LIVE_MESSAGES.saturating_sub(counts.values().sum());
+        let held = counts.get(app).copied().unwrap_or(0);
+        is_within_share(held as u64, free as u64).then(|| {
+            counts.insert(app.clone(), held + 1);
+            LiveSlot { slots: Arc::clone(self), app: app.clone() }
+        })
+    }
+
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<AppName, usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for LiveSlot {
+    fn drop(&mut self) {
+        let mut counts = self.slots.counts();
+        match counts.get_mut(&self.app) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = counts.remove(&self.app),
+        }
+    }
+}
 
 impl Messenger {
     /// Passes a message on to one node of each group that subscribes to its subject. Returns when
@@ -37,26 +76,26 @@ impl Messenger {
         check_size(&body)?;
         let reach = self.reach();
         let groups = reach.subscriptions.recipients(origin, subject);
-        let count = u32::try_from(groups.len()).unwrap_or(u32::MAX);
-        let Ok(mut permits) = self.inner.live.clone().try_acquire_many_owned(count) else {
+        let slots: Vec<_> = groups.iter().map(|group| self.inner.live.take(&group.app)).collect();
+        // A group that is too slow misses the message; the others still get it.
+        if !slots.is_empty() && slots.iter().all(Option::is_none) {
             one_more(&self.inner.counters.refused_full);
             return Err(PublishError::Busy);
-        };
+        }
         one_more(&self.inner.counters.live_published);
         let mut passed = 0;
-        for group in groups {
+        for (group, slot) in groups.into_iter().zip(slots) {
             let target = reach.subscriptions.component(&group);
             let node = reach.serving(&group).first().map(|node| self.inner.mesh.present(*node));
-            let (Some(target), Some(node)) = (target.cloned(), node) else {
+            let (Some(target), Some(node), Some(slot)) = (target.cloned(), node, slot) else {
                 one_more(&self.inner.counters.live_lost);
                 continue;
             };
             passed += 1;
-            let permit = permits.split(1);
             let message = LiveMessage { subject: subject.clone(), body: body.clone() };
             let messenger = self.clone();
             tokio::spawn(async move {
-                let _permit = permit;
+                let _slot = slot;
                 if let Err(error) = messenger.pass_on(node, &target, message, trace).await {
                     one_more(&messenger.inner.counters.live_lost);
                     tracing::debug!(component = %target, %error, "a live message was lost");
@@ -118,4 +157,22 @@ impl Messenger {
 
 fn internal(error: wire::WireError) -> CallError {
     CallError::new(ErrorKind::Internal, error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_app_leaves_slots_to_the_others() {
+        let slots = Arc::<LiveSlots>::default();
+        let fill = |app: &str| {
+            let app = app.parse().unwrap();
+            std::iter::from_fn(|| slots.take(&app)).collect::<Vec<_>>()
+        };
+        let held = [fill("slow"), fill("other")];
+        assert_eq!(held.each_ref().map(Vec::len), [768, 192]);
+        drop(held);
+        assert!(slots.counts().is_empty());
+    }
 }

@@ -86,7 +86,7 @@ impl Messenger {
     }
 
     /// Writes down what is settled, however long the disk refuses.
-    async fn settle(&self, settled: Vec<(Group, u64, Settled)>) {
+    pub(super) async fn settle(&self, settled: Vec<(Group, u64, Settled)>) {
         while let Err(error) = self.inner.store.settle(settled.clone()).await {
             tracing::warn!(%error, "can't store which messages are settled; trying again");
             tokio::time::sleep(DISK_RETRY_DELAY).await;

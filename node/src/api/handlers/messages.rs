@@ -26,6 +26,7 @@ pub(super) fn routes() -> Router<Shared> {
         .route("/v1/outbox/parked", get(parked))
         .route("/v1/outbox/parked/{app}/{group}", delete(drop_parked))
         .route("/v1/outbox/parked/{app}/{group}/retry", post(retry))
+        .route("/v1/outbox/waiting/{app}/{group}", delete(drop_all))
 }
 
 async fn publish(
@@ -101,6 +102,10 @@ async fn retry(State(shared): State<Shared>, Path(path): Path<(String, String)>)
 
 async fn drop_parked(State(shared): State<Shared>, Path(path): Path<(String, String)>) -> Response {
     change(&shared, path, async |messenger, group| messenger.drop_parked(group).await).await
+}
+
+async fn drop_all(State(shared): State<Shared>, Path(path): Path<(String, String)>) -> Response {
+    change(&shared, path, async |messenger, group| messenger.drop_all(group).await).await
 }
 
 async fn change(

@@ -96,7 +96,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("outbox", &["wattle outbox"]),
     ("outbox parked", &["wattle outbox parked"]),
     ("outbox retry", &["wattle outbox retry shop/mailer"]),
-    ("outbox drop", &["wattle outbox drop shop/mailer"]),
+    (
+        "outbox drop",
+        &["wattle outbox drop shop/mailer", "wattle outbox drop shop/mailer --waiting"],
+    ),
     ("rm", &["wattle rm shop", "wattle rm shop --secrets"]),
     ("history", &["wattle history shop", "wattle history config/shop/basket/currency"]),
     ("logs", &["wattle logs shop -f", "wattle logs shop/basket -n 20"]),
