@@ -1,9 +1,9 @@
 //! What components log, kept for a while for `wattle logs`.
 
+mod buffer;
 mod file;
 mod read;
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -13,12 +13,11 @@ use tokio::sync::watch;
 use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::ComponentId;
 
+use self::buffer::LogBuffer;
 use self::file::LogFile;
 pub(crate) use self::read::LogQuery;
 use super::outlet::Outlet;
 
-/// How many lines are kept.
-const MAX_LINES: usize = 2000;
 /// The longest message kept, in bytes.
 const MAX_MESSAGE: usize = 8 * 1024;
 
@@ -45,8 +44,8 @@ pub(crate) struct LogLine {
     pub(crate) span_id: Option<String>,
 }
 
-/// The lines that are kept, the oldest first.
-type Kept = Arc<Mutex<VecDeque<Arc<LogLine>>>>;
+/// The kept lines, shared with their readers and with the thread that writes them to disk.
+type Kept = Arc<Mutex<LogBuffer>>;
 
 /// The log lines of this node's components.
 pub(crate) struct Logs {
@@ -61,20 +60,19 @@ pub(crate) struct Logs {
 impl Logs {
     /// Those that an earlier run has left in `folder`, and those to come.
     pub(crate) fn open(folder: &Path) -> Self {
-        let (file, last) = match LogFile::open(folder, MAX_LINES) {
-            Ok((file, last)) => (Some(file), last),
-            Err(error) => {
-                tracing::warn!(%error, "what components log is gone after a restart");
-                (None, Vec::new())
-            }
-        };
-        let (mut number, mut kept) = (0, VecDeque::with_capacity(MAX_LINES));
-        for mut line in last {
-            number = line.number.max(line.at.saturating_mul(1000)).max(number + 1);
-            line.number = number;
-            kept.push_back(Arc::new(line));
+        let mut buffer = LogBuffer::default();
+        for mut line in file::read(folder) {
+            let earliest = line.at.saturating_mul(1000).max(buffer.last().saturating_add(1));
+            line.number = line.number.max(earliest);
+            buffer.push(Arc::new(line));
         }
-        let (kept, last) = (Arc::new(Mutex::new(kept)), watch::channel(number).0);
+        let last = watch::channel(buffer.last()).0;
+        let kept = Arc::new(Mutex::new(buffer));
+        let file = LogFile::open(folder, Arc::clone(&kept))
+            .inspect_err(
+                |error| tracing::warn!(%error, "what components log is gone after a restart"),
+            )
+            .ok();
         Self { file, kept, last, outlet: OnceLock::new() }
     }
 
@@ -109,17 +107,15 @@ impl Logs {
         // Two lines may come within a microsecond, and a clock may be set back.
         line.number = line.number.max(self.last.borrow().saturating_add(1));
         let (number, line) = (line.number, Arc::new(line));
-        if kept.len() == MAX_LINES {
-            kept.pop_front();
-        }
-        if let Some(file) = &self.file {
-            file.write(Arc::clone(&line));
-        }
         if let Some(outlet) = self.outlet.get() {
             outlet.push(Arc::clone(&line));
         }
-        kept.push_back(line);
+        kept.push(line);
         self.last.send_replace(number);
+        drop(kept);
+        if let Some(file) = &self.file {
+            file.wake();
+        }
     }
 }
 
@@ -132,6 +128,7 @@ fn cut(text: &str, limit: usize) -> &str {
 mod tests {
     use futures::StreamExt as _;
 
+    use super::buffer::MAX_LINES;
     use super::*;
 
     #[tokio::test]
@@ -166,5 +163,24 @@ mod tests {
         logs.push(&component, none, "info", "", "again");
         let lines: Vec<_> = missed(&logs).next().await.unwrap();
         assert_eq!((lines.len(), &*lines[2].message), (3, "again"));
+    }
+
+    #[tokio::test]
+    async fn a_noisy_app_leaves_the_lines_of_a_quiet_one_also_across_a_restart() {
+        let folder = tempfile::tempdir().unwrap();
+        let [till, noisy] = ["till/a", "noisy/a"].map(|id| id.parse::<ComponentId>().unwrap());
+        let logs = Logs::open(folder.path());
+        logs.push(&till, TraceContext::default(), "warn", "", "before");
+        for _ in 0..3 * MAX_LINES {
+            logs.push(&noisy, TraceContext::default(), "info", "", "still here");
+        }
+        logs.push(&till, TraceContext::default(), "warn", "", "after");
+        let query = LogQuery { lines: usize::MAX, ..LogQuery::default() };
+        let read = |logs: &Logs| Box::pin(logs.read(&query, |_| true));
+        let lines = read(&logs).next().await.unwrap();
+        assert_eq!(lines.len(), MAX_LINES + 2);
+        assert_eq!([&*lines[0].message, &*lines[MAX_LINES + 1].message], ["before", "after"]);
+        drop(logs);
+        assert!(read(&Logs::open(folder.path())).next().await.unwrap() == lines);
     }
 }

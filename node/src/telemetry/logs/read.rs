@@ -45,7 +45,7 @@ struct Reader<F> {
 
 impl Logs {
     /// The lines of the components that are `wanted`, as many at a time as there are. A follower reads them from
-    /// those that are kept, and so misses some only when all of these were replaced in the meantime.
+    /// those that are kept, and so misses some only when all lines of an app were replaced in the meantime.
     pub(crate) fn read<F>(
         &self,
         query: &LogQuery,
@@ -82,10 +82,8 @@ impl<F: Fn(&ComponentId) -> bool> Reader<F> {
     /// The wanted lines after the last one seen.
     fn next(&mut self) -> Vec<Arc<LogLine>> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let from = kept.partition_point(|line| line.number <= self.seen);
-        let lines = kept.range(from..).filter(|line| (self.wanted)(&line.component));
-        let lines = lines.cloned().collect();
-        self.seen = kept.back().map_or(self.seen, |line| line.number.max(self.seen));
+        let lines = kept.after(self.seen, &self.wanted);
+        self.seen = self.seen.max(kept.last());
         lines
     }
 }
