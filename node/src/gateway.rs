@@ -6,6 +6,7 @@ mod clients;
 mod connection;
 mod disconnect;
 mod forwarded;
+mod refusal;
 mod request;
 mod request_head;
 mod requests;
@@ -21,24 +22,28 @@ use anyhow::{Context as _, Result};
 use ipnet::IpNet;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub(crate) use self::certificate::CertificateFiles;
-use self::clients::Clients;
+use self::clients::{Clients, OverLimit};
 use self::connection::Server;
 use self::forwarded::Proxies;
+use self::refusal::Refusals;
 use self::tls::{Renewal, Tls};
 use crate::calls::Node;
 
-/// Connections at once; more wait in the system's queue.
+/// Connections at once; more are answered with 503.
 const MAX_CONNECTIONS: usize = 4096;
 /// Of these, from one address: some thousand clients may share one, and nobody takes all places.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = MAX_CONNECTIONS / 4;
 
-/// The interval between two warnings that a client address has too many connections.
+/// TLS handshakes under way at once, and those of one address: the other places are for clients that have got further.
+const MAX_HANDSHAKES: usize = MAX_CONNECTIONS / 4;
+const MAX_HANDSHAKES_PER_ADDRESS: usize = MAX_CONNECTIONS_PER_ADDRESS / 4;
+
+/// The interval between two warnings that connections are refused.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How requests from outside are served.
@@ -104,8 +109,9 @@ impl Gateway {
         let server = Server::new(node, timeout, idle, Arc::clone(&proxies), stop.clone());
         let entrance = Entrance {
             server: Arc::new(server),
-            places: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-            clients: Arc::new(Clients::new(MAX_CONNECTIONS_PER_ADDRESS)),
+            clients: Arc::new(Clients::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS)),
+            handshakes: Arc::new(Clients::new(MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS)),
+            refusals: Refusals::new(),
             proxies,
             warned: Mutex::default(),
             open: TaskTracker::new(),
@@ -139,8 +145,9 @@ fn address(listener: Option<&TcpListener>) -> Result<Option<SocketAddr>> {
 /// Accepts clients, as many as there are places.
 struct Entrance {
     server: Arc<Server>,
-    places: Arc<Semaphore>,
     clients: Arc<Clients>,
+    handshakes: Arc<Clients>,
+    refusals: Refusals,
     proxies: Arc<Proxies>,
     warned: Mutex<Option<Instant>>,
     open: TaskTracker,
@@ -148,54 +155,59 @@ struct Entrance {
 
 impl Entrance {
     async fn admit(&self, listener: TcpListener, tls: Option<Tls>) {
-        while let Some((stream, address, place)) = self.accept(&listener).await {
+        loop {
+            let (stream, address) = accept(&listener).await;
             // A proxy has as many as its clients together.
-            let client = match self.proxies.is_named(address) {
-                true => None,
-                false => match self.clients.enter(address) {
-                    Some(client) => Some(client),
-                    None => {
-                        self.warn_of(address);
-                        continue;
-                    }
-                },
+            let limited = (!self.proxies.is_named(address)).then_some(address);
+            let client =
+                self.clients.enter(limited).inspect_err(|limit| self.warn(*limit, address));
+            let admitted = client.and_then(|client| {
+                let handshake = |tls| self.handshakes.enter(limited).map(|slot| (tls, slot));
+                Ok((client, tls.clone().map(handshake).transpose()?))
+            });
+            let Ok((client, handshake)) = admitted else {
+                self.refusals.refuse(stream, limited, tls.clone());
+                continue;
             };
-            let (server, tls) = (Arc::clone(&self.server), tls.clone());
+            let server = Arc::clone(&self.server);
             self.open.spawn(async move {
-                if let Err(error) = server.serve(stream, address, tls).await {
+                if let Err(error) = server.serve(stream, address, handshake).await {
                     tracing::debug!(%address, %error, "an HTTP connection broke off");
                 }
-                drop((place, client));
+                drop(client);
             });
         }
     }
 
-    async fn accept(
-        &self,
-        listener: &TcpListener,
-    ) -> Option<(TcpStream, IpAddr, OwnedSemaphorePermit)> {
-        loop {
-            let place = Arc::clone(&self.places).acquire_owned().await.ok()?;
-            match listener.accept().await {
-                Ok((stream, from)) => return Some((stream, from.ip(), place)),
-                Err(error) => {
-                    // Out of file handles, usually: wait until some are free again.
-                    tracing::warn!(%error, "can't accept an HTTP connection");
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            }
+    fn warn(&self, limit: OverLimit, address: IpAddr) {
+        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned.is_some_and(|warned| warned.elapsed() <= WARNING_INTERVAL) {
+            return;
+        }
+        *warned = Some(Instant::now());
+        match limit {
+            OverLimit::Total => tracing::warn!(
+                "the gateway has {MAX_CONNECTIONS} HTTP connections, and further ones get 503; shorten --http-idle, or \
+                 add a gateway"
+            ),
+            OverLimit::Address => tracing::warn!(
+                %address,
+                "an address has {MAX_CONNECTIONS_PER_ADDRESS} HTTP connections, and further ones get 503; if it is a proxy, \
+                 name it with --trusted-proxy {address}"
+            ),
         }
     }
+}
 
-    fn warn_of(&self, address: IpAddr) {
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
-        if warned.is_none_or(|warned| warned.elapsed() > WARNING_INTERVAL) {
-            *warned = Some(Instant::now());
-            tracing::warn!(
-                %address,
-                "an address has {MAX_CONNECTIONS_PER_ADDRESS} HTTP connections, and further ones are closed; if it is a proxy, \
-                 name it with --trusted-proxy {address}"
-            );
+async fn accept(listener: &TcpListener) -> (TcpStream, IpAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, from)) => return (stream, from.ip()),
+            Err(error) => {
+                // Out of file handles, usually: wait until some are free again.
+                tracing::warn!(%error, "can't accept an HTTP connection");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
         }
     }
 }

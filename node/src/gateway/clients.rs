@@ -1,4 +1,4 @@
-//! How many connections each client address has.
+//! Connection counts, in total and by client address.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -7,46 +7,69 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use wattle_mesh::net::rate_limit_prefix;
 
-/// Counts connections by address, up to a limit for each.
+/// Counts connections, up to a limit for all and a limit for each address.
 #[derive(Debug)]
 pub(super) struct Clients {
-    limit: usize,
-    counts: Mutex<HashMap<IpAddr, usize>>,
+    max_total: usize,
+    max_per_address: usize,
+    counts: Mutex<Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    total: usize,
+    by_address: HashMap<IpAddr, usize>,
 }
 
 /// One counted connection, until it is dropped.
 #[derive(Debug)]
 pub(super) struct Client {
     clients: Arc<Clients>,
-    address: IpAddr,
+    address: Option<IpAddr>,
+}
+
+/// The limit that one more connection would exceed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OverLimit {
+    Total,
+    Address,
 }
 
 impl Clients {
-    /// Allows one address `limit` connections at once.
-    pub(super) fn new(limit: usize) -> Self {
-        Self { limit, counts: Mutex::default() }
+    pub(super) fn new(max_total: usize, max_per_address: usize) -> Self {
+        Self { max_total, max_per_address, counts: Mutex::default() }
     }
 
-    /// Counts one more connection of `address`, unless it has as many as it may.
-    pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<Client> {
-        let address = rate_limit_prefix(address);
+    /// Counts one more connection. Without an address, only the total is limited.
+    pub(super) fn enter(self: &Arc<Self>, address: Option<IpAddr>) -> Result<Client, OverLimit> {
+        let address = address.map(rate_limit_prefix);
         let mut counts = self.counts();
-        let count = counts.entry(address).or_default();
-        if *count >= self.limit {
-            return None;
+        if counts.total >= self.max_total {
+            return Err(OverLimit::Total);
         }
-        *count += 1;
-        Some(Client { clients: Arc::clone(self), address })
+        if let Some(address) = address {
+            let count = counts.by_address.entry(address).or_default();
+            if *count >= self.max_per_address {
+                return Err(OverLimit::Address);
+            }
+            *count += 1;
+        }
+        counts.total += 1;
+        Ok(Client { clients: Arc::clone(self), address })
     }
 
-    fn counts(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+    fn counts(&self) -> MutexGuard<'_, Counts> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Client {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut count) = self.clients.counts().entry(self.address) {
+        let mut counts = self.clients.counts();
+        counts.total -= 1;
+        if let Some(address) = self.address
+            && let Entry::Occupied(mut count) = counts.by_address.entry(address)
+        {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();
@@ -61,15 +84,19 @@ mod tests {
 
     #[test]
     fn one_address_has_a_part_of_the_places_and_gives_them_back() {
-        let clients = Arc::new(Clients::new(10));
-        let [one, other] = ["192.0.2.1", "2001:db8::1"].map(|text| text.parse().unwrap());
+        let clients = Arc::new(Clients::new(12, 10));
+        let [one, other] = ["192.0.2.1", "2001:db8::1"].map(|text| Some(text.parse().unwrap()));
         let mut held: Vec<_> = (0..10).map(|_| clients.enter(one).unwrap()).collect();
-        assert!(clients.enter(one).is_none());
+        assert_eq!(clients.enter(one).err(), Some(OverLimit::Address));
         let elsewhere = clients.enter(other).unwrap();
         held.pop();
         let again = clients.enter(one).unwrap();
-        assert!(clients.enter(one).is_none());
-        drop((held, again, elsewhere));
-        assert!(clients.counts().is_empty(), "nothing is remembered of who is gone");
+        assert_eq!(clients.enter(one).err(), Some(OverLimit::Address));
+        let proxy = clients.enter(None).unwrap();
+        assert_eq!(clients.enter(other).err(), Some(OverLimit::Total));
+        assert_eq!(clients.enter(None).err(), Some(OverLimit::Total));
+        drop((held, again, elsewhere, proxy));
+        let counts = clients.counts();
+        assert!(counts.total == 0 && counts.by_address.is_empty(), "{counts:?}");
     }
 }

@@ -16,19 +16,17 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::http::DirectClient;
 
-use super::clients::Clients;
+use super::clients::Client;
 use super::disconnect;
 use super::forwarded::Proxies;
 use super::request;
 use super::requests::Requests;
 use super::socket::{Socket, SocketView};
 use super::tls::Tls;
-use super::{MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS};
 use crate::calls::Node;
 
 /// A client has so long for the head of its request.
@@ -36,10 +34,6 @@ const REQUEST_HEAD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// And before that so long for the TLS handshake.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// TLS handshakes under way at once, and those of one address: the other places are for clients that have got further.
-const MAX_HANDSHAKES: usize = MAX_CONNECTIONS / 4;
-const MAX_HANDSHAKES_PER_ADDRESS: usize = MAX_CONNECTIONS_PER_ADDRESS / 4;
 
 /// The longest head of a request by HTTP/2, in bytes: many requests at once share a connection, so each has less than one by
 /// HTTP/1. Proxies pass on 32 KiB, and browsers send less.
@@ -53,8 +47,6 @@ pub(super) struct Server {
     timeout: Duration,
     idle: Duration,
     proxies: Arc<Proxies>,
-    handshakes: Semaphore,
-    shaking: Arc<Clients>,
     http: auto::Builder<TokioExecutor>,
     https: auto::Builder<TokioExecutor>,
     stop: CancellationToken,
@@ -80,25 +72,16 @@ impl Server {
         // Who has no more to send may still read, but not so inside of TLS.
         let mut http = https.clone();
         http.http1().half_close(true);
-        Self {
-            node,
-            timeout,
-            idle,
-            proxies,
-            handshakes: Semaphore::new(MAX_HANDSHAKES),
-            shaking: Arc::new(Clients::new(MAX_HANDSHAKES_PER_ADDRESS)),
-            http,
-            https,
-            stop,
-        }
+        Self { node, timeout, idle, proxies, http, https, stop }
     }
 
-    /// Serves the client at `address` until one of the two ends the connection.
+    /// Serves the client at `address` until one of the two ends the connection. With TLS comes a slot that is held
+    /// during the handshake.
     pub(super) async fn serve(
         &self,
         stream: TcpStream,
         address: IpAddr,
-        tls: Option<Tls>,
+        tls: Option<(Tls, Client)>,
     ) -> Result<(), Error> {
         // Small answers must not wait for more to send with them.
         stream.set_nodelay(true)?;
@@ -107,8 +90,9 @@ impl Server {
         let client = DirectClient { address: address.to_canonical(), is_https: tls.is_some() };
         match tls {
             None => self.converse(&self.http, socket, view, client).await,
-            Some(tls) => {
-                let stream = self.shake_hands(&tls, socket, address).await?;
+            Some((tls, handshake)) => {
+                let stream = self.shake_hands(&tls, socket).await?;
+                drop(handshake);
                 self.converse(&self.https, stream, view, client).await
             }
         }
@@ -118,16 +102,7 @@ impl Server {
         &self,
         tls: &Tls,
         socket: Socket,
-        address: IpAddr,
     ) -> Result<impl AsyncRead + AsyncWrite + Unpin + Send + 'static, Error> {
-        let _place =
-            self.handshakes.try_acquire().map_err(|_| "too many TLS handshakes at once")?;
-        let _client = match self.proxies.is_named(address) {
-            true => None,
-            false => {
-                Some(self.shaking.enter(address).ok_or("too many TLS handshakes of its address")?)
-            }
-        };
         tokio::select! {
             stream = timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(socket)) => {
                 Ok(stream.map_err(|_| format!("no TLS handshake within {TLS_HANDSHAKE_TIMEOUT:?}"))??)

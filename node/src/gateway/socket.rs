@@ -9,9 +9,9 @@ use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-/// A connection's socket. It is closed when this is dropped, even if there still is a
+/// A connection's socket. It is closed when its last clone is dropped, even if there still is a
 /// [`SocketView`].
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Socket(Arc<Mutex<Shared>>);
 
 /// Looks at a [`Socket`] without keeping it open.
