@@ -85,6 +85,14 @@ impl Reserve {
         Some(room.free.saturating_sub(room.kept()))
     }
 
+    /// The free bytes for files that live only as long as a statement. They include half of the reserve, since
+    /// deleting rows needs such files.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn left_for_transient(&self) -> Option<u64> {
+        let room = (self.probe)().ok()?;
+        Some(room.free.saturating_sub(room.kept() / 2))
+    }
+
     /// So many bytes were deleted. They are room within the file, of which the disk knows nothing.
     pub(super) fn deleted(&self, bytes: u64) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);

@@ -6,6 +6,8 @@ mod connection;
 mod copy;
 mod log;
 mod pool;
+mod quota;
+mod reclaim;
 mod statement;
 mod vfs;
 
@@ -65,7 +67,7 @@ impl SqliteDatabases {
                 format!("the provider has {MAX_DATABASES} databases already: use one of them");
             return Err(SqlError::new(SqlErrorKind::TooLarge, why));
         }
-        let pool = Arc::new(Pool::new(folder.join(FILE)));
+        let pool = Pool::new(folder.join(FILE));
         open.insert(database.to_owned(), Arc::clone(&pool));
         Ok(pool)
     }

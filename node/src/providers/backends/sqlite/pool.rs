@@ -1,18 +1,20 @@
 //! Connections to one database, and the threads that wait for it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rusqlite::InterruptHandle;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::timeout;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 
 use super::check::{damaged, is_damage};
 use super::connection::Guarded;
+use super::quota::{MAX_HEAP, Quota};
+use super::reclaim;
 
 /// How many connections there may be. One writes at a time, and the others read meanwhile.
 const MAX_CONNECTIONS: usize = 8;
@@ -25,6 +27,11 @@ pub(super) struct Pool {
     path: PathBuf,
     idle: Mutex<Vec<Guarded>>,
     places: Arc<Semaphore>,
+    quota: Arc<Quota>,
+    /// Wakes the task that returns free space.
+    written: Arc<Notify>,
+    /// Held while a connection is opened: the first one sets up the file.
+    opening: Mutex<()>,
 }
 
 /// A connection for one statement or transaction. Dropped, it is rolled back, which may take a moment.
@@ -36,9 +43,26 @@ pub(super) struct InUse {
 }
 
 impl Pool {
-    pub(super) fn new(path: PathBuf) -> Self {
-        let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        Self { path, idle: Mutex::default(), places }
+    pub(super) fn new(path: PathBuf) -> Arc<Self> {
+        let pool = Arc::new(Self {
+            quota: Quota::new(&path),
+            path,
+            idle: Mutex::default(),
+            places: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            written: Arc::default(),
+            opening: Mutex::default(),
+        });
+        if let Ok(runtime) = Handle::try_current() {
+            // An earlier run may have left free space.
+            pool.written.notify_one();
+            runtime.spawn(reclaim::run(Arc::downgrade(&pool), Arc::clone(&pool.written)));
+        }
+        pool
+    }
+
+    /// The database's file.
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     pub(super) async fn take(self: Arc<Self>) -> Result<InUse, SqlError> {
@@ -49,6 +73,19 @@ impl Pool {
         };
         let connection = self.idle().pop();
         Ok(InUse { connection, pool: self, _place: place })
+    }
+
+    fn open(&self) -> anyhow::Result<Guarded> {
+        let _opening = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        Guarded::open(&self.path)
+    }
+
+    /// Whether a connection may stay open. Idle ones must not use up the heap of an app that has many databases.
+    fn may_keep(&self, connection: &Guarded) -> bool {
+        if self.quota.app.heap() > MAX_HEAP / 4 {
+            _ = connection.of_component().release_memory();
+        }
+        self.quota.app.heap() <= MAX_HEAP / 2
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Guarded>> {
@@ -67,9 +104,10 @@ impl InUse {
         let running = Arc::new(Running::default());
         let _waiting = Waiting(Arc::clone(&running));
         let done = spawn_blocking(move || {
+            let _charged = self.pool.quota.enter();
             let connection = match self.connection.take() {
                 Some(connection) => connection,
-                None => Guarded::open(&self.pool.path).map_err(|error| {
+                None => self.pool.open().map_err(|error| {
                     if error.downcast_ref().is_some_and(is_damage) {
                         return damaged();
                     }
@@ -93,8 +131,15 @@ impl InUse {
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        if let Some(connection) = self.connection.take().filter(Guarded::settle) {
+        let Some(connection) = self.connection.take() else { return };
+        if connection.take_written() {
+            self.pool.written.notify_one();
+        }
+        if connection.settle() && self.pool.may_keep(&connection) {
             self.pool.idle().push(connection);
+        } else if let Ok(runtime) = Handle::try_current() {
+            // Closing the last connection makes a checkpoint.
+            runtime.spawn_blocking(move || drop(connection));
         }
     }
 }
@@ -102,6 +147,8 @@ impl Drop for InUse {
 /// What is closed last writes what is in the log into the database, which may take a moment.
 impl Drop for Pool {
     fn drop(&mut self) {
+        // Ends the task that returns free space.
+        self.written.notify_one();
         let idle = std::mem::take(&mut *self.idle());
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn_blocking(move || drop(idle));

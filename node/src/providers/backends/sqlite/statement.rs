@@ -6,6 +6,8 @@ use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement,
 
 use super::check::{damaged, is_damage};
 use super::connection::Guarded;
+use super::quota::MAX_HEAP;
+use super::reclaim;
 use crate::providers::sql::Answer;
 
 const REFUSED: &str = "the statement does what it may not: begin or end a transaction (there are functions for that), use \
@@ -17,6 +19,14 @@ pub(super) fn run_alone(
     statement: &SqlStatement,
 ) -> Result<SqlReply, SqlError> {
     let prepared = prepare(connection, statement)?;
+    if is_vacuum(&statement.text) {
+        reclaim::vacuum(connection).map_err(explain)?;
+        return Ok(if statement.returns_rows {
+            Answer::default().into()
+        } else {
+            SqlReply::Changed(0)
+        });
+    }
     if prepared.readonly() {
         return run_prepared(connection, prepared, statement);
     }
@@ -25,6 +35,14 @@ pub(super) fn run_alone(
     let reply = run_prepared(connection, prepared, statement)?;
     end(connection, true)?;
     Ok(reply)
+}
+
+/// Whether a statement is a plain `VACUUM`, which can't be in a transaction. `VACUUM INTO` would write another file.
+fn is_vacuum(text: &str) -> bool {
+    let mut words =
+        text.split(|c: char| c.is_whitespace() || c == ';').filter(|word| !word.is_empty());
+    words.next().is_some_and(|word| word.eq_ignore_ascii_case("vacuum"))
+        && words.all(|word| word.eq_ignore_ascii_case("main"))
 }
 
 /// Runs a statement in the transaction that was begun.
@@ -143,7 +161,7 @@ fn found(value: ValueRef<'_>, column: &str, is_boolean: bool) -> Result<SqlValue
 }
 
 /// What a component is told of a failure.
-fn explain(error: Error) -> SqlError {
+pub(super) fn explain(error: Error) -> SqlError {
     if is_damage(&error) {
         return damaged();
     }
@@ -170,8 +188,18 @@ fn explain(error: Error) -> SqlError {
             return SqlError::new(SqlErrorKind::Refused, REFUSED);
         }
         ErrorCode::DiskFull => {
-            let why = "the disk is nearly full: delete something, or give the node a larger disk";
+            let why = "the disk is nearly full, or the statement's log and temporary files need more than half of \
+                       its free space: change or sort fewer rows at a time, delete something, or give the node a larger \
+                       disk";
             return SqlError::new(SqlErrorKind::Other, why);
+        }
+        ErrorCode::OutOfMemory => {
+            let why = format!(
+                "the app's SQLite databases need more than {} MiB of memory together: use smaller values, or fewer \
+                 statements at a time",
+                MAX_HEAP >> 20
+            );
+            return SqlError::new(SqlErrorKind::TooLarge, why);
         }
         // SQLite has no codes of their own for these.
         ErrorCode::Unknown if message.starts_with("no such table") => SqlErrorKind::NoSuchTable,

@@ -1,4 +1,4 @@
-//! A shim over SQLite's default VFS that keeps and verifies [checksums](super::checksums).
+//! A shim over the [quota's VFS](super::quota::file_system) that keeps and verifies [checksums](super::checksums).
 //!
 //! SQLite calls each method with a file that [`open_file`] has set up and that is not closed yet, from one thread at a
 //! time, and with buffers of the stated length. All unsafe code here relies on that.
@@ -49,10 +49,10 @@ enum Checksums {
 }
 
 fn register() -> c_int {
-    // SAFETY: the default VFS is static. The methods that are copied from it use no state that differs in the copy, which
+    // SAFETY: the parent VFS is never freed. The methods that are copied from it use no state that differs in the copy, which
     // is leaked.
     unsafe {
-        let parent = ffi::sqlite3_vfs_find(ptr::null());
+        let parent = ffi::sqlite3_vfs_find(super::quota::file_system::name().as_ptr());
         let Some(original) = parent.as_ref() else { return ffi::SQLITE_ERROR };
         let vfs = sqlite3_vfs {
             szOsFile: original.szOsFile + size_of::<Shim>() as c_int,
