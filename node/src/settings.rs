@@ -3,13 +3,15 @@
 //! Every setting is text here, as it is on the command line, whose parser reads it in the end.
 
 mod file;
+mod in_effect;
 mod remember;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 pub(crate) use file::{SettingsFile, keeps_off};
-pub(crate) use remember::{remember, written};
+pub(crate) use in_effect::InEffect;
+pub(crate) use remember::{remember, replace, written};
 
 /// The file with a node's settings in its data folder.
 pub(crate) const FILE: &str = "wattle.toml";

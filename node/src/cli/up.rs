@@ -22,7 +22,9 @@ use tokio::runtime::Handle;
 use super::units;
 use crate::daemon;
 use crate::data_dir::{DataDir, SERVICE_DATA};
-use crate::settings::{self, FILE, Kind, OFF, Said, Setting, Settings, SettingsFile, keeps_off};
+use crate::settings::{
+    self, FILE, InEffect, Kind, OFF, Said, Setting, Settings, SettingsFile, keeps_off,
+};
 use options::Options;
 pub(super) use options::label;
 
@@ -145,14 +147,17 @@ impl Up {
             tracing::info!(value, %file, "using the remembered setting --{name}; `--{name}=off` removes it");
         }
         let options = options.read()?;
-        let file = options.data.join(FILE);
+        let data = options.data.clone();
         daemon::run(work, options, || {
-            if let Err(error) = settings::remember(&file, settings.told(&known)) {
+            if let Err(error) = settings::remember(&data.join(FILE), settings.told(&known)) {
                 let error = format!("{error:#}");
                 tracing::warn!(
                     error,
                     "what this node was told is not remembered for its next start"
                 );
+            }
+            if let Err(error) = InEffect::of(&settings, &known).save(&data) {
+                tracing::warn!(%error, "`wattle up -d` won't notice edits of the settings");
             }
         })
         .await

@@ -1,8 +1,11 @@
 //! Writing down what a node was told, so that it need not be told again.
 
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use toml_edit::{Array, DocumentMut, Item, Value};
 use wattle_contracts::manifest::{Text, as_toml, decode};
 
@@ -19,7 +22,7 @@ pub(crate) fn remember<'a>(
     told: impl IntoIterator<Item = (&'a Setting, &'a Said)>,
 ) -> Result<()> {
     let bytes = match path.exists() {
-        true => std::fs::read(path)?,
+        true => fs::read(path)?,
         false => HEAD.into(),
     };
     let name = path.display().to_string();
@@ -43,8 +46,27 @@ pub(crate) fn remember<'a>(
     let text = head + &document.to_string();
     match text.as_bytes() == bytes && path.exists() {
         true => Ok(()),
-        false => replace_file(path, text.as_bytes()),
+        false => replace(path, text.as_bytes()),
     }
+}
+
+/// Replaces a settings file atomically. A symbolic link stays one, and its target keeps its owner and permissions.
+pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
+    if !path.is_symlink() {
+        return replace_file(path, content);
+    }
+    let write = || -> io::Result<()> {
+        let target = fs::canonicalize(path)?;
+        let (folder, before) = (target.parent().unwrap_or(&target), fs::metadata(&target)?);
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        file.write_all(content)?;
+        fchown(file.as_file(), Some(before.uid()), Some(before.gid()))?;
+        file.as_file().set_permissions(before.permissions())?;
+        file.as_file().sync_all()?;
+        file.persist(&target).map_err(|error| error.error)?;
+        File::open(folder)?.sync_all()
+    };
+    write().with_context(|| format!("can't write the file that {} links to", path.display()))
 }
 
 fn put(document: &mut DocumentMut, setting: &Setting, said: &Said) {
@@ -82,7 +104,7 @@ pub(crate) fn written(setting: &Setting, said: &Said) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use super::*;
     use crate::settings::SettingsFile;
@@ -111,6 +133,21 @@ mod tests {
             text.contains("\nlabel = [\"role=till\"]\n") && !text.contains("[label]"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_flag_changes_the_target_of_a_link_and_keeps_its_permissions() {
+        let folder = tempfile::tempdir().unwrap();
+        let (link, target) = (folder.path().join("wattle.toml"), folder.path().join("site.toml"));
+        symlink("site.toml", &link).unwrap();
+        let drain = || remember(&link, [(&setting("drain", Kind::One), &vec!["5".into()])]);
+        assert!(drain().unwrap_err().to_string().contains("links to"));
+        fs::write(&target, "name = 'till'\n").unwrap();
+        fs::set_permissions(&target, fs::Permissions::from_mode(0o640)).unwrap();
+        drain().unwrap();
+        assert!(link.is_symlink());
+        assert_eq!(fs::read_to_string(&target).unwrap(), "name = 'till'\ndrain = 5\n");
+        assert_eq!(fs::metadata(&target).unwrap().mode() & 0o777, 0o640);
     }
 
     #[test]

@@ -137,6 +137,30 @@ async fn two_commands_make_a_mesh_of_two_machines_that_outlasts_restarts_and_is_
 }
 
 #[tokio::test]
+async fn a_linked_settings_file_stays_a_link_and_an_edit_is_said_to_need_a_restart() {
+    let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
+    let machine = Machine::new(folder.path(), "a");
+    let (link, file) = (machine.data().join("wattle.toml"), machine.home.join("site.toml"));
+    fs::create_dir(machine.data()).unwrap();
+    fs::create_dir(machine.data().join("values")).unwrap();
+    fs::write(&file, "drain = 5\nvalues-dir = 'values'\n").unwrap();
+    std::os::unix::fs::symlink(&file, &link).unwrap();
+    machine.up(&["--name", "till"]).await.ok();
+    let text = fs::read_to_string(&file).unwrap();
+    assert!(link.is_symlink() && text.contains("name = \"till\""), "{text}");
+
+    let warning = async || machine.wattle(&["up", "-d"]).await.stderr;
+    fs::write(&file, format!("# a comment\n{text}")).unwrap();
+    assert_eq!(warning().await, "");
+    fs::write(&file, text.replace("drain = 5", "label = ['a=b']")).unwrap();
+    let said = warning().await;
+    assert!(said.contains("need a restart: drain, label\n"), "{said}");
+    machine.wattle(&["leave"]).await.ok();
+    machine.wattle(&["up", "-d"]).await.ok();
+    assert_eq!(warning().await, "");
+}
+
+#[tokio::test]
 async fn a_node_that_can_not_start_in_the_background_says_why_and_remembers_nothing_of_it() {
     let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
     let machine = Machine::new(folder.path(), "a");

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 
 use super::background::LOG;
-use crate::data_dir::{CERTIFICATE, replace_file};
-use crate::settings::FILE;
+use crate::data_dir::CERTIFICATE;
+use crate::settings::{self, FILE};
 
 /// A data folder as it was.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl Before {
     fn put_back_file(&self, name: &str, text: Option<&[u8]>) {
         let path = self.data.join(name);
         match text {
-            Some(text) => told(&path, replace_file(&path, text)),
+            Some(text) => told(&path, settings::replace(&path, text)),
             None => told(&path, fs::remove_file(&path)),
         }
     }

@@ -20,7 +20,7 @@ use crate::cli::node_args::socket_of;
 use crate::cli::output::print;
 use crate::daemon;
 use crate::data_dir::{self, DataDir};
-use crate::settings::{self, FILE};
+use crate::settings::{self, FILE, InEffect};
 use crate::user_keys::UserKeys;
 
 /// Where apps are served unless something else is said: the first of these ports that is free.
@@ -59,6 +59,7 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
                      then the same again"
                 );
             }
+            warn_of_edits(&complete, &data);
             let mesh: MeshId =
                 nodes.mesh.parse().context("the node's answer has no id of a mesh")?;
             if let Some(said) = &complete.options.invite {
@@ -121,6 +122,20 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
         eprintln!("it also uses the remembered {}; `--NAME=off` removes one", kept.join(", "));
     }
     print(&report(&nodes, &admission, &background, &data)?)
+}
+
+/// Warns if the settings files differ from what the running node was started with.
+fn warn_of_edits(complete: &Complete, data: &Path) {
+    let Some(running) = InEffect::load(data) else { return };
+    let edited = InEffect::of(&complete.settings, &complete.known);
+    let names = running.differences(&edited);
+    if !names.is_empty() {
+        eprintln!(
+            "wattle: these settings were edited after the node started, and need a restart: {}\n\
+             to restart it: wattle leave, then the same again",
+            names.join(", ")
+        );
+    }
 }
 
 /// Gives the node all that it needs to start by itself: a certificate and settings.
