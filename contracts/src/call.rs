@@ -101,12 +101,17 @@ impl CallError {
 
     /// A failure of `kind`. A message longer than [`CallError::MAX_MESSAGE`] is cut.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        let mut message: String = message.into();
+        Self { kind, message: Self::truncate(message.into()), unprocessed: false }
+    }
+
+    /// Cuts the text of an error to [`CallError::MAX_MESSAGE`], and frees the rest.
+    pub fn truncate(mut message: String) -> String {
         if message.len() > Self::MAX_MESSAGE {
             let end = (0..=Self::MAX_MESSAGE).rev().find(|at| message.is_char_boundary(*at));
             message.truncate(end.unwrap_or(0));
+            message.shrink_to_fit();
         }
-        Self { kind, message, unprocessed: false }
+        message
     }
 
     /// The failure of a call that was not processed: a retry, on any node, can't make it run twice.

@@ -124,7 +124,7 @@ pub enum SqlErrorKind {
 impl SqlError {
     /// One of this kind.
     pub fn new(kind: SqlErrorKind, why: impl Into<String>) -> Self {
-        Self { kind, why: why.into() }
+        Self { kind, why: crate::call::CallError::truncate(why.into()) }
     }
 
     fn too_large(why: String) -> Self {

@@ -67,7 +67,7 @@ impl Actor {
         let reply = match guest.operate(request, data).await {
             Ok((reply, Some(flow))) => return Ok(BlobAnswer { reply, data: Some(flow.of(guest)) }),
             Ok((reply, None)) => reply,
-            Err(Failure::Said(why)) => BlobReply::Failed(why),
+            Err(Failure::Said(why)) => BlobReply::Failed(CallError::truncate(why)),
             Err(Failure::Call(error)) => return Err(error),
         };
         guest.close().await;

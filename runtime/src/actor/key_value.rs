@@ -47,7 +47,7 @@ impl From<Error> for KeyValueReply {
         match error {
             Error::NoSuchStore => Self::NoSuchStore,
             Error::AccessDenied => Self::AccessDenied,
-            Error::Other(why) => Self::Failed(why),
+            Error::Other(why) => Self::Failed(CallError::truncate(why)),
         }
     }
 }

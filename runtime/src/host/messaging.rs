@@ -44,12 +44,13 @@ impl From<PublishError> for types::Error {
 
 impl From<Error> for PublishError {
     fn from(error: Error) -> Self {
+        let cut = wattle_contracts::call::CallError::truncate;
         match error {
-            Error::BadSubject(why) => Self::BadSubject(why),
-            Error::NotAllowed(why) => Self::NotAllowed(why),
-            Error::TooLarge(why) => Self::TooLarge(why),
-            Error::Full(why) => Self::Full(why),
-            Error::Other(why) => Self::Other(why),
+            Error::BadSubject(why) => Self::BadSubject(cut(why)),
+            Error::NotAllowed(why) => Self::NotAllowed(cut(why)),
+            Error::TooLarge(why) => Self::TooLarge(cut(why)),
+            Error::Full(why) => Self::Full(cut(why)),
+            Error::Other(why) => Self::Other(cut(why)),
         }
     }
 }

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
+use wattle_contracts::call::CallError;
 use wattle_provider::protocol::{self, Answer, Call, Greeting, Request, Welcome};
 
 /// How long a program may take until it is ready.
@@ -91,7 +92,8 @@ impl Connection {
     pub(super) async fn listen(&self, mut reader: impl AsyncRead + Unpin) -> String {
         loop {
             match read::<Answer>(&mut reader).await {
-                Ok(Some((answer, data))) => {
+                Ok(Some((mut answer, data))) => {
+                    answer.error = answer.error.map(CallError::truncate);
                     let asked = self.waiting().answers.remove(&answer.id);
                     if let Some(asked) = asked {
                         // Who has given up meanwhile does not need it.
@@ -156,7 +158,7 @@ pub(super) async fn greet(
         Err(_) => return Err(format!("it was not ready within {START_TIMEOUT:?}")),
     };
     match greeting {
-        Greeting { error: Some(why), .. } => Err(why),
+        Greeting { error: Some(why), .. } => Err(CallError::truncate(why)),
         Greeting { protocol: 1..=protocol::VERSION, .. } => Ok(greeting),
         Greeting { protocol, .. } => {
             let version = protocol::VERSION;
@@ -226,5 +228,15 @@ mod tests {
         assert_eq!(connection.ask(get("d"), &[]).await, Err(Gone));
         assert!(why.contains("ended its connection"), "{why}");
         assert!(connection.waiting().answers.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_long_error_is_cut_to_the_limit() {
+        let (connection, _frames) = Connection::new(1);
+        let error = Some("é".repeat(1 << 20));
+        let frame = protocol::frame(&Answer { id: 1, error, ..Answer::default() }, &[]).unwrap();
+        let asked = connection.ask(Request::Health, &[]);
+        let (answered, _) = futures::join!(asked, connection.listen(&frame[..]));
+        assert_eq!(answered.unwrap().0.error, Some("é".repeat(CallError::MAX_MESSAGE / 2)));
     }
 }
