@@ -5,11 +5,12 @@ mod http_out;
 mod sql;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
-use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::MessageId;
 pub use wattle_contracts::provider::PublishError;
 use wattle_contracts::provider::{
@@ -172,6 +173,13 @@ pub trait HostServices: Send + Sync + 'static {
             let _ = (context, source, name);
             Ok(None)
         })
+    }
+
+    /// The modification time of the files of `source` with this digest, since the Unix epoch. Asked once for each actor.
+    /// The packed files hold no times, so that the same content always has the same digest.
+    fn files_modified(&self, source: &ComponentId, files: &Digest) -> Option<Duration> {
+        let _ = (source, files);
+        None
     }
 
     /// Clocks and randomness in the place of the machine's own (`None`, the default).

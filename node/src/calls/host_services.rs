@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use wattle_contracts::call::{CallError, Encoding, ErrorKind, TraceContext};
-use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::MessageId;
 use wattle_contracts::provider::{BlobRequest, SqlError};
-use wattle_contracts::record::{AccessRequest, ProviderKind};
+use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind};
 use wattle_mesh::core::links::Target as Link;
 use wattle_runtime::{
     BlobAnswer, BlobData, CallContext, HostServices, HttpBody, HttpOutError, HttpTimeouts,
@@ -24,7 +24,7 @@ use super::linked_store::LinkedStore;
 use super::messaging::Publication;
 use super::node::Node;
 use super::{spans, traced_store};
-use crate::apps::{DesiredState, Target};
+use crate::apps::{DesiredState, Target, Versions};
 use crate::providers::http_client::{self, NoResponse};
 use crate::providers::http_message::{self, OUTGOING};
 use crate::providers::keyvalue;
@@ -160,6 +160,20 @@ impl HostServices for NodeHostServices {
         };
         tracing::debug!(component = %source, level, context, message, "component log");
         node.logs().push(source, trace, level, context, message);
+    }
+
+    /// The time at which these files were last brought in by a version of the app: the same on all replicas.
+    fn files_modified(&self, source: &ComponentId, files: &Digest) -> Option<Duration> {
+        let versions = Versions::of(&self.node.upgrade()?.mesh()?.records(), &source.app);
+        let has_files = |version: &&AppVersion| {
+            let app = version.record.as_deref().and_then(|record| record.app());
+            let spec = app.and_then(|app| app.components.get(&source.name));
+            spec.is_some_and(|spec| spec.artifacts().any(|(digest, _)| digest == *files))
+        };
+        let newest_first = versions.earlier.iter().chain(&versions.current).rev();
+        let first =
+            newest_first.skip_while(|version| !has_files(version)).take_while(has_files).last();
+        Some(Duration::from_millis(first.or(versions.current.as_ref())?.declared.at.millis))
     }
 
     fn local_span(

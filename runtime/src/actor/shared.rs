@@ -19,6 +19,8 @@ pub(crate) struct Shared {
     pub(crate) id: ComponentId,
     pub(crate) config: BTreeMap<String, String>,
     pub(crate) files: Option<Arc<Files>>,
+    /// The modification time of all files, since the Unix epoch.
+    pub(crate) files_modified: Option<Duration>,
     pub(crate) limits: Limits,
     pub(crate) host_services: Arc<dyn HostServices>,
     pub(super) in_flight: AtomicUsize,
@@ -45,10 +47,13 @@ impl Shared {
     ) -> Self {
         let lines =
             Lines { since: Instant::now(), second: AtomicU64::new(0), count: AtomicU32::new(0) };
+        let files_modified =
+            files.as_ref().and_then(|files| host_services.files_modified(&id, files.digest()));
         Self {
             id,
             config,
             files,
+            files_modified,
             limits,
             host_services,
             in_flight: AtomicUsize::new(0),

@@ -1,6 +1,7 @@
 //! A folder on a disk, in the form in which it is signed and sent.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::path::Path;
 use std::{fs, io};
 
@@ -11,8 +12,10 @@ use super::{MAX_DEPTH, MAX_FILES};
 /// The only hidden name that is meant to be served (RFC 8615).
 const WELL_KNOWN: &str = ".well-known";
 
-/// All files below `folder` as one, without hidden ones: `.git` and `.env` are not for a mesh, nor for its clients.
+/// All files below `folder` as one, without hidden files and editors' backups: `.git`, `.env` and `index.html~` are not
+/// for a mesh, nor for its clients. A symbolic link must lead to something that is packed anyway.
 pub fn pack_folder(folder: &Path) -> io::Result<Vec<u8>> {
+    let root = fs::canonicalize(folder).map_err(about(folder))?;
     let (mut files, mut bytes) = (BTreeMap::new(), 0_u64);
     let mut left = vec![(folder.to_path_buf(), String::new(), 0)];
     while let Some((at, prefix, depth)) = left.pop() {
@@ -22,8 +25,11 @@ pub fn pack_folder(folder: &Path) -> io::Result<Vec<u8>> {
         for entry in fs::read_dir(&at).map_err(about(&at))? {
             let entry = entry.map_err(about(&at))?;
             let (path, name) = (entry.path(), entry.file_name());
-            if name.as_encoded_bytes().starts_with(b".") && name != WELL_KNOWN {
+            if is_private(&name) {
                 continue;
+            }
+            if entry.file_type().map_err(about(&path))?.is_symlink() {
+                check_link(&root, &path)?;
             }
             let name =
                 name.to_str().ok_or_else(|| refused(&path, "has a name that is not UTF-8"))?;
@@ -45,6 +51,26 @@ pub fn pack_folder(folder: &Path) -> io::Result<Vec<u8>> {
         }
     }
     artifact::of_files(&files).map_err(io::Error::other)
+}
+
+/// Whether a name is hidden, or that of an editor's backup or autosave file.
+fn is_private(name: &OsStr) -> bool {
+    name != WELL_KNOWN
+        && matches!(name.as_encoded_bytes(), [b'.', ..] | [.., b'~'] | [b'#', .., b'#'])
+}
+
+fn check_link(root: &Path, link: &Path) -> io::Result<()> {
+    let target = fs::canonicalize(link).map_err(about(link))?;
+    let problem = match target.strip_prefix(root) {
+        Ok(inside) if !inside.iter().any(is_private) => return Ok(()),
+        Ok(_) => "is hidden or a backup",
+        Err(_) => "is outside the folder",
+    };
+    let why = format!(
+        "is a symbolic link to {}, which {problem}: remove the link, or replace it with a copy to publish it",
+        target.display()
+    );
+    Err(refused(link, &why))
 }
 
 fn refused(path: &Path, why: &str) -> io::Error {
@@ -80,5 +106,30 @@ mod tests {
         assert!(pack_folder(folder.path()).unwrap_err().to_string().contains("circle"));
         let why = pack_folder(&at("none")).unwrap_err().to_string();
         assert!(why.contains("none: No such file"), "{why}");
+    }
+
+    #[test]
+    fn neither_backups_nor_what_a_link_finds_elsewhere_is_packed() {
+        let project = tempfile::tempdir().unwrap();
+        let public = project.path().join("public");
+        fs::create_dir(&public).unwrap();
+        for name in ["index.html", "index.html~", "#index.html#", "#1", ".env", "../.env", "../key"]
+        {
+            fs::write(public.join(name), name).unwrap();
+        }
+        // Emacs's lock is a link that leads nowhere, and the folder itself may be a link.
+        symlink("ann@host.1", public.join(".#index.html")).unwrap();
+        symlink("public", project.path().join("current")).unwrap();
+        symlink("../public/index.html", public.join("start.html")).unwrap();
+        let packed = pack_folder(&project.path().join("current")).unwrap();
+        let names: Vec<&str> = artifact::files(&packed).unwrap().into_keys().collect();
+        assert_eq!(names, ["#1", "index.html", "start.html"]);
+
+        for target in ["../.env", "../key", "..", ".env", "index.html~"] {
+            symlink(target, public.join("link")).unwrap();
+            let why = pack_folder(&public).unwrap_err().to_string();
+            assert!(why.contains("public/link is a symbolic link to"), "{target}: {why}");
+            fs::remove_file(public.join("link")).unwrap();
+        }
     }
 }

@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use wasmtime::component::{HasData, Linker, Resource};
+use wasmtime_wasi::p2::bindings::clocks::wall_clock::Datetime;
 use wasmtime_wasi::p2::bindings::filesystem::preopens;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
     self, Advice, Descriptor, DescriptorFlags, DescriptorStat, DescriptorType, DirectoryEntry,
@@ -85,9 +86,11 @@ impl State {
         Ok(content.slice(usize::try_from(offset).unwrap_or(usize::MAX).min(content.len())..))
     }
 
-    /// No times: they would differ from replica to replica.
     fn described(&self, id: EntryId) -> FsResult<DescriptorStat> {
         let entry = self.files()?.entry(id)?;
+        let modified = self.actor().files_modified;
+        let modified = modified
+            .map(|time| Datetime { seconds: time.as_secs(), nanoseconds: time.subsec_nanos() });
         Ok(DescriptorStat {
             type_: kind(entry),
             link_count: 1,
@@ -95,9 +98,9 @@ impl State {
                 Entry::File(content) => content.len() as u64,
                 Entry::Folder(_) => 0,
             },
-            data_access_timestamp: None,
-            data_modification_timestamp: None,
-            status_change_timestamp: None,
+            data_access_timestamp: modified,
+            data_modification_timestamp: modified,
+            status_change_timestamp: modified,
         })
     }
 

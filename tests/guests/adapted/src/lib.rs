@@ -6,6 +6,7 @@ mod bindings {
 
 use std::fmt::Debug;
 use std::io::{Read as _, Seek as _, SeekFrom};
+use std::time::UNIX_EPOCH;
 use std::{env, fs};
 
 use bindings::exports::example::adapted::probe::Guest;
@@ -85,6 +86,11 @@ impl Guest for Probe {
         ]
     }
 
+    fn modified(path: String) -> Result<u64, String> {
+        let time = fs::metadata(path).and_then(|file| file.modified()).map_err(failed)?;
+        Ok(time.duration_since(UNIX_EPOCH).map_err(failed)?.as_millis() as u64)
+    }
+
     fn environment() -> Vec<String> {
         env::vars().map(|(name, value)| format!("{name}={value}")).collect()
     }
@@ -127,6 +133,11 @@ impl Guest for Probe {
         let values = found.rows.iter().flat_map(|row| &row.values);
         let values = values.map(|value| format!("{value:?}"));
         Ok(found.columns.iter().cloned().chain(values).collect())
+    }
+
+    fn sqlite_execute(statement: String) -> Result<(), String> {
+        let database = sqlite::Connection::open("default").map_err(failed)?;
+        database.execute(&statement, &[]).map(drop).map_err(failed)
     }
 
     fn spin_postgres(address: String, statement: String) -> Result<Vec<String>, String> {
