@@ -74,11 +74,12 @@ impl Actor {
     ) -> Result<Arc<Self>, BindError> {
         let ActorConfig { id, config, mut limits } = config;
         limits.time = limits.time.min(LimitSpec::MAX_TIME);
-        let most = component.engine().memory();
-        if limits.memory > most {
-            let (wanted, most) = (limits.memory >> 20, most >> 20);
-            return Err(BindError::Memory { id, wanted, most });
+        if limits.memory as u64 > Limits::MAX_MEMORY {
+            return Err(BindError::Memory { id, wanted: limits.memory.div_ceil(1 << 20) });
         }
+        let component = &component
+            .with_memory(limits.memory)
+            .map_err(|error| BindError::Engine { id: id.clone(), error })?;
         let instances = bind::bind(&id, component)?;
         let exports = Exports::of(component);
         let handler = Handler::of(&exports, &instances)

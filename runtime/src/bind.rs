@@ -76,15 +76,13 @@ pub enum BindError {
     },
     /// It was given a limit that the engine can't keep.
     #[error(
-        "{id} is allowed {wanted} MiB of memory, and the engine's instances have at most {most}"
+        "{id} is allowed {wanted} MiB of memory, and WebAssembly addresses at most 4 GiB: lower `limits.memory`"
     )]
     Memory {
         /// The component.
         id: ComponentId,
         /// Its limit in MiB.
         wanted: usize,
-        /// The engine's in MiB.
-        most: usize,
     },
     /// The engine refuses it.
     #[error("{id} can't be prepared: {error:#}")]

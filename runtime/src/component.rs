@@ -22,6 +22,7 @@ pub struct Component {
     inner: Arc<Inner>,
 }
 
+#[derive(Clone)]
 struct Inner {
     engine: Engine,
     digest: Digest,
@@ -97,8 +98,8 @@ pub enum LoadError {
          `--wasm`"
     )]
     Rehearsal,
-    /// The engine for its functions can't be started.
-    #[error("the component has asynchronous functions: {0}")]
+    /// The engine for its functions or its memory can't be started.
+    #[error("the component needs an engine of its own: {0}")]
     Engine(EngineError),
     /// What comes with it as its files is no folder.
     #[error("the component's files can't be used: {0}")]
@@ -217,6 +218,15 @@ impl Component {
     /// The engine that compiled it.
     pub fn engine(&self) -> &Engine {
         &self.inner.engine
+    }
+
+    /// This component on an engine whose instances can have `bytes` of linear memory.
+    pub(crate) fn with_memory(&self, bytes: usize) -> wasmtime::Result<Self> {
+        let Some(engine) = self.inner.engine.for_memory(bytes as u64)? else {
+            return Ok(self.clone());
+        };
+        let component = engine.adopt(&self.inner.component)?;
+        Ok(Self { inner: Arc::new(Inner { engine, component, ..Inner::clone(&self.inner) }) })
     }
 
     pub(crate) fn files(&self) -> Option<Arc<Files>> {

@@ -2,7 +2,6 @@
 
 mod abi;
 mod apart;
-#[cfg(feature = "wasi-0-3")]
 mod beside;
 mod cache;
 mod compiler;
@@ -25,6 +24,7 @@ use wattle_contracts::id::Digest;
 
 use self::abi::Abi;
 pub use self::apart::{CompilerProcess, OUT_OF_MEMORY, serve as serve_compiler};
+use self::beside::Beside;
 use self::cache::Cache;
 use self::compiler::Compiler;
 pub use self::free_memory::free_memory;
@@ -43,8 +43,8 @@ use crate::component::LoadError;
 pub struct EngineConfig {
     /// How many component instances may live at the same time.
     pub instances: u32,
-    /// The most linear memory that an instance can be given, in bytes; limits of single components
-    /// are at most this.
+    /// The linear memory of a slot in the pool, in bytes. Components that may use more run without
+    /// the pool.
     pub memory: usize,
     /// Where compiled code is kept between runs; `None` compiles again each time.
     pub cache: Option<CacheConfig>,
@@ -119,6 +119,15 @@ pub enum Allocator {
     },
 }
 
+/// The source of an engine's linear memories.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Memory {
+    /// A pool, if one can be reserved.
+    Pooled,
+    /// The operating system: memories may outgrow their reservation.
+    Unpooled,
+}
+
 /// Why an engine could not be made.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
@@ -149,7 +158,6 @@ pub struct Engine {
 
 struct Inner {
     engine: wasmtime::Engine,
-    #[cfg(feature = "wasi-0-3")]
     abi: Abi,
     allocator: Allocator,
     /// Without what `cache` and `compiler` are made of.
@@ -160,7 +168,9 @@ struct Inner {
     ticker: Option<Ticker>,
     /// The engine for components whose functions this one can't call.
     #[cfg(feature = "wasi-0-3")]
-    beside: beside::Beside,
+    beside: Beside,
+    /// The engine for components whose memory does not fit into this one's pool.
+    unpooled: Beside,
 }
 
 impl Engine {
@@ -175,41 +185,43 @@ impl Engine {
         let cache =
             |engine: &wasmtime::Engine| cache.map(|cache| Cache::open(cache, engine)).transpose();
         let compiler = compiler.map(|process| Arc::new(Compiler::new(process)));
-        Self::start(config, Abi::Sync, cache, compiler)
+        Self::start(config, Abi::Sync, Memory::Pooled, cache, compiler)
     }
 
     /// An engine for functions of this kind, with the cache that `cache` has for it.
     fn start(
         config: EngineConfig,
         abi: Abi,
+        memory: Memory,
         cache: impl FnOnce(&wasmtime::Engine) -> Result<Option<Cache>, EngineError>,
         compiler: Option<Arc<Compiler>>,
     ) -> Result<Self, EngineError> {
-        let made = match config.deterministic {
-            true => Err(wasmtime::format_err!("a rehearsal has none")),
-            false => pooled(&config, abi),
+        let on_demand = |why: String| {
+            let engine = wasmtime::Engine::new(&common(&config, abi));
+            engine.map(|engine| (engine, Allocator::OnDemand { why })).map_err(EngineError::Engine)
         };
-        let (engine, allocator) = match made {
-            Ok(engine) => (engine, Allocator::Pooling { instances: config.instances }),
-            Err(error) => {
-                let why = format!(
-                    "a pool for {} instances of {} MiB can't be reserved: {error:#}",
-                    config.instances,
-                    config.memory >> 20,
-                );
-                if !config.deterministic {
+        let (engine, allocator) = if config.deterministic {
+            on_demand("a rehearsal has no pool".into())?
+        } else if memory == Memory::Unpooled {
+            on_demand(format!("its instances may use more than {} MiB", config.memory >> 20))?
+        } else {
+            match pooled(&config, abi) {
+                Ok(engine) => (engine, Allocator::Pooling { instances: config.instances }),
+                Err(error) => {
+                    let why = format!(
+                        "a pool for {} instances of {} MiB can't be reserved: {error:#}",
+                        config.instances,
+                        config.memory >> 20,
+                    );
                     tracing::warn!(%why, "allocating WebAssembly instances on demand");
+                    on_demand(why)?
                 }
-                let engine =
-                    wasmtime::Engine::new(&common(&config, abi)).map_err(EngineError::Engine)?;
-                (engine, Allocator::OnDemand { why })
             }
         };
         let cache = cache(&engine)?;
         let ticker = (!config.deterministic).then(|| Ticker::start(&engine)).transpose();
         let inner = Inner {
             engine,
-            #[cfg(feature = "wasi-0-3")]
             abi,
             allocator,
             config,
@@ -217,7 +229,8 @@ impl Engine {
             compiler,
             ticker: ticker.map_err(EngineError::Ticker)?,
             #[cfg(feature = "wasi-0-3")]
-            beside: beside::Beside::default(),
+            beside: Beside::default(),
+            unpooled: Beside::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -237,9 +250,21 @@ impl Engine {
         &self.inner.allocator
     }
 
-    /// The most memory that an instance can be given, in bytes.
-    pub fn memory(&self) -> usize {
-        self.inner.config.memory
+    /// The engine for instances with `bytes` of linear memory, if they don't fit into this one's pool.
+    pub(crate) fn for_memory(&self, bytes: u64) -> Result<Option<Self>, EngineError> {
+        let Inner { allocator, config, abi, unpooled, .. } = &*self.inner;
+        if bytes <= config.memory as u64 || matches!(allocator, Allocator::OnDemand { .. }) {
+            return Ok(None);
+        }
+        unpooled.engine(self, *abi, Memory::Unpooled).map(Some)
+    }
+
+    /// Copies a component's code from an engine for the same kind of functions. Nothing is compiled.
+    pub(crate) fn adopt(
+        &self,
+        component: &wasmtime::component::Component,
+    ) -> wasmtime::Result<wasmtime::component::Component> {
+        deserialize(&self.inner.engine, &component.serialize()?)
     }
 
     /// How many component instances live now; `None` where there is no pool that counts them.
@@ -260,21 +285,28 @@ impl Engine {
         };
     }
 
-    /// The engine for a component with these adapters: this one, or where their functions are asynchronous the one
-    /// beside it.
+    /// The engine for a component with these adapters: this one, unless their functions are asynchronous or their
+    /// memory begins larger than a slot of the pool.
     pub(crate) fn for_component(
         &self,
         bytes: &[u8],
         adapters: &[Adapter],
     ) -> Result<Self, LoadError> {
+        let parts = Parts::new(bytes, adapters);
+        let engine = self.for_abi(parts.abi())?;
+        let unpooled = engine.for_memory(parts.initial_memory()).map_err(LoadError::Engine)?;
+        Ok(unpooled.unwrap_or(engine))
+    }
+
+    fn for_abi(&self, abi: Abi) -> Result<Self, LoadError> {
         #[cfg(feature = "wasi-0-3")]
-        if !self.inner.abi.is_async() && Parts::new(bytes, adapters).abi().is_async() {
+        if !self.inner.abi.is_async() && abi.is_async() {
             if self.is_deterministic() {
                 return Err(LoadError::Rehearsal);
             }
-            return self.inner.beside.engine(self).map_err(LoadError::Engine);
+            return self.inner.beside.engine(self, abi, Memory::Pooled).map_err(LoadError::Engine);
         }
-        let _ = (bytes, adapters);
+        let _ = abi;
         Ok(self.clone())
     }
 
@@ -299,7 +331,7 @@ impl Engine {
         let parts = Parts::new(bytes, adapters);
         let component = match &self.inner.compiler {
             Some(compiler) => {
-                deserialize(engine, &compiler.compile(self.memory(), digest, &parts)?)?
+                deserialize(engine, &compiler.compile(self.inner.config.memory, digest, &parts)?)?
             }
             None => wasmtime::component::Component::from_binary(engine, &parts.composed()?)?,
         };
@@ -310,18 +342,18 @@ impl Engine {
     }
 }
 
-/// The component whose code [`Compiler`] has got.
+/// Loads code that this program has just compiled or serialized.
 fn deserialize(
     engine: &wasmtime::Engine,
     code: &[u8],
 ) -> wasmtime::Result<wasmtime::component::Component> {
     #[expect(
         unsafe_code,
-        reason = "this program's own compiler has just written it, over a pipe to this process"
+        reason = "this process has just written it, or its own compiler over a pipe"
     )]
     // SAFETY: the bytes come from `Engine::precompile_component` of the same version with the
     // same settings, in a process that this one has started from its own program, and nobody
-    // else has the other end of the pipe.
+    // else has the other end of the pipe; or from `Component::serialize` in this process.
     let component = unsafe { wasmtime::component::Component::deserialize(engine, code) };
     component
 }

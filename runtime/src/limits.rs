@@ -38,6 +38,11 @@ pub struct Limits {
     pub reuse: u32,
 }
 
+impl Limits {
+    /// The highest [`Limits::memory`], in bytes: all that 32 bits can address.
+    pub const MAX_MEMORY: u64 = 4 << 30;
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {

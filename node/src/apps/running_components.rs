@@ -75,6 +75,8 @@ impl Running {
             let of = &entry.spec;
             (of.digest, of.publisher) == (spec.digest, spec.publisher)
                 && of.adapters == spec.adapters
+                // The limit decides on which engine it runs.
+                && of.limits.memory_bytes == spec.limits.memory_bytes
         };
         let entry = actors.get(id).filter(is_that)?;
         Some(entry.actor.component().clone())

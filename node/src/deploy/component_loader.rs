@@ -205,12 +205,11 @@ impl Loading<'_> {
 pub(crate) fn limits(spec: &ComponentSpec) -> Limits {
     let defaults = Limits::default();
     let declared = &spec.limits;
+    let bytes = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+    let memory = declared.memory_bytes.map_or(defaults.memory, bytes);
     Limits {
-        memory: declared
-            .memory_bytes
-            .and_then(|bytes| usize::try_from(bytes).ok())
-            .unwrap_or(defaults.memory),
-        memory_together: memory_of_one(),
+        memory,
+        memory_together: memory_of_one(memory),
         time: declared.time.unwrap_or(defaults.time),
         // Who says how long a call may take means all of it.
         streaming: declared.time,

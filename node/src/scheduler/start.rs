@@ -146,6 +146,14 @@ impl Starter {
             None => obtain(node, mesh, &self.failed_sources, id, spec).await?,
         };
         let mut limits = limits(spec);
+        if limits.memory > limits.memory_together {
+            return Err(format!(
+                "it is allowed {} MiB of memory, and this machine has {} MiB for one component: lower \
+             `limits.memory`, or choose a larger node with `on`",
+                limits.memory >> 20,
+                limits.memory_together >> 20
+            ));
+        }
         limits.concurrency =
             limits.concurrency.min(component.instances_within(MAX_INSTANCES_PER_COMPONENT));
         let actor = ActorConfig { id: id.clone(), config: config.clone(), limits };

@@ -1,12 +1,12 @@
-//! The engine for components whose functions are asynchronous.
+//! Engines that are made when the first component needs them, and that no other component runs on.
 //!
-//! It has a pool of its own, and a call takes several times as long on it (docs/decisions/0017): so it is made when the first
-//! of those components comes, and no other component runs on it.
+//! One is for asynchronous functions, on which a call takes several times as long (docs/decisions/0017). Another has no
+//! pool, for components that may use more memory than a slot has (docs/decisions/0041).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::abi::Abi;
-use super::{Engine, EngineError};
+use super::{Engine, EngineError, Memory};
 
 /// The place for it beside the first engine.
 #[derive(Default)]
@@ -14,7 +14,12 @@ pub(super) struct Beside(Mutex<Option<Engine>>);
 
 impl Beside {
     /// The engine, with the settings, the cache and the compiling process of `first`.
-    pub(super) fn engine(&self, first: &Engine) -> Result<Engine, EngineError> {
+    pub(super) fn engine(
+        &self,
+        first: &Engine,
+        abi: Abi,
+        memory: Memory,
+    ) -> Result<Engine, EngineError> {
         // Others wait while it is made.
         let mut made = self.lock();
         if let Some(engine) = &*made {
@@ -23,11 +28,12 @@ impl Beside {
         let inner = &first.inner;
         let cache = |engine: &_| Ok(inner.cache.as_ref().map(|cache| cache.of(engine)));
         let compiler = inner.compiler.clone();
-        let engine = Engine::start(inner.config.clone(), Abi::Async, cache, compiler)?;
+        let engine = Engine::start(inner.config.clone(), abi, memory, cache, compiler)?;
         Ok(made.insert(engine).clone())
     }
 
     /// How many component instances live on it now.
+    #[cfg(feature = "wasi-0-3")]
     pub(super) fn live_instances(&self) -> u64 {
         self.lock().as_ref().and_then(Engine::live_instances).unwrap_or(0)
     }

@@ -51,7 +51,6 @@ impl Cache {
     }
 
     /// The same files, and among them those of another engine.
-    #[cfg(feature = "wasi-0-3")]
     pub(super) fn of(&self, engine: &Engine) -> Self {
         let Self { directory, limit, key, .. } = self;
         Self {

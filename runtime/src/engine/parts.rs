@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
+use wasmparser::{Parser, Payload};
+
 use super::abi::Abi;
 use super::compose::compose;
 use crate::adapters::Adapter;
@@ -24,7 +26,24 @@ impl<'a> Parts<'a> {
 
     /// The kind of functions that all of them together have.
     pub(super) fn abi(&self) -> Abi {
-        Abi::of(std::iter::once(self.component).chain(self.adapters.iter().copied()))
+        Abi::of(self.files())
+    }
+
+    /// The largest initial size among their linear memories, in bytes. Errors are left to the compiler.
+    pub(super) fn initial_memory(&self) -> u64 {
+        const PAGE: u64 = 64 << 10;
+        let payloads =
+            self.files().flat_map(|file| Parser::new(0).parse_all(file).map_while(Result::ok));
+        let sections = payloads.filter_map(|payload| match payload {
+            Payload::MemorySection(memories) => Some(memories),
+            _ => None,
+        });
+        let memories = sections.flat_map(|memories| memories.into_iter().map_while(Result::ok));
+        memories.map(|memory| memory.initial.saturating_mul(PAGE)).max().unwrap_or(0)
+    }
+
+    fn files(&self) -> impl Iterator<Item = &'a [u8]> {
+        std::iter::once(self.component).chain(self.adapters.iter().copied())
     }
 
     /// One component of all of them.

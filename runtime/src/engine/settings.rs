@@ -16,6 +16,9 @@ const CALL_STACK_BYTES: usize = 2 << 20;
 /// The part of it that WebAssembly may use: a recursion deeper than this traps.
 const WASM_STACK_BYTES: usize = 512 << 10;
 
+/// The address space that is added when a memory outside the pool outgrows its reservation and is moved, in bytes.
+const GROWTH_RESERVATION: u64 = 1 << 30;
+
 /// Core instances in one component instance: a program, its adapters and shims; an interpreted
 /// language brings its libraries as instances of their own.
 pub(crate) const CORE_INSTANCES_PER_COMPONENT: u32 = 64;
@@ -86,6 +89,7 @@ pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
         // Explicit bounds checks for the sake of a small reservation: 4 GiB for each instance, as
         // needed to leave them out, don't fit into the address space of small machines.
         .memory_reservation(memory)
+        .memory_reservation_for_growth(GROWTH_RESERVATION)
         // No guards, and no signals in their place: with explicit checks they have nothing to
         // catch, and they cost two `mprotect` calls for each instance, a third of a short call.
         .memory_guard_size(0)

@@ -87,6 +87,54 @@ async fn memory_over_the_limit_is_refused_and_mentioned_when_that_is_fatal() {
     assert!(error.message.contains("refused memory over its limit of 1 MiB"), "{error}");
 }
 
+#[tokio::test]
+async fn a_limit_above_the_pools_slots_holds_and_other_components_stay_in_the_pool() {
+    let (engine, node) = (engine(), Node::new());
+    let compiled = component(&engine, &wat::bad());
+    let with =
+        |memory| actor_with(&compiled, "t/bad", &node, Limits { memory, ..Limits::default() });
+    let (large, small) = (with(256 << 20).unwrap(), with(64 << 20).unwrap());
+    let bad_contract = contract("test:bad/bad");
+    let grow = |pages| large.call_wave(context(), Some(&bad_contract), "grow", pages);
+    // It begins with two pages of 64 KiB.
+    assert_eq!(grow("4094").await.unwrap(), "2");
+    assert_eq!(grow("4095").await.unwrap(), "-1");
+    assert_eq!(small.component().engine().allocator(), engine.allocator());
+    assert!(engine.live_instances().is_some());
+    let error = with(5 << 30).unwrap_err().to_string();
+    assert!(error.contains("5120 MiB") && error.contains("at most 4 GiB"), "{error}");
+}
+
+#[tokio::test]
+async fn a_memory_may_begin_larger_than_a_slot_and_keeps_its_data_when_it_outgrows_one() {
+    let (engine, node) = (engine(), Node::new());
+    for pages in [1, 1600] {
+        let text = format!(
+            r#"(component
+                (core module $m
+                    (memory {pages})
+                    (data (i32.const 0) "\05")
+                    (func (export "sum") (result i32)
+                        (i32.store (i32.const 8) (i32.const 30))
+                        (drop (memory.grow (i32.const 2000)))
+                        (i32.store (i32.const 120000000) (i32.const 7))
+                        (i32.add (i32.load (i32.const 120000000))
+                            (i32.add (i32.load (i32.const 0)) (i32.load (i32.const 8))))))
+                (core instance $i (instantiate $m))
+                (func (export "sum") (result u32) (canon lift (core func $i "sum"))))"#
+        );
+        let compiled = component(&engine, &::wat::parse_str(text).unwrap());
+        let sum = async |memory| {
+            let limits = Limits { memory, ..Limits::default() };
+            let actor = actor_with(&compiled, "t/large", &node, limits).unwrap();
+            actor.call_wave(context(), None, "sum", "").await
+        };
+        assert_eq!(sum(256 << 20).await.unwrap(), "42");
+        let error = sum(64 << 20).await.unwrap_err();
+        assert!(error.message.contains("its limit of 64 MiB"), "{error}");
+    }
+}
+
 /// Each instance has less than one may have, and another one would be too much.
 #[tokio::test]
 async fn all_instances_of_a_component_together_have_no_more_than_its_share() {
@@ -158,6 +206,10 @@ async fn on_a_small_machine_components_run_without_a_pool() {
         assert_eq!(grown.unwrap(), "2");
         let grown = bad.call_wave(context(), Some(&bad_contract), "grow", "1023").await;
         assert_eq!(grown.unwrap(), "-1", "the limit of 64 MiB holds here, too");
+        let limits = Limits { memory: 256 << 20, ..Limits::default() };
+        let large = actor_with(bad.component(), "t/large", &node, limits).unwrap();
+        let grown = large.call_wave(context(), Some(&bad_contract), "grow", "4094").await;
+        assert_eq!(grown.unwrap(), "2");
         return;
     }
     let this = std::env::current_exe().unwrap();
