@@ -19,7 +19,7 @@ use wattle_tests::wait::{PATIENCE, eventually, holds, within};
 use wattle_tests::{TestMesh, TestNode, ports};
 
 /// A connection to `address`, if that shows `certificate`.
-async fn connect(
+pub(crate) async fn connect(
     address: SocketAddr,
     certificate: &Certificate,
 ) -> Result<TlsStream<TcpStream>, String> {

@@ -50,6 +50,7 @@ mod logs;
 mod manifests;
 mod messages;
 mod nat;
+mod neighbours;
 mod networks;
 mod orphans;
 mod outgoing_http;
