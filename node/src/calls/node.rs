@@ -269,6 +269,11 @@ impl Node {
         &self.artifacts
     }
 
+    /// Whether it is a mesh of one, for development.
+    pub(crate) fn is_dev(&self) -> bool {
+        self.is_dev
+    }
+
     /// The publishers that this node trusts by itself.
     pub(crate) fn trusted(&self) -> &[PublisherKey] {
         &self.trusted

@@ -14,10 +14,12 @@ use wattle_mesh::core::links::Links;
 use wattle_runtime::{Actor, ActorConfig, Component, is_host_contract};
 
 use super::component_loader::{Adapters, limits, load};
+use super::downgrade::VERSION_NOT_KEPT;
 use super::from_manifest::{self, Found};
 use super::stores::StoreError;
 use super::{AppFiles, Notes, link_check, process};
 use crate::apps::DesiredState;
+use crate::apps::is_same_version;
 use crate::calls::{Node, NodeHostServices};
 use crate::providers::http_message;
 
@@ -195,8 +197,13 @@ impl Node {
         self.check_version(&app.name, request.if_version).await?;
         let (app, unguarded) = self.updating(app, &manifest.update, request).await?;
         notes.extend(unguarded);
-        self.keep_version(&app.name, Some(&app)).await;
-        self.put(RecordKey::App(app.name.clone()), RecordBody::of_app(app.clone())).await?;
+        let body = RecordBody::of_app(app.clone());
+        if !(request.at_once && self.allows_downgrade_after(&body)) {
+            self.keep_version(&app.name, Some(&app)).await;
+        } else if self.desired().app(&app.name).is_some_and(|old| !is_same_version(old, &app)) {
+            notes.push(VERSION_NOT_KEPT.into());
+        }
+        self.put(RecordKey::App(app.name.clone()), body).await?;
         Ok((app, notes))
     }
 

@@ -5,6 +5,9 @@ use wattle_contracts::wire;
 
 use crate::calls::Node;
 
+/// The note of a change with `--at-once` that leaves a downgrade possible.
+pub(super) const VERSION_NOT_KEPT: &str = "the previous version is not kept for wattle revert, so that a downgrade to Wattle 0.1 stays possible";
+
 impl Node {
     /// Whether Wattle 0.1 can read all records of the mesh. A mesh for development is never downgraded.
     pub(crate) fn allows_downgrade(&self) -> bool {
