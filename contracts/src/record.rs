@@ -8,6 +8,7 @@ mod app_version;
 mod backend;
 mod bridge;
 mod causal_context;
+mod clock_correction;
 mod config;
 mod from_node;
 mod grant;
@@ -39,6 +40,7 @@ pub use app_version::{AppVersion, VersionHealth};
 pub use backend::Backend;
 pub use bridge::{BridgeDirection, BridgeSpec, Outlet};
 pub use causal_context::CausalContext;
+pub use clock_correction::ClockCorrection;
 pub use config::{Config, ConfigKey};
 pub use from_node::FromNode;
 pub use grant::{
@@ -66,7 +68,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, Fingerprint, NodeId};
 use crate::key::{Purpose, Signature, SigningKey};
-use crate::trust::{Delegation, NodeCertificate};
+use crate::trust::{Delegation, NodeCertificate, UnixMillis};
 use crate::wire::{self, WireError};
 
 /// A hybrid logical clock reading (Kulkarni et al., "Logical Physical Clocks", 2014): close to
@@ -77,8 +79,28 @@ use crate::wire::{self, WireError};
 pub struct Hlc {
     /// Milliseconds since the Unix epoch.
     pub millis: u64,
-    /// Orders readings within one millisecond.
+    /// Orders readings within one millisecond. In a record that replaces one dated in the future, it holds the
+    /// writer's wall clock, in seconds since the Unix epoch.
     pub counter: u32,
+}
+
+impl Hlc {
+    /// The lowest counter that is a time (September 2001) and not a count.
+    const MIN_TIME_IN_COUNTER: u32 = 1_000_000_000;
+
+    /// Whether the counter holds the time of writing.
+    pub fn has_time_in_counter(self) -> bool {
+        self.counter >= Self::MIN_TIME_IN_COUNTER
+    }
+
+    /// The time of writing, by the writer's clock.
+    pub fn written(self) -> UnixMillis {
+        if self.has_time_in_counter() {
+            UnixMillis(self.millis.min(u64::from(self.counter) * 1000))
+        } else {
+            UnixMillis(self.millis)
+        }
+    }
 }
 
 /// Which of two records of one key is newer: the later clock, and for equal clocks the higher

@@ -308,7 +308,7 @@ impl Node {
                 Target::Component(spec) => &spec.on,
                 Target::Provider(spec) => &spec.on,
             };
-            let (name, at) = (&about.name, rfc3339(record.version.at.millis));
+            let (name, at) = (&about.name, rfc3339(record.version.at.written().0));
             let mut note = format!("`{id}` gets the secret `{name}` that was put at {at}");
             if !self.members_with(on).ok()?.into_iter().all(|node| secret.is_for(node)) {
                 note.push_str(

@@ -14,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{LimitSpec, RecordKey, TimerRuns, Version};
-use wattle_contracts::trust::UnixMillis;
 use wattle_mesh::core::time::Time;
 use wattle_mesh::core::timers::{Firing, Output, Timers};
 use wattle_mesh::net::{Mesh, WallClock};
@@ -138,18 +137,13 @@ impl Driver {
     async fn read_records(&mut self) {
         let mut out = Vec::new();
         let desired = self.node.fresh_desired_state();
-        let apps = desired.apps().filter_map(|app| {
-            let declared = desired.version(&app.name)?.at.millis;
-            Some((app, UnixMillis(declared)))
-        });
+        let apps =
+            desired.apps().filter_map(|app| Some((app, desired.version(&app.name)?.at.written())));
         self.timers.handle_apps(apps, &mut out);
         if self.timers.is_empty() {
             return self.perform(out).await;
         }
-        let now = self.clock.now();
-        let certificates = self.mesh.certificates(now).into_iter();
-        let valid = certificates.filter(|certificate| certificate.check_time(now).is_ok());
-        self.members = valid.map(|certificate| certificate.node()).collect();
+        self.members = self.mesh.members(self.clock.now()).into_iter().collect();
         let is_first = self.read.is_none();
         let read = self.read.get_or_insert_default();
         let records = self.mesh.records();

@@ -134,11 +134,7 @@ fn health(node: &Node, desired: &DesiredState, id: &ComponentId) -> Health {
 /// Whether this node has had the time to find the others, if there are any.
 fn has_joined(node: &Node, mesh: &Mesh, view: &View) -> bool {
     let sees_others = view.alive().any(|other| other.id != node.id());
-    let is_alone = || {
-        let now = WallClock::default().now();
-        let members = mesh.certificates(now).into_iter();
-        members.filter(|one| one.check_time(now).is_ok()).all(|one| one.node() == node.id())
-    };
+    let is_alone = || mesh.members(WallClock::default().now()).iter().all(|one| *one == node.id());
     sees_others || node.uptime() >= JOIN_TIME || is_alone()
 }
 

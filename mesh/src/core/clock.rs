@@ -1,22 +1,18 @@
 //! The hybrid logical clock by which records are ordered (Kulkarni, Demirbas, Madappa, Avva and
 //! Leone, "Logical Physical Clocks", 2014).
 //!
-//! A reading stays close to the wall clock and is after everything that its node had seen, so a
-//! change that was made knowing another one always wins over it, whatever the wall clocks say.
+//! A reading stays close to the wall clock, and a record is always after the one that it replaces. So
+//! a change that was made knowing another one wins over it, whatever the wall clocks say.
 //!
-//! One counter-measure is added to the paper's algorithm: a reading from further ahead than
-//! [`MAX_AHEAD`] is refused. Otherwise one node with its clock set to 2100 would drag all others
-//! there, and no correct clock could ever win again.
-//!
-//! A node whose own wall clock was set back goes on after what it has seen, as the paper has it, and
-//! others take that: one of them has been there ([`Clock::reached`]). One whose clock was far ahead
-//! when it wrote is told so instead: what it wrote next would be held back everywhere else.
+//! Unlike the paper's, this clock never runs more than [`MAX_AHEAD`] ahead of the wall clock. Otherwise one
+//! node with its clock set to 2100 would drag all others there for good. Only the keys that were written
+//! with such a date keep it ([`Clock::after_record`]).
 
 mod others;
 
 use std::time::Duration;
 
-pub use others::{ClockOff, OtherClocks};
+pub use others::{ClockOff, OtherClocks, WrongClock};
 use wattle_contracts::record::Hlc;
 use wattle_contracts::trust::UnixMillis;
 
@@ -36,30 +32,19 @@ pub struct TooFarAhead {
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     last: Hlc,
-    /// The latest reading of another node that was taken, in milliseconds.
-    heard: u64,
 }
 
 impl Clock {
-    /// A clock that goes on after `highest`: the highest reading in the node's store, so that a
-    /// restart, or a wall clock that was set back, never gives a reading twice.
+    /// A clock that goes on after `highest`, the highest reading in the node's store.
     pub fn after(highest: Option<Hlc>) -> Self {
-        Self { last: highest.unwrap_or(Hlc { millis: 0, counter: 0 }), heard: 0 }
+        let last = highest.filter(|reading| !reading.has_time_in_counter());
+        Self { last: last.unwrap_or_default() }
     }
 
-    /// Another node's clock has been there: a reading of one that was taken, now or before a restart.
-    pub fn hear(&mut self, reading: Hlc) {
-        self.heard = self.heard.max(reading.millis);
-    }
-
-    /// What time it is at least: by this node's wall clock, or by the clock of another.
-    pub fn reached(&self, wall: UnixMillis) -> UnixMillis {
-        UnixMillis(wall.0.max(self.heard))
-    }
-
-    /// A new reading, after every earlier one and after everything observed.
+    /// A new reading: after every earlier one and everything observed, unless the wall clock was set back by more than
+    /// [`MAX_AHEAD`].
     pub fn now(&mut self, wall: UnixMillis) -> Hlc {
-        self.last = if wall.0 > self.last.millis {
+        self.last = if wall.0 > self.last.millis || check(wall, self.last).is_err() {
             Hlc { millis: wall.0, counter: 0 }
         } else {
             next(self.last)
@@ -67,34 +52,37 @@ impl Clock {
         self.last
     }
 
-    /// Takes note of another node's reading: what this clock says from now on is after it.
-    pub fn observe(&mut self, wall: UnixMillis, reading: Hlc) -> Result<(), TooFarAhead> {
-        check(wall, reading)?;
-        self.last = self.last.max(reading);
-        Ok(())
+    /// The reading for a record that replaces one dated `previous`. If that date is in the future it is kept, and the
+    /// counter takes the wall clock: concurrent changes of the key are still ordered by time.
+    pub fn after_record(&mut self, wall: UnixMillis, previous: Option<Hlc>) -> Hlc {
+        let reading = self.now(wall);
+        let Some(previous) = previous.filter(|previous| *previous >= reading) else {
+            return reading;
+        };
+        let mut reading = next(previous);
+        if check(wall, previous).is_err() || previous.has_time_in_counter() {
+            reading.counter = reading.counter.max(u32::try_from(wall.0 / 1000).unwrap_or(0));
+        }
+        reading
     }
 
-    /// The latest reading given or observed.
-    pub fn latest(&self) -> Hlc {
-        self.last
+    /// Takes note of a record's reading. Later readings are after it, unless it is too far ahead.
+    pub fn observe(&mut self, wall: UnixMillis, reading: Hlc) {
+        if check(wall, reading).is_ok() && !reading.has_time_in_counter() {
+            self.last = self.last.max(reading);
+        }
     }
+}
 
-    /// How far this clock runs ahead of the wall clock. More than [`MAX_AHEAD`] means that others
-    /// will not take this node's records until their clocks are there: its wall clock was once
-    /// far ahead, and something was written then.
-    pub fn ahead(&self, wall: UnixMillis) -> Duration {
-        ahead(wall, self.last)
-    }
+/// Whether `reading` is no further ahead than [`Clock::after_record`] goes from `previous`.
+pub fn is_within_a_step(previous: Hlc, reading: Hlc) -> bool {
+    reading.millis <= next(previous).millis
 }
 
 /// Whether `reading` is near enough to be taken at `wall`.
 pub fn check(wall: UnixMillis, reading: Hlc) -> Result<(), TooFarAhead> {
-    let by = ahead(wall, reading);
+    let by = Duration::from_millis(reading.millis.saturating_sub(wall.0));
     if by > MAX_AHEAD { Err(TooFarAhead { by }) } else { Ok(()) }
-}
-
-fn ahead(wall: UnixMillis, reading: Hlc) -> Duration {
-    Duration::from_millis(reading.millis.saturating_sub(wall.0))
 }
 
 fn next(reading: Hlc) -> Hlc {
@@ -116,44 +104,56 @@ mod tests {
         let wall = UnixMillis(1_000_000);
         let far = Hlc { millis: 1_000_000 + 60_001, counter: 0 };
         let by = Duration::from_millis(60_001);
-        assert_eq!(clock.observe(wall, far), Err(TooFarAhead { by }));
+        assert_eq!(check(wall, far), Err(TooFarAhead { by }));
+        clock.observe(wall, far);
         assert_eq!(clock.now(wall), Hlc { millis: 1_000_000, counter: 0 });
         let near = Hlc { millis: 1_000_000 + 60_000, counter: 7 };
-        clock.observe(wall, near).unwrap();
+        clock.observe(wall, near);
         assert_eq!(clock.now(wall), Hlc { millis: near.millis, counter: 8 });
-        assert_eq!(clock.ahead(wall), MAX_AHEAD);
     }
 
     #[test]
     fn a_full_counter_carries_over() {
         let full = Hlc { millis: 5, counter: u32::MAX };
-        assert_eq!(Clock::after(Some(full)).now(UnixMillis(5)), Hlc { millis: 6, counter: 0 });
+        assert_eq!(next(full), Hlc { millis: 6, counter: 0 });
+    }
+
+    #[test]
+    fn a_key_with_a_future_date_keeps_it_and_no_other_key_gets_it() {
+        let (wall, future) = (UnixMillis(1_800_000_000_000), UnixMillis(4_000_000_000_000));
+        let mut clock = Clock::after(None);
+        let first = clock.after_record(future, None);
+        let second = clock.after_record(wall, Some(first));
+        assert_eq!((second.millis, second.written()), (future.0, wall));
+        assert_eq!(clock.after_record(wall, None).millis, wall.0);
+        // Of two nodes that replace it without knowing of each other, the later one wins.
+        let later = wall.plus(Duration::from_secs(1));
+        assert!(Clock::after(None).after_record(later, Some(first)) > second);
     }
 
     proptest! {
         #[test]
-        fn readings_are_after_everything_seen_whatever_the_wall_clock_does(
+        fn a_record_follows_the_one_that_it_replaces_whatever_the_wall_clock_does(
             start in prop::option::of((0u64..10_000, any::<u32>())),
-            steps in prop::collection::vec((any::<bool>(), 0u64..200_000, 0u64..200_000, any::<u32>()), 1..100),
+            steps in prop::collection::vec((0u8..3, 0u64..200_000, 0u64..200_000, any::<u32>()), 1..100),
         ) {
-            let start = start.map(|(millis, counter)| Hlc { millis, counter });
-            let mut clock = Clock::after(start);
-            let mut highest = start;
-            for (read, wall, millis, counter) in steps {
-                let wall = UnixMillis(wall);
-                let reading = Hlc { millis, counter };
-                if read {
-                    let now = clock.now(wall);
-                    prop_assert!(Some(now) > highest);
-                    prop_assert!(now.millis >= wall.0);
-                    highest = Some(now);
-                } else if clock.observe(wall, reading).is_ok() {
-                    prop_assert!(millis <= wall.0 + 60_000);
-                    highest = highest.max(Some(reading));
+            let mut clock = Clock::after(start.map(|(millis, counter)| Hlc { millis, counter }));
+            for (what, wall, millis, counter) in steps {
+                let (wall, reading) = (UnixMillis(wall), Hlc { millis, counter });
+                match what {
+                    0 => clock.observe(wall, reading),
+                    1 => {
+                        let now = clock.now(wall);
+                        prop_assert!(now.millis >= wall.0 && check(wall, now).is_ok());
+                        prop_assert!(clock.now(wall) > now);
+                    }
+                    _ => {
+                        let now = clock.after_record(wall, Some(reading));
+                        prop_assert!(now > reading && now.millis >= wall.0);
+                        prop_assert!(check(wall, now).is_ok() || is_within_a_step(reading, now));
+                    }
                 }
             }
-            // A restart loses nothing.
-            prop_assert!(Some(Clock::after(highest).now(UnixMillis(0))) > highest);
         }
     }
 }

@@ -25,7 +25,7 @@
 //! and comes with a later comparison.
 //!
 //! A record whose clock is too far ahead ([`super::clock::MAX_AHEAD`]) is reported and held back,
-//! outside of the set, until this node's clock is there.
+//! outside of the set, until this node's clock is there or the writer's is corrected ([`future`]).
 //!
 //! A mesh is made of cells; how records go from one to another is in [`remote_peers`].
 //!
@@ -43,6 +43,7 @@
 mod accept;
 mod batch;
 mod disseminate;
+mod future;
 mod limits;
 mod output;
 mod ranges;
@@ -69,9 +70,10 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{CausalContext, Hlc, Record, RecordBody, RecordError, RecordKey};
 use wattle_contracts::trust::UnixMillis;
 
-use super::clock::{self, Clock};
+use super::clock::Clock;
 use super::rights::{Rights, certificate_hlc};
 use super::time::Time;
+use future::Corrections;
 use rumours::Rumours;
 use set::Set;
 
@@ -144,6 +146,7 @@ pub struct Records {
     revalidated: Option<Time>,
     revalidate_at: Time,
     held_back: BTreeMap<RecordKey, Record>,
+    corrections: Corrections,
     wanted: BTreeMap<ElementId, (Hlc, Time)>,
     peers: BTreeSet<NodeId>,
     /// Peers of other cells ([`remote_peers`]).
@@ -174,14 +177,9 @@ impl Records {
         out: &mut Vec<Output>,
     ) -> Self {
         let mut set = Set::default();
-        let (mut highest, mut heard) = (None, None);
+        let mut highest = None;
         for Stored { record, is_lost, is_verified } in stored {
-            let (at, writer) = (record.version.at, record.version.writer);
-            // What others wrote may be there as that alone which this node's own record replaced.
-            let others = match writer == me {
-                true => record.ancestry.seen.iter().map(|(_, at)| *at).max(),
-                false => Some(at),
-            };
+            let at = record.version.at;
             let known = set.version(&record.key);
             let taken = match known {
                 _ if !is_verified && record.verify().is_err() => record.verify(),
@@ -190,26 +188,22 @@ impl Records {
                 _ => set.insert(Arc::new(record)).map(drop).map_err(RecordError::from),
             };
             match taken {
-                Ok(()) => {
-                    highest = highest.max(Some(at));
-                    heard = heard.max(others);
-                }
+                Ok(()) => highest = highest.max(Some(at)),
                 Err(error) => out.push(Output::Refused { from: None, reason: error.into() }),
             }
         }
-        let mut clock = Clock::after(highest);
-        if let Some(reading) = heard {
-            clock.hear(reading);
-        }
+        let mut corrections = Corrections::default();
+        set.iter().for_each(|record| corrections.learn(me, record));
         Self {
             me,
             limits,
-            clock,
+            clock: Clock::after(highest),
             set,
             rights: None,
             revalidated: None,
             revalidate_at: Time::NEVER,
             held_back: BTreeMap::new(),
+            corrections,
             wanted: BTreeMap::new(),
             peers: BTreeSet::new(),
             remote_peers: BTreeSet::new(),
@@ -226,7 +220,7 @@ impl Records {
     }
 
     /// Signs a record that takes the place of the current one of its key, with a version after
-    /// everything this node has seen. `signer` is this node's key.
+    /// that one's. `signer` is this node's key.
     pub fn sign(
         &mut self,
         wall: UnixMillis,
@@ -236,7 +230,7 @@ impl Records {
     ) -> Result<Record, RecordError> {
         let at = match &body {
             RecordBody::Renewed(certificate) => certificate_hlc(certificate),
-            _ => self.clock.now(wall),
+            _ => self.next_reading(wall, &key),
         };
         let previous = self.set.get(&key).map(Arc::as_ref);
         Record::sign_after(signer, key, at, previous, body)
@@ -246,12 +240,11 @@ impl Records {
     pub fn causal_context(&mut self, wall: UnixMillis, key: &RecordKey) -> CausalContext {
         let previous = self.set.get(key);
         let previous = previous.map(|record| (record.version, record.ancestry.clone()));
-        CausalContext { at: self.clock.now(wall), previous }
+        CausalContext { at: self.next_reading(wall, key), previous }
     }
 
-    /// How far this node's clock runs ahead of its wall clock ([`Clock::ahead`]).
-    pub fn ahead(&self, wall: UnixMillis) -> Duration {
-        self.clock.ahead(wall)
+    fn next_reading(&mut self, wall: UnixMillis, key: &RecordKey) -> Hlc {
+        self.clock.after_record(wall, self.set.version(key).map(|version| version.at))
     }
 
     /// Takes a record that was written here.
@@ -268,10 +261,9 @@ impl Records {
         {
             return Err(Refusal::Older { key: record.key, known });
         }
-        let wall = self.clock.reached(wall);
         // The caller is told that it is not taken: so it must not be held back either, to
         // come true when nobody expects it any more.
-        if let Err(why) = clock::check(wall, record.version.at) {
+        if let Err(why) = self.check_date(wall, &record) {
             return Err(Refusal::TooFarAhead { key: record.key, why });
         }
         let news = self.accept((now, wall), record, out)?;

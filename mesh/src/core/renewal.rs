@@ -7,8 +7,8 @@
 //! cut by a renewer that is there. Who begins is another one for each certificate, and every
 //! renewer computes the same.
 //!
-//! Only members that are alive have their turn: who has not been seen until its certificate expired
-//! is no member any more, and needs the authority to come back.
+//! Only members that are alive have their turn: one that was not seen until the end of its
+//! [`GRACE_PERIOD`] is no member any more, and needs the authority to come back.
 //!
 //! Bounds: [`MAX_AT_ONCE`] certificates at a time, and as many remembered as were given in
 //! [`RETRY_INTERVAL`].
@@ -20,7 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wattle_contracts::id::{Digest, NodeId};
-use wattle_contracts::trust::{DelegationBody, NodeCertificate, UnixMillis, ValidityPeriod};
+use wattle_contracts::trust::{DelegationBody, UnixMillis, ValidityPeriod};
+
+use super::rights::GRACE_PERIOD;
 
 /// A certificate is renewed when one in so many parts of its time is left.
 pub const RENEWAL_FRACTION: u32 = 3;
@@ -78,7 +80,7 @@ impl Renewals {
                 .until
                 .0
                 .saturating_sub(millis(part - part * turn / (2 * MAX_STAGGERED_RENEWERS)));
-            let until = member.validity.until.plus(NodeCertificate::CLOCK_TOLERANCE);
+            let until = member.validity.until.plus(GRACE_PERIOD);
             let pause = millis(part / MAX_STAGGERED_RENEWERS);
             let is_given =
                 self.given.get(&member.node).is_some_and(|at| now.0.abs_diff(at.0) < pause);

@@ -111,6 +111,8 @@ pub struct Batch<P> {
     pub received: usize,
     /// The declarations that are taken, each with who waits for it, who is answered last.
     pub taken: Vec<(P, Record)>,
+    /// The clock correction that the replicator has written by itself.
+    correction: Option<Box<Record>>,
 }
 
 /// What only a driver knows. Asked about each record that is declared here.
@@ -245,6 +247,7 @@ impl<P, C> Replicator<P, C> {
             }
             return;
         };
+        let writer = Writer { now, wall, signer: &self.signer, needs: self.needs, host };
         let count = self.waiting.len().min(MAX_BATCH);
         for input in self.waiting.drain(..count) {
             let (signed, to) = match input {
@@ -268,30 +271,22 @@ impl<P, C> Replicator<P, C> {
                 }
                 Input::Put(Put::Take { record, answer }) => (Ok(*record), answer),
             };
-            let put = signed.map_err(PutError::from).and_then(|record| {
-                // A certificate has no place before its node's membership has one.
-                let membership = host.missing_membership(&record);
-                let membership =
-                    membership.map(|(key, body)| set.sign(wall, &self.signer, key, body));
-                if record.needs() > self.needs {
-                    let behind = host.behind(record.needs(), wall);
-                    if !behind.is_empty() {
-                        return Err(PutError::Behind(behind));
-                    }
-                }
-                for record in membership.transpose()?.into_iter().chain([record.clone()]) {
-                    set.put(now, wall, record, rng, &mut out)
-                        .map_err(|why| PutError::Refused(why.to_string()))?;
-                }
-                Ok(record)
-            });
+            let put = signed
+                .map_err(PutError::from)
+                .and_then(|record| writer.put(set, record, rng, &mut out));
             match put {
                 Ok(record) => taken.push((to, record)),
                 Err(why) => self.out.push_back(Output::Refuse { to, why }),
             }
         }
+        // If it is refused, because a member can't read it yet, it is due again.
+        let correction = set.due_correction(now, wall).and_then(|correction| {
+            let (key, body) = correction.to_record(NodeId::from_bytes(self.signer.public()));
+            let record = set.sign(wall, &self.signer, key, body).ok()?;
+            writer.put(set, record, rng, &mut out).ok().map(Box::new)
+        });
         set.tick(now, wall, rng, &mut out);
-        self.write(out, received, taken);
+        self.write(Batch { outputs: out, received, taken, correction });
     }
 
     /// Whether more has come than the last batch took, and can be taken now.
@@ -327,7 +322,9 @@ impl<P, C> Replicator<P, C> {
 
     /// The declarations that the write under way is to make durable. A crash may keep them, although nobody was answered.
     pub fn unacknowledged(&self) -> impl Iterator<Item = &Record> {
-        self.writing.iter().flat_map(|batch| &batch.taken).map(|(_, record)| record)
+        self.writing.iter().flat_map(|batch| {
+            batch.taken.iter().map(|(_, record)| record).chain(batch.correction.as_deref())
+        })
     }
 
     /// Tells the set who came and who went.
@@ -347,15 +344,14 @@ impl<P, C> Replicator<P, C> {
     }
 
     /// Has the changes of a batch written, if there are any, before the rest of it is done.
-    fn write(&mut self, out: Vec<records::Output>, received: usize, taken: Vec<(P, Record)>) {
-        let (mut writes, mut outputs) = (Vec::new(), Vec::new());
-        for output in out {
+    fn write(&mut self, mut batch: Batch<P>) {
+        let mut writes = Vec::new();
+        for output in std::mem::take(&mut batch.outputs) {
             match output {
                 records::Output::Persist(write) => writes.push(write),
-                output => outputs.push(output),
+                output => batch.outputs.push(output),
             }
         }
-        let batch = Batch { outputs, received, taken };
         if writes.is_empty() {
             return self.publish(batch);
         }
@@ -391,6 +387,40 @@ impl<P, C> Replicator<P, C> {
         if let Put::Sign { answer: to, .. } | Put::Take { answer: to, .. } = put {
             self.out.push_back(Output::Refuse { to, why });
         }
+    }
+}
+
+/// The context in which the records of one batch are written on this node.
+struct Writer<'a, H> {
+    now: Time,
+    wall: UnixMillis,
+    signer: &'a SigningKey,
+    needs: u16,
+    host: &'a H,
+}
+
+impl<H: Host> Writer<'_, H> {
+    fn put(
+        &self,
+        set: &mut Records,
+        record: Record,
+        rng: &mut impl Rng,
+        out: &mut Vec<records::Output>,
+    ) -> Result<Record, PutError> {
+        // A certificate has no place before its node's membership has one.
+        let membership = self.host.missing_membership(&record);
+        let membership = membership.map(|(key, body)| set.sign(self.wall, self.signer, key, body));
+        if record.needs() > self.needs {
+            let behind = self.host.behind(record.needs(), self.wall);
+            if !behind.is_empty() {
+                return Err(PutError::Behind(behind));
+            }
+        }
+        for record in membership.transpose()?.into_iter().chain([record.clone()]) {
+            set.put(self.now, self.wall, record, rng, out)
+                .map_err(|why| PutError::Refused(why.to_string()))?;
+        }
+        Ok(record)
     }
 }
 

@@ -20,6 +20,7 @@ mod authority;
 mod authorization;
 mod certificates;
 mod error;
+mod grace;
 mod node_key_rotation;
 mod role;
 #[cfg(test)]
@@ -28,6 +29,7 @@ mod tests;
 use authority::RotatedKey;
 pub use certificates::certificate_hlc;
 pub use error::{NotAMember, Unauthorized};
+pub use grace::{GRACE_PERIOD, Verifier};
 use node_key_rotation::KeyReplaced;
 pub use node_key_rotation::MAX_CHAINED_ROTATIONS;
 pub use role::Role;

@@ -67,6 +67,9 @@ pub const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// What began so long ago, and of which no end was written, is not under way any more: two calls as long as any may be.
 pub const MAX_RUN_TIME: Duration = Duration::from_secs(2 * 3600);
 
+/// A run or a declaration that is dated further ahead than this comes from a wrong clock, and does not delay the timer.
+pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(120);
+
 /// What was to be written and is not among the records is written again after so long.
 const REWRITE_DELAY: Duration = Duration::from_secs(10);
 
@@ -88,6 +91,8 @@ pub struct Timers {
     /// The apps of which this node has something to write, and when it is written again.
     unwritten: BTreeMap<AppName, Time>,
     wakes: Time,
+    /// The wall clock at the last step.
+    wall: Option<UnixMillis>,
 }
 
 impl Timers {
@@ -101,6 +106,7 @@ impl Timers {
             runs: BTreeMap::new(),
             unwritten: BTreeMap::new(),
             wakes: Time::NEVER,
+            wall: None,
         }
     }
 
@@ -211,6 +217,7 @@ impl Timers {
         runs_on: impl Fn(NodeId, &ComponentId) -> bool,
         out: &mut Vec<Output>,
     ) {
+        self.wall = Some(wall);
         let Self { me, members, timers, runs, .. } = self;
         let (me, mut changed, mut wakes) = (*me, BTreeSet::new(), Time::NEVER);
         for (id, timer) in timers {
@@ -295,6 +302,11 @@ impl Timers {
         });
         TimerRuns { app: app.clone(), timers: own.collect() }
     }
+}
+
+/// Whether `time` is so far ahead of `wall` that one of the two comes from a wrong clock.
+pub fn is_from_wrong_clock(time: UnixMillis, wall: UnixMillis) -> bool {
+    time > wall.plus(MAX_CLOCK_SKEW)
 }
 
 /// The node that runs a timer, of those that could. Each timer has an order of its own, so that they are spread.

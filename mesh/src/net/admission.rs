@@ -225,7 +225,7 @@ impl AdmissionHandler {
         hello.certificate.prove(self.mesh, bearer)?;
         // It may have been given a newer one that has not found its way there.
         let certificate = self.registry.newest(bearer, &hello.certificate);
-        certificate.check_time(now)?;
+        self.registry.check_expiry(&certificate, now)?;
         let invitations =
             [&hello.certificate, &certificate].map(|certificate| certificate.invitation.as_ref());
         for invitation in invitations.into_iter().flatten() {

@@ -40,7 +40,7 @@ use super::statement::{AboutStatement, Topic};
 use super::streams::Opened;
 use super::view::View;
 use crate::core::cells::Plan;
-use crate::core::clock::ClockOff;
+use crate::core::clock::WrongClock;
 use crate::core::node::Node;
 use crate::core::redial::Target;
 use crate::core::time::Time;
@@ -112,7 +112,7 @@ pub(super) struct Driver {
     clocks: Clocks,
     duplicates: Duplicates,
     /// Whether this machine's clock differs from those of others.
-    clock_off: watch::Sender<Option<ClockOff>>,
+    wrong_clock: watch::Sender<Option<WrongClock>>,
 }
 
 /// What wakes the driver besides the swarm.

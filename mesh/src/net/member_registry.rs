@@ -15,7 +15,7 @@ use wattle_contracts::wire;
 use super::config::MeshConfig;
 use super::versions::VersionsFile;
 use crate::core::replicator::Host;
-use crate::core::rights::{NotAMember, Rights};
+use crate::core::rights::{NotAMember, Rights, Verifier};
 
 /// The certificate of a node that was admitted is remembered so long, although no connection to
 /// it has come of that.
@@ -37,6 +37,10 @@ pub(super) struct MemberRegistry {
     /// The version of the wire that the records need.
     needs: AtomicU16,
     versions: VersionsFile,
+    /// Whether this node is a renewer, or sees one alive.
+    reaches_renewer: AtomicBool,
+    /// The peers' time at some instant, while this machine's clock is known to be behind.
+    peer_time: Mutex<Option<(Instant, UnixMillis)>>,
 }
 
 /// Why a peer has no place here any more.
@@ -61,7 +65,44 @@ impl MemberRegistry {
             known: Notify::new(),
             needs: AtomicU16::new(wire::VERSION),
             versions: VersionsFile::open(config.data.as_deref()),
+            reaches_renewer: AtomicBool::new(false),
+            peer_time: Mutex::default(),
         }
+    }
+
+    pub(super) fn set_reaches_renewer(&self, reaches: bool) {
+        self.reaches_renewer.store(reaches, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_peer_time(&self, time: Option<UnixMillis>) {
+        *self.peer_time.lock().unwrap_or_else(PoisonError::into_inner) =
+            time.map(|time| (Instant::now(), time));
+    }
+
+    /// The time by which records are dated and accepted: `wall`, or the peers' time if `wall` is known to be behind.
+    pub(super) fn record_time(&self, wall: UnixMillis) -> UnixMillis {
+        let peer_time = *self.peer_time.lock().unwrap_or_else(PoisonError::into_inner);
+        peer_time.map_or(wall, |(then, time)| wall.max(time.plus(then.elapsed())))
+    }
+
+    /// Checks that a proven certificate has not expired, or is within its grace period.
+    pub(super) fn check_expiry(
+        &self,
+        certificate: &NodeCertificate,
+        now: UnixMillis,
+    ) -> Result<(), NodeCertificateError> {
+        let (rights, reaches_renewer) =
+            (self.rights(), self.reaches_renewer.load(Ordering::Relaxed));
+        let own = self.own.borrow();
+        rights.check_expiry(certificate, now, Verifier { certificate: &own, reaches_renewer })
+    }
+
+    /// All known members at `now`, reachable or not, including this node.
+    pub(super) fn members(&self, now: UnixMillis) -> Vec<NodeId> {
+        let counts = |certificate: &NodeCertificate| {
+            certificate.node() == self.me || self.check_expiry(certificate, now).is_ok()
+        };
+        self.certificates(now).into_iter().filter(counts).map(|one| one.node()).collect()
     }
 
     /// The version of the wire that a node of this mesh needs: the records hold something that takes it.
@@ -233,7 +274,7 @@ impl MemberRegistry {
         let shown = self.shown().get(&node).map(|(certificate, _)| certificate.clone());
         let certificate = shown.or_else(|| rights.certificate(node, None))?;
         let stands = stands(&rights, node, &certificate, now, 0).map_err(MembershipEnded::from);
-        Some(stands.and_then(|certificate| Ok(certificate.check_time(now)?)))
+        Some(stands.and_then(|certificate| Ok(self.check_expiry(&certificate, now)?)))
     }
 
     /// Those who have shown a certificate here that admitted them, and are there, or were a moment
@@ -307,11 +348,7 @@ impl MemberRegistry {
 
 impl Host for MemberRegistry {
     fn behind(&self, version: u16, now: UnixMillis) -> Vec<NodeId> {
-        let members = self
-            .certificates(now)
-            .into_iter()
-            .filter(|certificate| certificate.check_time(now).is_ok());
-        let members = members.map(|certificate| certificate.node()).filter(|node| *node != self.me);
+        let members = self.members(now).into_iter().filter(|node| *node != self.me);
         self.versions.behind(version, members)
     }
 

@@ -31,7 +31,7 @@ use super::relay::{self, Relays};
 use super::service::{RecordStore, Reply, Service};
 use super::statement::{About, AboutStatement, Load, Runs, Topic};
 use super::view::View;
-use crate::core::clock::ClockOff;
+use crate::core::clock::WrongClock;
 use crate::core::replicator::Host as _;
 use crate::core::rights::Rights;
 
@@ -67,7 +67,7 @@ pub(super) struct Inner {
     pub(super) about: Arc<watch::Sender<AboutStatement>>,
     pub(super) listening: watch::Receiver<Vec<Multiaddr>>,
     pub(super) view: watch::Receiver<Arc<View>>,
-    pub(super) clock_off: watch::Receiver<Option<ClockOff>>,
+    pub(super) wrong_clock: watch::Receiver<Option<WrongClock>>,
     pub(super) records: watch::Receiver<Arc<Records>>,
     pub(super) leaving: AtomicBool,
     pub(super) registry: Arc<MemberRegistry>,
@@ -106,9 +106,9 @@ impl Mesh {
         self.inner.listening.borrow().clone()
     }
 
-    /// How far this machine's clock is off, where most of the other nodes say so.
-    pub fn clock_off(&self) -> Option<ClockOff> {
-        *self.inner.clock_off.borrow()
+    /// Evidence that this machine's clock is wrong, if there is any.
+    pub fn wrong_clock(&self) -> Option<WrongClock> {
+        *self.inner.wrong_clock.borrow()
     }
 
     /// Calls a component or provider on node `to`; on this node, without a detour; through a common
@@ -318,6 +318,11 @@ impl Mesh {
     /// them: of those who are recorded, and of its peers.
     pub fn certificates(&self, now: UnixMillis) -> Vec<NodeCertificate> {
         self.inner.registry.certificates(now)
+    }
+
+    /// All known members at `now`, reachable or not, including this node and those in their grace period.
+    pub fn members(&self, now: UnixMillis) -> Vec<NodeId> {
+        self.inner.registry.members(now)
     }
 
     /// This node's own certificate, as it is renewed.

@@ -3,6 +3,7 @@
 //! On the wire it is what `libp2p-quic` speaks. That crate decides on the cipher, the size of datagrams and the buffers of
 //! its sockets, and has no settings for them.
 
+mod certificate;
 mod connection;
 mod listener;
 mod settings;

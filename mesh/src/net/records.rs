@@ -139,7 +139,7 @@ impl Driver {
     /// Lets the replicator take what has come, and does what it asks for.
     async fn advance(&mut self) {
         self.replicator.handle_peers(self.peers.for_records());
-        let (now, wall) = (self.now(), self.clock.now());
+        let (now, wall) = (self.now(), self.registry.record_time(self.clock.now()));
         self.replicator.handle_timeout(now, wall, &mut self.rng, &*self.registry);
         while let Some(output) = self.replicator.poll_output() {
             match output {

@@ -1,5 +1,6 @@
 //! Machines whose clocks differ.
 
+use wattle_mesh::core::clock::WrongClock;
 use wattle_mesh::net::WallClock;
 
 use crate::common::{World, all_connected, eventually, start};
@@ -13,8 +14,13 @@ async fn the_node_whose_clock_is_off_says_so_and_the_others_do_not() {
     config.clock = WallClock { ahead_millis: 5 * 60_000 };
     let third = start(config).await;
     all_connected(&[&first, &second, &third]).await;
-    eventually("the third one says that it is ahead", || third.clock_off().is_some()).await;
-    let off = third.clock_off().unwrap();
+    eventually(
+        "the third one says that it is ahead",
+        || matches!(third.wrong_clock(), Some(WrongClock::Off(off)) if off.of == 2),
+    )
+    .await;
+    let Some(WrongClock::Off(off)) = third.wrong_clock() else { panic!("it has changed its mind") };
     assert!(off.is_ahead && off.from == 2 && off.by.as_secs().abs_diff(300) < 20, "{off}");
-    assert_eq!((first.clock_off(), second.clock_off()), (None, None));
+    eventually("the others do not", || first.wrong_clock().or(second.wrong_clock()).is_none())
+        .await;
 }

@@ -239,14 +239,15 @@ impl Client {
         let path =
             self.operator_key.as_deref().ok_or_else(|| unsigned("no key was given".into()))?;
         let key = data_dir::read_key(path).map_err(|error| unsigned(format!("{error:#}")))?;
-        let DraftsReply { drafts, reply, takes_batches } =
+        let DraftsReply { drafts, reply, takes_batches, replaced } =
             serde_json::from_slice(bytes).map_err(ClientError::broken)?;
+        let replaced: Vec<Record> = replaced.iter().filter_map(|one| one.read().ok()).collect();
         let mut is_batch = takes_batches && drafts.len() > 1;
         let mut records = Vec::new();
         for draft in drafts {
             let draft = draft.read().map_err(ClientError::broken)?;
-            let record =
-                sign_draft(draft, &key, asked).map_err(|error| unsigned(error.to_string()))?;
+            let record = sign_draft(draft, &key, asked, &replaced)
+                .map_err(|error| unsigned(error.to_string()))?;
             is_batch &= matches!(record.key, RecordKey::Config(_));
             records.push(Wired::of(&record).map_err(ClientError::broken)?);
         }

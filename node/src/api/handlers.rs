@@ -85,7 +85,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .merge(secrets::routes())
         .merge(trust::routes())
         .fallback(async || failure(StatusCode::NOT_FOUND, "the API has no such path"))
-        .layer(axum::middleware::from_fn(trust::draft))
+        .layer(axum::middleware::from_fn_with_state(Arc::clone(&node), trust::draft))
         .layer(axum::middleware::from_fn_with_state(Arc::clone(&node), notice::downgrade))
         .layer(DefaultBodyLimit::max(MAX_ARTIFACT))
         .with_state(Shared { node, stop })
@@ -179,7 +179,7 @@ async fn apply(
             if caller.covers(&app.name) {
                 notes.extend(shared.node.silent_backends(&app).await);
             }
-            let clock_off = shared.node.mesh().and_then(|mesh| mesh.clock_off());
+            let clock_off = shared.node.mesh().and_then(|mesh| mesh.wrong_clock());
             notes.extend(clock_off.map(|off| format!("{off}: set it right")));
             Json(ApplyReply { app: app.name, notes }).into_response()
         }

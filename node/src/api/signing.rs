@@ -8,10 +8,15 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{AppVersion, CausalContext, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
+use wattle_mesh::core::clock::is_within_a_step;
 use wattle_mesh::net::WallClock;
 
 use super::RollbackTargets;
 use crate::deploy::{AppFiles, Draft, is_declared};
+use crate::timestamp::rfc3339;
+
+/// The environment variable by which an operator agrees to replace another signer's record that is dated in the future.
+const REPLACE_FUTURE: &str = "WATTLE_REPLACE_FUTURE";
 
 /// What an operator has asked to have declared. Nothing else is signed: a node that has been taken over could
 /// ask for it.
@@ -71,26 +76,56 @@ impl Asked {
     }
 }
 
-/// Signs a draft of what an operator asked for.
-pub(crate) fn sign_draft(draft: Draft, key: &SigningKey, asked: &Asked) -> Result<Record> {
-    match asked.covers(&draft) {
-        true => sign(&draft.causal_context, key, draft.key, draft.body),
-        false => bail!(
+/// Signs a draft of what an operator asked for. `replaced` has the records that the node shows for dates in the future.
+pub(crate) fn sign_draft(
+    draft: Draft,
+    key: &SigningKey,
+    asked: &Asked,
+    replaced: &[Record],
+) -> Result<Record> {
+    if !asked.covers(&draft) {
+        bail!(
             "the node asks for a signature of {} that says something else than was asked for; do not \
              trust this node",
             draft.key
-        ),
+        );
     }
+    // A record of the same signer with that date exists already, so a node gains nothing by asking for another.
+    let is_followed = |record: &Record| {
+        record.key == draft.key
+            && record.version.writer.as_bytes() == &key.public()
+            && record.version.at < draft.causal_context.at
+            && is_within_a_step(record.version.at, draft.causal_context.at)
+            && record.verify().is_ok()
+    };
+    if replaced.iter().any(is_followed) {
+        return Ok(draft.causal_context.sign(key, draft.key, draft.body)?);
+    }
+    sign(&draft.causal_context, key, draft.key, draft.body)
 }
 
-/// Signs a record where a node says that it stands, if that is about now.
+/// Signs a record where a node says that it stands, if that is about now. A date in the future needs the operator's
+/// consent: a node could keep the record, and undo later changes with it.
 pub(crate) fn sign(
     causal_context: &CausalContext,
     key: &SigningKey,
     about: RecordKey,
     body: RecordBody,
 ) -> Result<Record> {
-    moment(causal_context)?;
+    let at = causal_context.at;
+    let follows = causal_context.previous.as_ref().is_some_and(|(previous, _)| {
+        is_within_a_step(previous.at, at) && at.millis > WallClock::default().now().0
+    });
+    match moment(causal_context) {
+        Ok(_) => {}
+        Err(error) if !follows => return Err(error),
+        Err(_) if std::env::var_os(REPLACE_FUTURE).is_some_and(|value| value == "1") => {}
+        Err(_) => bail!(
+            "the node says that the last change of {about} is dated {}, which is in the future by this machine's \
+             clock. If this clock is right and another one was wrong, run the command again with {REPLACE_FUTURE}=1",
+            rfc3339(at.millis)
+        ),
+    }
     Ok(causal_context.sign(key, about, body)?)
 }
 
@@ -130,7 +165,7 @@ mod tests {
         let about = || RecordKey::Config("shop/basket/currency".parse().unwrap());
         let value = |text: &str| RecordBody::Config(Config { value: text.into() });
         let asked = Asked::record(about(), value("EUR"));
-        assert!(sign_draft(draft(about(), value("EUR")), &key, &asked).is_ok());
+        assert!(sign_draft(draft(about(), value("EUR")), &key, &asked, &[]).is_ok());
         let other = RecordKey::Config("shop/basket/pin".parse().unwrap());
         for draft in [
             draft(about(), value("USD")),
@@ -138,7 +173,7 @@ mod tests {
             draft(other, value("EUR")),
             draft(RecordKey::OperatorsOnly, RecordBody::Tombstone),
         ] {
-            let refused = sign_draft(draft, &key, &asked).unwrap_err().to_string();
+            let refused = sign_draft(draft, &key, &asked, &[]).unwrap_err().to_string();
             assert!(refused.contains("than was asked for"), "{refused}");
         }
         let text = "app = \"shop\"\n[provider.carts]\ncontract = \"wasi:keyvalue\"\n";
@@ -172,17 +207,17 @@ mod tests {
             });
             draft(RecordKey::App(app.name.clone()), RecordBody::of_app(app))
         };
-        assert!(sign_draft(app("shop", None), &key, &asked).is_ok());
-        assert!(sign_draft(app("bank", None), &key, &asked).is_err());
+        assert!(sign_draft(app("shop", None), &key, &asked, &[]).is_ok());
+        assert!(sign_draft(app("bank", None), &key, &asked, &[]).is_err());
         // Nor is there a way back to what was never declared.
-        assert!(sign_draft(app("shop", Some(&before)), &key, &asked).is_ok());
+        assert!(sign_draft(app("shop", Some(&before)), &key, &asked, &[]).is_ok());
         let mut thief = before;
         thief.http.push(HttpRoute {
             host: None,
             path: "/".into(),
             component: "thief".parse().unwrap(),
         });
-        assert!(sign_draft(app("shop", Some(&thief)), &key, &asked).is_err());
+        assert!(sign_draft(app("shop", Some(&thief)), &key, &asked, &[]).is_err());
         // What was before is kept with it.
         let kept = |name: &str| {
             let Draft { key: about, causal_context, body } = app(name, None);
@@ -190,8 +225,28 @@ mod tests {
             let (about, body) = AppVersion::new(1, &record).to_record(&name.parse().unwrap());
             draft(about, body)
         };
-        assert!(sign_draft(kept("shop"), &key, &asked).is_ok());
-        assert!(sign_draft(kept("bank"), &key, &asked).is_err());
+        assert!(sign_draft(kept("shop"), &key, &asked, &[]).is_ok());
+        assert!(sign_draft(kept("bank"), &key, &asked, &[]).is_err());
+    }
+
+    #[test]
+    fn a_future_date_is_signed_only_after_a_record_of_the_same_key_and_signer() {
+        let [key, other] = [1, 2].map(|seed| SigningKey::from_seed([seed; 32]).unwrap());
+        let about = |app: &str| RecordKey::App(app.parse().unwrap());
+        let future = Hlc { millis: WallClock::default().now().0 + 7_200_000, counter: 0 };
+        let signs = |by: &SigningKey, app: &str, ahead: u64| {
+            let last = Record::sign(by, about(app), future, RecordBody::Tombstone).unwrap();
+            let at = Hlc { millis: future.millis + ahead, counter: 1 };
+            let previous = Some((last.version, last.ancestry.clone()));
+            let causal_context = CausalContext { at, previous };
+            let draft = Draft { key: about("shop"), causal_context, body: RecordBody::Tombstone };
+            let asked = Asked::record(about("shop"), RecordBody::Tombstone);
+            sign_draft(draft, &key, &asked, &[last]).map_err(|error| error.to_string())
+        };
+        signs(&key, "shop", 0).unwrap();
+        assert!(signs(&other, "shop", 0).unwrap_err().contains(REPLACE_FUTURE));
+        assert!(signs(&key, "bank", 0).is_err());
+        assert!(signs(&key, "shop", 1).unwrap_err().contains("set the clocks right"));
     }
 
     #[test]

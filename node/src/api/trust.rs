@@ -26,6 +26,9 @@ pub(crate) struct DraftsReply {
     /// Whether the node takes a [`BatchRequest`]. One of version 0.1 does not.
     #[serde(default)]
     pub(crate) takes_batches: bool,
+    /// The records that the drafts replace, if those are dated in the future.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replaced: Vec<Wired>,
 }
 
 /// Signed configuration values, which share their writes to the disk.

@@ -75,6 +75,9 @@ pub(crate) struct CertificateInfo {
     pub(crate) renewed_by: Option<NodeId>,
     /// Whether it expires soon, and should have been renewed.
     pub(crate) late: bool,
+    /// Whether it has expired, by the clock of the node that answers.
+    #[serde(default)]
+    pub(crate) expired: bool,
 }
 
 /// Two nodes that don't see a third alike.

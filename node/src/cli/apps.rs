@@ -27,6 +27,9 @@ impl Apps {
         if self.node.json {
             return print_json(&reply);
         }
+        if let Some(off) = &reply.clock_off {
+            print(&format!("{off}: set it right\n\n"))?;
+        }
         if reply.apps.is_empty() {
             return print(
                 "no app is declared in this mesh; declare one with: wattle apply APP.toml\n",

@@ -110,7 +110,11 @@ fn certificates(reply: &NodesReply) -> String {
             continue;
         };
         let (id, until) = (node.id, rfc3339(certificate.until));
-        text.push_str(&format!("the certificate of {id} is valid until {until} only: "));
+        text.push_str(&if certificate.expired {
+            format!("the certificate of {id} expired at {until}, by this node's clock: ")
+        } else {
+            format!("the certificate of {id} is valid until {until} only: ")
+        });
         let remedy = "the holder of the mesh's key issues a new one: wattle mesh renew";
         text.push_str(&match reply.renewers.is_empty() {
             true => format!("{remedy} {id} (or lets a node do it: wattle mesh renewer)\n"),

@@ -53,6 +53,15 @@ pub(super) fn load_credentials(
     let (id, now) = (data_dir::node_id(key), WallClock::default().now());
     let belonging = if let Some(path) = &options.mesh_key {
         let certificate = NodeCertificate::issue(&data_dir::read_authority(path)?, id, now, None)?;
+        // The same flags on every start: a new date would only make the certificate depend on the clock of this start.
+        let is_as_good = |old: &NodeCertificate| {
+            let terms = |one: &NodeCertificate| (one.body.mesh, one.body.node, one.body.expires);
+            terms(old) == terms(&certificate)
+                && old.key_rotations == certificate.key_rotations
+                && old.invitation.is_none()
+                && prove(old, id).is_ok()
+        };
+        let certificate = data_dir.certificate()?.filter(is_as_good).unwrap_or(certificate);
         keep(data_dir, &certificate, &format!("{} is the key of", path.display()))?.into()
     } else if let Some(token) = options.invite.clone() {
         options.join.extend(token.join.iter().filter_map(|address| address.parse().ok()));
@@ -67,10 +76,10 @@ pub(super) fn load_credentials(
             let is_same = old.unrenewed().without_rotations() == certificate;
             is_same || (old.body.mesh == certificate.body.mesh && old.supersedes(&certificate))
         };
-        let renewed = data_dir.certificate()?.filter(goes_on);
-        let certificate = renewed.filter(|old| check(old, id, now).is_ok()).unwrap_or(certificate);
-        check(&certificate, id, now)
-            .with_context(|| format!("can't use the certificate {}", path.display()))?;
+        let kept = data_dir.certificate()?.filter(goes_on);
+        let offered = check(&certificate, id, now)
+            .with_context(|| format!("can't use the certificate {}", path.display()));
+        let certificate = kept_or(kept, offered.map(|()| certificate), id, now)?;
         data_dir.keep_certificate(&certificate)?;
         certificate.into()
     } else if let Some(certificate) = data_dir.certificate()? {
@@ -82,7 +91,7 @@ pub(super) fn load_credentials(
                 certificate.body.mesh
             );
         }
-        check(&certificate, id, now).context("this node's certificate is not valid (any more)")?;
+        prove(&certificate, id).context("this node's certificate is not valid")?;
         certificate.into()
     } else if options.dev {
         let authority = SigningKey::generate()?;
@@ -122,14 +131,25 @@ fn by_invitation(
     // since.
     let by_this =
         |certificate: &NodeCertificate| certificate.invite_key() == Some(invitation.body.key);
-    if let Some(old) = data_dir.certificate()?.filter(by_this)
-        && check(&old, id, now).is_ok()
-    {
-        return Ok(old);
-    }
+    let kept = data_dir.certificate()?.filter(by_this);
     let certificate = NodeCertificate::by_invitation(invitation.clone(), &token.key()?, key, now)?;
-    check(&certificate, id, now).with_context(|| unusable(&invitation.body, now))?;
+    let offered = check(&certificate, id, now).with_context(|| unusable(&invitation.body, now));
+    let certificate = kept_or(kept, offered.map(|()| certificate), id, now)?;
     keep(data_dir, &certificate, "the invitation is to")
+}
+
+/// Chooses between the certificate in the data folder and the one that a flag offers. A node that was admitted before
+/// starts with the former whatever its dates are, unless only the latter is valid now.
+fn kept_or(
+    kept: Option<NodeCertificate>,
+    offered: Result<NodeCertificate>,
+    id: NodeId,
+    now: UnixMillis,
+) -> Result<NodeCertificate> {
+    match kept.filter(|kept| prove(kept, id).is_ok()) {
+        Some(kept) if offered.is_err() || kept.check_time(now).is_ok() => Ok(kept),
+        _ => offered,
+    }
 }
 
 /// What is wrong with an invitation by which no certificate can be made now.
@@ -166,12 +186,14 @@ fn keep(data_dir: &DataDir, certificate: &NodeCertificate, what: &str) -> Result
     Ok(certificate.clone())
 }
 
-fn check(
-    certificate: &NodeCertificate,
-    id: NodeId,
-    now: UnixMillis,
-) -> Result<(), wattle_contracts::trust::NodeCertificateError> {
-    certificate.verify(certificate.body.mesh, id, now)
+/// Checks the signatures and the dates.
+fn check(certificate: &NodeCertificate, id: NodeId, now: UnixMillis) -> Result<()> {
+    Ok(certificate.verify(certificate.body.mesh, id, now)?)
+}
+
+/// Checks only the signatures.
+fn prove(certificate: &NodeCertificate, id: NodeId) -> Result<()> {
+    Ok(certificate.prove(certificate.body.mesh, id)?)
 }
 
 /// A node says of itself what its invitation says. To say something else is a mistake: the others

@@ -91,7 +91,7 @@ impl Node {
             None => "it was never declared".into(),
             Some(record) => {
                 let by = signer(record.version.writer, &records, Some(&mesh.rights()));
-                let at = rfc3339(record.version.at.millis);
+                let at = rfc3339(record.version.at.written().0);
                 match &versions.current {
                     Some(current) => format!("{by} declared version {} at {at}", current.number),
                     None => format!("{by} removed it at {at}"),

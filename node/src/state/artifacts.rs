@@ -1,9 +1,11 @@
 //! Signed components on disk, one file each, named by their digest.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use wattle_contracts::artifact::{self, ArtifactError, MAX_ARTIFACT};
@@ -20,6 +22,9 @@ const SET_ASIDE: &str = ".set-aside";
 #[derive(Debug, Clone)]
 pub(crate) struct ArtifactStore {
     folder: PathBuf,
+    opened: Instant,
+    /// The times at which artifacts were set aside since then. Unlike the dates of files, no wall clock affects them.
+    set_aside_at: Arc<Mutex<BTreeMap<Digest, Instant>>>,
 }
 
 /// Why an artifact was not taken.
@@ -44,7 +49,7 @@ impl ArtifactStore {
     pub(crate) fn open(folder: PathBuf) -> Result<Self> {
         data_dir::make_private_folder(&folder)
             .with_context(|| format!("can't make {}", folder.display()))?;
-        Ok(Self { folder })
+        Ok(Self { folder, opened: Instant::now(), set_aside_at: Arc::default() })
     }
 
     /// Verifies and keeps an artifact that one of `trusted` has signed, and says who of them.
@@ -165,10 +170,11 @@ impl ArtifactStore {
     /// Notes that no app needs this artifact any more, or none does yet. Only what is noted so is ever thrown away:
     /// that a start finds no use for one may as well mean that a record could not be read.
     pub(crate) fn set_aside(&self, digest: Digest) {
-        let note = self.note_path(digest);
-        if self.holds(digest)
-            && let Err(error) = data_dir::replace_file(&note, b"")
-        {
+        if !self.holds(digest) {
+            return;
+        }
+        self.set_aside_at().insert(digest, Instant::now());
+        if let Err(error) = data_dir::replace_file(&self.note_path(digest), b"") {
             tracing::warn!(%digest, error = format!("{error:#}"), "an artifact that no app needs stays");
         }
     }
@@ -183,21 +189,36 @@ impl ArtifactStore {
     ) {
         for digest in self.named(SET_ASIDE) {
             let note = self.note_path(digest);
-            let written = fs::metadata(&note).and_then(|file| file.modified());
-            let age = written.ok().and_then(|written| written.elapsed().ok());
             let removed = match needed(digest) {
                 true => fs::remove_file(&note),
-                false if kept(digest) || age.is_none_or(|age| age < grace) => continue,
+                false if kept(digest) || self.time_aside(digest) < grace => continue,
                 false => {
                     tracing::info!(%digest, "removing an artifact that no app needs any more");
                     let gone = fs::remove_file(self.path(digest));
                     gone.or_else(missing_is_gone).and_then(|()| fs::remove_file(&note))
                 }
             };
-            if let Err(error) = removed {
-                tracing::warn!(%digest, %error, "an artifact that was set aside can't be removed");
+            match removed {
+                Ok(()) => _ = self.set_aside_at().remove(&digest),
+                Err(error) => {
+                    tracing::warn!(%digest, %error, "an artifact that was set aside can't be removed");
+                }
             }
         }
+    }
+
+    /// The time since an artifact was set aside. The date of its note counts only if an earlier run wrote that.
+    fn time_aside(&self, digest: Digest) -> Duration {
+        if let Some(at) = self.set_aside_at().get(&digest) {
+            return at.elapsed();
+        }
+        let written = fs::metadata(self.note_path(digest)).and_then(|file| file.modified());
+        let age = written.ok().and_then(|written| written.elapsed().ok());
+        age.unwrap_or_default().max(self.opened.elapsed())
+    }
+
+    fn set_aside_at(&self) -> MutexGuard<'_, BTreeMap<Digest, Instant>> {
+        self.set_aside_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn note_path(&self, digest: Digest) -> PathBuf {
@@ -258,6 +279,9 @@ mod tests {
         // Nobody has said that it is of no use any more.
         store.prune(|_| false, |_| false, Duration::ZERO);
         store.set_aside(digest);
+        // A clock that has jumped ahead since makes it no older.
+        let note = fs::File::open(store.note_path(digest)).unwrap();
+        note.set_modified(std::time::UNIX_EPOCH).unwrap();
         store.prune(|_| false, |_| false, Duration::from_secs(3600));
         store.prune(|_| false, |kept| kept == digest, Duration::ZERO);
         store.prune(|needed| needed == digest, |_| false, Duration::ZERO);

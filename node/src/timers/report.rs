@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{TimerRun, TimerRuns};
-use wattle_mesh::core::timers::{Firing, Output, TimerId};
-use wattle_mesh::net::Records;
+use wattle_mesh::core::timers::{Firing, Output, TimerId, is_from_wrong_clock};
+use wattle_mesh::net::{Records, WallClock};
 
 use crate::timestamp::rfc3339;
 
@@ -18,11 +18,13 @@ pub(crate) struct LastRun {
 /// The last run of each timer, by what the nodes have written.
 pub(crate) fn last_runs(records: &Records) -> BTreeMap<TimerId, LastRun> {
     let mut last: BTreeMap<TimerId, LastRun> = BTreeMap::new();
+    let now = WallClock::default().now();
+    let order = |run: &TimerRun| (!is_from_wrong_clock(run.planned, now), run.planned);
     for record in records.iter() {
         let Some(TimerRuns { app, timers }) = TimerRuns::of(record) else { continue };
         for (name, run) in timers {
             let id = TimerId { app: app.clone(), name };
-            if last.get(&id).is_none_or(|known| known.run.planned < run.planned) {
+            if last.get(&id).is_none_or(|known| order(&known.run) < order(&run)) {
                 last.insert(id, LastRun { node: record.version.writer, run });
             }
         }

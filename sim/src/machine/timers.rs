@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{RecordKey, TimerRuns};
-use wattle_contracts::trust::UnixMillis;
 use wattle_mesh::core::membership::NodeStatus;
 use wattle_mesh::core::time::Time;
 use wattle_mesh::core::timers::{Firing, Output, Timers};
@@ -44,7 +43,7 @@ impl Machine {
     /// Takes over the timers that are declared.
     pub(super) fn declare_timers(&mut self) {
         let apps = self.table.versions();
-        let apps = apps.map(|(app, version)| (app, UnixMillis(version.at.millis)));
+        let apps = apps.map(|(app, version)| (app, version.at.written()));
         self.timers.timers.handle_apps(apps, &mut self.timers.pending);
     }
 

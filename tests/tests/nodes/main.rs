@@ -22,6 +22,7 @@ mod blobs;
 mod brokers;
 mod captured;
 mod cells;
+mod clocks;
 mod combinations;
 mod commands;
 mod counter;

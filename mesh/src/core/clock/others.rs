@@ -5,10 +5,31 @@ use std::fmt;
 use std::time::Duration;
 
 use wattle_contracts::id::NodeId;
-use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 
 use super::MAX_AHEAD;
 use crate::time::Time;
+
+/// A clock that is earlier than its node's certificate by more than this is wrong. A smaller difference may as well come
+/// from a wrong time zone on the machine that issued the certificate.
+const MAX_BEFORE_CERTIFICATE: Duration = Duration::from_secs(26 * 3600);
+
+/// Evidence that this machine's clock is wrong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WrongClock {
+    /// Most peers have another time.
+    Off(ClockOff),
+    /// It is earlier than the date of the node's certificate, by this much.
+    BeforeCertificate(Duration),
+}
+
+impl WrongClock {
+    /// Evidence against a clock that says `wall` on the node with `certificate`.
+    pub fn before(certificate: &NodeCertificate, wall: UnixMillis) -> Option<Self> {
+        let by = Duration::from_millis(certificate.body.issued.0.saturating_sub(wall.0));
+        (by > MAX_BEFORE_CERTIFICATE).then_some(Self::BeforeCertificate(by))
+    }
+}
 
 /// The wall clocks of other nodes, as those have reported them.
 ///
@@ -43,6 +64,19 @@ impl OtherClocks {
         self.at_start.retain(|node, _| is_there(*node));
     }
 
+    /// Whether no other clock is known.
+    pub fn is_empty(&self) -> bool {
+        self.at_start.is_empty()
+    }
+
+    /// The median of the other clocks; of two, the earlier one.
+    pub fn median(&self, now: Time) -> Option<UnixMillis> {
+        let mut all: Vec<i128> = self.at_start.values().copied().collect();
+        all.sort_unstable();
+        let median = all.get(all.len().checked_sub(1)? / 2)?;
+        u64::try_from(median - at_start(now, UnixMillis(0))).ok().map(UnixMillis)
+    }
+
     /// How far this node's clock is off, which says `wall`, if it is.
     pub fn off(&self, now: Time, wall: UnixMillis) -> Option<ClockOff> {
         let own = at_start(now, wall);
@@ -57,7 +91,7 @@ impl OtherClocks {
         }
         apart.sort_unstable();
         let by = *apart.get(from / 2)?;
-        let seconds = u64::try_from(by.unsigned_abs() / 1000).unwrap_or(u64::MAX);
+        let seconds = u64::try_from((by.unsigned_abs() + 500) / 1000).unwrap_or(u64::MAX);
         let unit = match seconds {
             0..3600 => 1,
             3600..86_400 => 60,
@@ -72,16 +106,33 @@ fn at_start(now: Time, wall: UnixMillis) -> i128 {
     i128::from(wall.0) - i128::try_from(now.elapsed().as_millis()).unwrap_or(0)
 }
 
+fn approximately(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    match (days, hours) {
+        (0, 0) => format!("{minutes} min {} s", seconds % 60),
+        (0, _) => format!("{hours} h {minutes} min"),
+        _ => format!("{days} d {hours} h"),
+    }
+}
+
+impl fmt::Display for WrongClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Off(off) => off.fmt(f),
+            Self::BeforeCertificate(by) => write!(
+                f,
+                "the clock of this machine is {} behind the date of this node's certificate",
+                approximately(*by)
+            ),
+        }
+    }
+}
+
 impl fmt::Display for ClockOff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { by, is_ahead, from, of } = self;
-        let seconds = by.as_secs();
-        let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
-        let time = match (days, hours) {
-            (0, 0) => format!("{minutes} min {} s", seconds % 60),
-            (0, _) => format!("{hours} h {minutes} min"),
-            _ => format!("{days} d {hours} h"),
-        };
+        let time = approximately(*by);
         let which = if *is_ahead { "ahead of" } else { "behind" };
         let nodes = match (from, of) {
             (1, 1) => "that of the other node".to_owned(),
@@ -138,6 +189,13 @@ mod tests {
                 == Duration::from_millis(HOUR)
         );
         assert_eq!(clocks.off(later, UnixMillis(NOON + HOUR + 600_000)), None);
+    }
+
+    #[test]
+    fn the_median_moves_on_with_the_monotonic_clock() {
+        let later = Time::since_start(Duration::from_secs(1));
+        assert_eq!(clocks(&[]).median(later), None);
+        assert_eq!(clocks(&[NOON + HOUR, NOON]).median(later), Some(UnixMillis(NOON + 1000)));
     }
 
     #[test]

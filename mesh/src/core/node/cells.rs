@@ -138,8 +138,8 @@ impl RemoteCells {
         }
     }
 
-    /// Takes over what the summaries tell of the nodes of other cells.
-    fn merge_summaries(&mut self, wall: UnixMillis) {
+    /// Takes over what the summaries tell of the nodes of other cells. Returns whether that has changed.
+    fn merge_summaries(&mut self, wall: UnixMillis) -> bool {
         let Self { cells, plan, members, merged, .. } = self;
         let is_reached = |cell: &CellName| plan.cells.get(cell).copied().unwrap_or(false);
         let young: Vec<(&CellName, Arc<Summary>, bool)> = cells
@@ -151,7 +151,7 @@ impl RemoteCells {
             Arc::ptr_eq(summary, before) && is_reached == was_reached
         });
         if young.len() == merged.len() && are_same {
-            return;
+            return false;
         }
         members.clear();
         for (cell, summary, is_reached) in &young {
@@ -164,6 +164,7 @@ impl RemoteCells {
             }
         }
         *merged = young.into_iter().map(|(_, summary, reached)| (summary, reached)).collect();
+        true
     }
 }
 
@@ -263,9 +264,10 @@ impl<C: Copy + Ord> Node<C> {
             if before.remote_peers != self.cells.plan.remote_peers {
                 self.out.push_back(Output::RecordPeers);
             }
-            self.cells.merge_summaries(wall);
             self.has_changed = true;
         }
+        // Also with the same plan: a summary is too old by a clock that is ahead, and young again once that is corrected.
+        self.has_changed |= self.cells.merge_summaries(wall);
         self.write_summary(now, wall, host);
     }
 

@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use rand::Rng;
 use wattle_contracts::control::ElementId;
 use wattle_contracts::record::{Record, RecordError, RecordKey, Version};
 use wattle_contracts::trust::UnixMillis;
 
 use super::rights::AffectsRights;
 use super::set::{self, Report};
-use super::{MAX_HELD_BACK, Moment, Output, Records, Refusal, Write};
-use crate::clock;
+use super::{Moment, Output, Records, Refusal, Write};
 use crate::rights::Rights;
 
 /// One part in so many of the limits is kept for what says members and operators; and one in so
@@ -89,7 +87,7 @@ impl Records {
         self.check_node_is_known(&record)?;
         record.verify()?;
         self.check_proof(&record)?;
-        if let Err(why) = clock::check(wall, record.version.at) {
+        if let Err(why) = self.check_date(wall, &record) {
             let key = record.key.clone();
             self.hold_back(record);
             return Err(Refusal::TooFarAhead { key, why });
@@ -122,11 +120,8 @@ impl Records {
         }
         let previous = self.set.insert_as(id, size, record.clone()).map_err(RecordError::from)?;
         let governs = self.learn(&record);
-        // It was checked just now to be near enough.
-        let _ = self.clock.observe(wall, record.version.at);
-        if record.version.writer != self.me {
-            self.clock.hear(record.version.at);
-        }
+        self.clock.observe(wall, record.version.at);
+        self.corrections.learn(self.me, &record);
         self.wanted.remove(&id);
         out.push(Output::Persist(Write::Current(record)));
         out.push(Output::Changed { key, previous });
@@ -152,7 +147,7 @@ impl Records {
         self.check_right(&record)?;
         record.verify()?;
         self.check_proof(&record)?;
-        if let Err(why) = clock::check(wall, record.version.at) {
+        if let Err(why) = self.check_date(wall, &record) {
             return Err(Refusal::TooFarAhead { key: record.key.clone(), why });
         }
         self.keep_lost(record, out)
@@ -224,42 +219,5 @@ impl Records {
             }
             Some((_, key)) => Ok(Some(key.clone())),
         }
-    }
-
-    pub(super) fn is_held_back(&self, key: &RecordKey, version: Version) -> bool {
-        self.held_back.get(key).is_some_and(|held| held.version == version)
-    }
-
-    /// Of several from the future about one key, the one that is due first is kept.
-    fn hold_back(&mut self, record: Record) {
-        let is_full = self.held_back.len() >= MAX_HELD_BACK;
-        match self.held_back.get_mut(&record.key) {
-            Some(held) if held.version <= record.version => {}
-            Some(held) => *held = record,
-            None if is_full => {}
-            None => {
-                self.held_back.insert(record.key.clone(), record);
-            }
-        }
-    }
-
-    /// Takes the records that were held back and are due.
-    pub(super) fn release(
-        &mut self,
-        (now, wall): Moment,
-        rng: &mut impl Rng,
-        out: &mut Vec<Output>,
-    ) {
-        let is_due = |_: &RecordKey, held: &mut Record| clock::check(wall, held.version.at).is_ok();
-        let due: Vec<Record> =
-            self.held_back.extract_if(.., is_due).map(|(_, record)| record).collect();
-        let mut news = Vec::new();
-        for record in due {
-            match self.take((now, wall), record, &mut Vec::new(), out) {
-                Ok(taken) => news.extend(taken),
-                Err(reason) => out.push(Output::Refused { from: None, reason }),
-            }
-        }
-        self.spread(now, &news, None, rng, out);
     }
 }

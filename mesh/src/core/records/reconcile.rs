@@ -22,7 +22,6 @@ use super::{
     FAST_ROUND_DELAY, FRESH_BYTES, MAX_UNPRODUCTIVE_ROUNDS, MAX_WANTED, Output,
     RECORD_REQUEST_TIMEOUT, Records, Refusal, SYNC_RESTART_DELAY,
 };
-use crate::clock;
 use crate::time::Time;
 
 /// A range with so many elements or fewer is compared element by element.
@@ -325,7 +324,8 @@ impl Records {
             let asked = asked.is_some_and(|(asked, when)| {
                 asked >= at && now.since(*when) < RECORD_REQUEST_TIMEOUT
             });
-            let is_near = clock::check(wall, *at).is_ok();
+            let current = self.set.ranges.get(id).map(|ours| ours.record.version.at);
+            let is_near = self.check_reading(wall, *at, current).is_ok();
             !asked && (is_near || (room_ahead && !held_back.contains(at)))
         });
         want.truncate(MAX_WANTED.saturating_sub(self.wanted.len()));

@@ -52,9 +52,10 @@ fn a_renewer_acts_within_its_own_time_and_not_on_what_ran_out_long_ago() {
     by.expires = at(650);
     assert_eq!(renewals.due(at(610), &by, &alone, [member(2, 0, 900)]), [node(2)]);
     assert!(renewals.due(at(700), &by, &alone, [member(2, 0, 900)]).is_empty());
-    by.expires = at(10_000);
-    assert_eq!(renewals.due(at(1700), &by, &alone, [member(3, 0, 900)]), [node(3)]);
-    assert!(renewals.due(at(1900), &by, &alone, [member(4, 0, 900)]).is_empty());
+    let end = at(900).plus(GRACE_PERIOD);
+    by.expires = end.plus(1000 * SECOND);
+    assert_eq!(renewals.due(end, &by, &alone, [member(3, 0, 900)]), [node(3)]);
+    assert!(renewals.due(end.plus(SECOND), &by, &alone, [member(4, 0, 900)]).is_empty());
 }
 
 #[test]

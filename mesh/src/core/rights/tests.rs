@@ -1,4 +1,5 @@
 mod authority;
+mod grace;
 mod invitations;
 mod node_key_rotation;
 

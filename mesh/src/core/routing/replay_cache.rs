@@ -21,10 +21,16 @@ pub const MAX: usize = 1 << 18;
 /// How many of one operator.
 pub const MAX_OF_ONE: usize = 1 << 16;
 
+/// One in this many places keeps a call that has expired. Forgetting a call refuses all that are signed earlier, so the
+/// calls of a clock that was ahead are kept for as long as possible.
+const EXPIRED_FRACTION: usize = 64;
+
 /// The calls that were taken.
 #[derive(Debug)]
 pub struct ReplayCache {
-    /// What was signed before is refused.
+    /// The node's start. Calls that were signed earlier are refused.
+    started: UnixMillis,
+    /// Calls that were signed earlier may have been forgotten, and are refused.
     since: UnixMillis,
     taken: BTreeSet<(UnixMillis, OperatorKey, [u8; 16])>,
     of: BTreeMap<OperatorKey, usize>,
@@ -38,8 +44,14 @@ impl ReplayCache {
         Self::bounded(since, MAX, MAX_OF_ONE)
     }
 
-    fn bounded(since: UnixMillis, max: usize, max_of_one: usize) -> Self {
-        Self { since, taken: BTreeSet::new(), of: BTreeMap::new(), max, max_of_one }
+    fn bounded(started: UnixMillis, max: usize, max_of_one: usize) -> Self {
+        let since = UnixMillis(0);
+        Self { started, since, taken: BTreeSet::new(), of: BTreeMap::new(), max, max_of_one }
+    }
+
+    /// Sets the time of the node's start, by the clock as it is now: it may have been wrong then.
+    pub fn set_start(&mut self, started: UnixMillis) {
+        self.started = started;
     }
 
     /// Takes the call of the holder of `key` with this nonce, signed at `at`; at `now`.
@@ -51,7 +63,7 @@ impl ReplayCache {
         nonce: [u8; 16],
     ) -> Result<(), Refusal> {
         Refusal::check_age(now, at)?;
-        if at < self.since {
+        if at < self.since.max(self.started) {
             return Err(Refusal::BeforeStart);
         }
         self.forget(now);
@@ -73,6 +85,7 @@ impl ReplayCache {
     fn forget(&mut self, now: UnixMillis) {
         while let Some((at, key, _)) = self.taken.first().copied()
             && at.plus(MAX_AGE) < now
+            && self.taken.len() > self.max / EXPIRED_FRACTION
         {
             self.taken.pop_first();
             self.since = self.since.max(UnixMillis(at.0.saturating_add(1)));
@@ -131,6 +144,18 @@ mod tests {
         assert_eq!(once.take(NOW, person(1), NOW, [0; 16]), Err(Refusal::Repeated));
         once.take(minutes(16), person(4), minutes(16), [0; 16]).unwrap();
         assert_eq!((once.taken.len(), once.of.len()), (1, 1));
+    }
+
+    #[test]
+    fn calls_are_taken_again_once_a_clock_that_was_ahead_is_corrected() {
+        let mut once = ReplayCache::new(minutes(120));
+        for at in [minutes(120), minutes(140)] {
+            once.take(at, person(1), at, [1; 16]).unwrap();
+        }
+        once.set_start(NOW);
+        once.take(minutes(21), person(1), minutes(21), [2; 16]).unwrap();
+        let again = once.take(minutes(120), person(1), minutes(120), [1; 16]);
+        assert_eq!(again, Err(Refusal::Repeated));
     }
 
     proptest! {

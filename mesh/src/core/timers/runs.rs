@@ -7,7 +7,7 @@ use wattle_contracts::record::{TimerRun, TimerRuns};
 use wattle_contracts::trust::UnixMillis;
 
 use super::timer::Phase;
-use super::{Output, TimerId, Timers, firing};
+use super::{Output, TimerId, Timers, firing, is_from_wrong_clock};
 use crate::time::Time;
 
 impl Timers {
@@ -59,6 +59,9 @@ impl Timers {
         if let Some(here) = runs.get(&self.me)
             && here.first <= run.planned
             && run.first <= here.planned
+            && self
+                .wall
+                .is_none_or(|wall| !is_from_wrong_clock(here.planned.max(run.planned), wall))
         {
             let until = here.planned.min(run.planned);
             let told = timer.told.entry(node).or_insert(UnixMillis(0));
@@ -82,8 +85,11 @@ pub(super) fn begin(
     wall: UnixMillis,
     runs: &BTreeMap<NodeId, TimerRun>,
 ) -> TimerRun {
-    let goes_on =
-        |own: &&TimerRun| runs.iter().all(|(node, run)| *node == me || run.planned < own.first);
+    let counts = |run: &TimerRun| !is_from_wrong_clock(run.planned, wall);
+    let goes_on = |own: &&TimerRun| {
+        let mut others = runs.iter().filter(|(node, run)| **node != me && counts(run));
+        counts(own) && others.all(|(_, run)| run.planned < own.first)
+    };
     let (first, count) = match runs.get(&me).filter(goes_on) {
         Some(own) if own.planned < planned => (own.first, own.count.saturating_add(1)),
         Some(own) => (own.first, own.count),

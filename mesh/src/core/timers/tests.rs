@@ -54,6 +54,8 @@ struct World {
     /// On which side of a network partition each node is.
     sides: Vec<bool>,
     fails: bool,
+    /// The error of all wall clocks, in milliseconds.
+    offset: i64,
     ran: Vec<(usize, Firing)>,
     reported: Vec<Output>,
 }
@@ -74,6 +76,7 @@ impl World {
             machines: (0..count).map(machine).collect(),
             sides: vec![false; count],
             fails: false,
+            offset: 0,
             ran: Vec::new(),
             reported: Vec::new(),
         };
@@ -82,7 +85,7 @@ impl World {
     }
 
     fn wall(&self) -> UnixMillis {
-        UnixMillis(BEGINNING + self.now)
+        UnixMillis((BEGINNING + self.now).saturating_add_signed(self.offset))
     }
 
     fn start(&mut self, number: usize) {
@@ -332,4 +335,49 @@ fn a_run_that_was_interrupted_holds_up_nobody() {
     timers.handle_timeout(Time::ZERO, at, |node, _| node == id(2), &mut out);
     let [Output::Write(written)] = out.as_slice() else { panic!("{out:?}") };
     assert!(written.timers[&name].interrupted);
+}
+
+#[test]
+fn timers_go_on_as_soon_as_wrong_clocks_are_right_again() {
+    for (count, offset) in [(1, 7_200_000), (3, 7_200_000), (1, -7_200_000), (3, -7_200_000)] {
+        let mut world = World::new(count, 1);
+        world.run(100_000);
+        world.offset = offset;
+        world.run(100_000);
+        world.offset = 0;
+        world.run(150_000);
+        for timer in ["each-side", "majority"] {
+            assert_eq!(world.counts(timer, 60_000, 100_000), [1; 2], "{count} {offset}");
+            assert_eq!(world.counts(timer, 240_000, 350_000), [1; 4], "{count} {offset}");
+        }
+        assert_eq!(world.reported, []);
+    }
+}
+
+#[test]
+fn a_clock_that_is_set_back_makes_up_for_no_time_that_has_run() {
+    const DAY: u64 = 86_400_000;
+    let mut app = app();
+    app.timers = vec![TimerSpec { every_millis: Some(DAY), ..spec("each-side") }];
+    let (mut timers, mut out) = (Timers::new(id(0)), Vec::new());
+    timers.handle_apps([(&app, UnixMillis(DAY / 2))], &mut out);
+    timers.handle_members(Time::ZERO, &[id(0)].into(), [id(0)].into());
+    let runs_at = |wall: u64| {
+        let (wall, mut out, mut ran) = (UnixMillis(wall), Vec::new(), None);
+        timers.handle_timeout(Time::ZERO, wall, |_, _| true, &mut out);
+        while let Some(output) = out.pop() {
+            match output {
+                Output::Write(report) => timers.handle_runs(id(0), &report, &mut out),
+                Output::Fire(firing) => {
+                    ran = Some(firing.planned.0 / DAY);
+                    timers.handle_ended(Time::ZERO, wall, &firing, Ok(()), &mut out);
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        ran
+    };
+    let noon = |day: u64| day * DAY + DAY / 2;
+    let walls = [DAY, noon(100), noon(1), 2 * DAY, noon(3)];
+    assert_eq!(walls.map(runs_at), [Some(1), Some(100), None, Some(2), Some(3)]);
 }

@@ -9,7 +9,9 @@ use wattle_contracts::schedule::Schedule;
 use wattle_contracts::trust::UnixMillis;
 
 use super::members::Members;
-use super::{COMPLETE_TIME, HANDOVER_TIME, MAX_RUN_TIME, MISSED_AFTER, SETTLE_TIME};
+use super::{
+    COMPLETE_TIME, HANDOVER_TIME, MAX_RUN_TIME, MISSED_AFTER, SETTLE_TIME, is_from_wrong_clock,
+};
 use crate::time::Time;
 
 #[derive(Debug)]
@@ -102,7 +104,7 @@ impl Timer {
         members: &Members,
     ) -> bool {
         let late = Duration::from_millis(wall.0.saturating_sub(planned.0));
-        let is_missed = late > MISSED_AFTER && self.spec.catch_up == CatchUp::None;
+        let is_missed = late > MISSED_AFTER && !self.catches_up(wall, runs);
         let is_taken = |(by, run): (&NodeId, &TimerRun)| {
             // A node that is lost ends nothing.
             let is_under_way = run.ended.is_none()
@@ -110,9 +112,25 @@ impl Timer {
                 && members.is_alive(*by)
                 && wall < run.began.plus(MAX_RUN_TIME);
             let is_same = run.planned == planned && (run.ended.is_some() || self.needs_majority());
-            run.planned > planned || is_same || is_under_way
+            let is_later = run.planned > planned && !is_from_wrong_clock(run.planned, wall);
+            is_later || is_same || is_under_way
         };
-        planned > self.since && !is_missed && !runs.iter().any(is_taken)
+        // A timer that runs already does not pause when real time approaches a wrong date.
+        let goes_on = self.since > wall && late <= MISSED_AFTER && !runs.is_empty();
+        let is_declared = planned > self.since || goes_on || is_from_wrong_clock(self.since, wall);
+        is_declared && !is_missed && !runs.iter().any(is_taken)
+    }
+
+    /// Whether a missed time is made up for. After a clock was set back, dates in the future hide which times were run
+    /// and since when the app exists: nothing is made up for until the timer has run again.
+    fn catches_up(&self, wall: UnixMillis, runs: &BTreeMap<NodeId, TimerRun>) -> bool {
+        let is_wrong = |time: UnixMillis| is_from_wrong_clock(time, wall);
+        let last = runs.values().map(|run| run.planned).filter(|at| !is_wrong(*at)).max();
+        let has_run_since =
+            |start: UnixMillis| last.is_some_and(|at| at > start || is_wrong(start));
+        let hidden = runs.values().filter(|run| is_wrong(run.planned)).map(|run| run.first);
+        self.spec.catch_up != CatchUp::None
+            && hidden.chain(is_wrong(self.since).then_some(self.since)).all(has_run_since)
     }
 
     /// Whether this node may run it for the time `planned`, which is open.

@@ -1,4 +1,4 @@
-//! The wall clocks of the other nodes, and what the operator is told where this machine's differs.
+//! The wall clocks of the other nodes, and the report to the operator if this machine's is wrong.
 
 use std::time::Duration;
 
@@ -7,69 +7,88 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 
 use super::Driver;
-use crate::core::clock::OtherClocks;
+use crate::core::clock::{OtherClocks, WrongClock};
 use crate::core::time::Time;
 
-/// Between two times that peers are told this node's clock.
+/// Interval at which peers are sent this node's time.
 const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(300);
 
-/// A difference is told when it has lasted for so many pings. A machine that was asleep takes some of them to notice whom it
-/// has lost, and its clock seems to have jumped until then.
-const PINGS_UNTIL_REPORTED: u32 = 10;
+/// A step of the wall clock by more than this is sent to the peers at once.
+const MAX_UNREPORTED_STEP: Duration = Duration::from_secs(5);
 
-/// What others' clocks say.
+/// Number of pings for which a wrong clock must last before it is logged. A machine that was asleep takes some of them to
+/// notice which peers it has lost, and its clock seems to have jumped until then.
+const PINGS_UNTIL_LOGGED: u32 = 10;
+
+/// The state of the comparison of clocks.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
     others: OtherClocks,
-    told: Time,
-    /// Since when they say something else than was told last.
-    differs: Option<Time>,
+    /// The time that all peers were last sent, by the monotonic clock and by the wall clock.
+    sent: Option<(Time, UnixMillis)>,
+    wrong_since: Option<Time>,
+    is_logged: bool,
 }
 
 impl Driver {
-    /// Tells a peer that has just connected what time it is here.
+    /// Sends this node's time to a peer.
     pub(super) fn tell_time(&self, peer: NodeId) {
         self.peers.tell(peer, Control::Clock(self.config.clock.now()));
     }
 
     pub(super) fn on_time(&mut self, now: Time, from: NodeId, theirs: UnixMillis) {
-        self.clocks.others.heard(now, from, theirs);
+        let certificate = self.registry.certificate(from);
+        // A clock that is known to be wrong says nothing about this one.
+        if certificate.is_some_and(|one| WrongClock::before(&one, theirs).is_some()) {
+            self.clocks.others.retain(|node| node != from);
+        } else {
+            self.clocks.others.heard(now, from, theirs);
+        }
     }
 
     pub(super) fn update_clocks(&mut self, now: Time) {
-        if now.since(self.clocks.told) >= CLOCK_EXCHANGE_INTERVAL {
-            self.clocks.told = now;
-            for peer in self.peers.near() {
+        let wall = self.config.clock.now();
+        let (sent_at, sent) = *self.clocks.sent.get_or_insert((now, wall));
+        let step = Duration::from_millis(sent.plus(now.since(sent_at)).0.abs_diff(wall.0));
+        if now.since(sent_at) >= CLOCK_EXCHANGE_INTERVAL || step > MAX_UNREPORTED_STEP {
+            self.clocks.sent = Some((now, wall));
+            for peer in self.machine.linked_peers() {
                 self.tell_time(peer);
             }
         }
         let machine = &self.machine;
         self.clocks.others.retain(|node| !machine.connections_to(node).is_empty());
-        self.check_clock(now);
+        self.check_clock(now, wall);
     }
 
-    fn check_clock(&mut self, now: Time) {
-        let off = self.clocks.others.off(now, self.config.clock.now());
-        let before = *self.clock_off.borrow();
-        if off == before {
-            self.clocks.differs = None;
+    pub(super) fn check_clock(&mut self, now: Time, wall: UnixMillis) {
+        let before = WrongClock::before(&self.registry.watch_own().borrow(), wall);
+        let others = &self.clocks.others;
+        self.registry.set_peer_time(before.and_then(|_| others.median(now)));
+        // If the peers agree with this clock, the certificate was dated by a wrong one.
+        let before = before.filter(|_| others.is_empty());
+        let wrong = others.off(now, wall).map(WrongClock::Off).or(before);
+        self.wrong_clock.send_replace(wrong);
+        let Some(wrong) = wrong else {
+            self.clocks.wrong_since = None;
+            if std::mem::take(&mut self.clocks.is_logged) {
+                tracing::info!("the clock of this machine is right again");
+            }
             return;
+        };
+        let lasted = now.since(*self.clocks.wrong_since.get_or_insert(now));
+        let is_certain = before.is_some() || lasted >= self.config.timing.ping * PINGS_UNTIL_LOGGED;
+        if is_certain && !std::mem::replace(&mut self.clocks.is_logged, true) {
+            tracing::warn!(
+                "{wrong}: set it right (timedatectl). Until then, this node and the others may hold back each \
+                 other's changes, and timers run at the wrong times"
+            );
         }
-        if now.since(*self.clocks.differs.get_or_insert(now))
-            < self.config.timing.ping * PINGS_UNTIL_REPORTED
-        {
-            return;
-        }
-        match off {
-            Some(off) if before.is_none() => tracing::warn!(
-                "{off}: set it right (timedatectl). Until then, what is declared through this node may count too long or \
-                 not at all, and certificates may be refused"
-            ),
-            None => tracing::info!(
-                "the clock of this machine agrees with those of the other nodes again"
-            ),
-            Some(_) => {}
-        }
-        self.clock_off.send_replace(off);
+    }
+
+    /// Whether this clock is ahead of those of most peers, and of more than one.
+    pub(super) fn is_clock_ahead(&self) -> bool {
+        let off = self.clocks.others.off(self.now(), self.config.clock.now());
+        off.is_some_and(|off| off.is_ahead && off.from > 1)
     }
 }

@@ -48,9 +48,9 @@ impl Driver {
                     self.peers.set_dialling(peer, false);
                 }
                 self.peers.set(peer, used);
+                self.tell_time(peer);
             }
             Output::Greet(peer) => {
-                self.tell_time(peer);
                 let _ = self.says.try_send(GossipCommand::Greet(peer));
             }
             Output::Publish(report) => match self.publisher.sign(Topic::Reach, &report) {

@@ -48,10 +48,15 @@ impl Driver {
 
     fn renew(&mut self) {
         let (rights, wall) = (self.registry.rights(), self.config.clock.now());
-        let Some(delegation) = rights.renewer(self.node).cloned() else { return };
+        let mut renewers: BTreeSet<NodeId> = rights.renewers(wall).collect();
         let view = self.view.borrow().clone();
-        let alive: BTreeSet<NodeId> = view.alive().map(|node| node.id).chain([self.node]).collect();
-        let renewers = rights.renewers(wall).filter(|node| alive.contains(node)).collect();
+        let alive = || view.alive().map(|node| node.id).chain([self.node]);
+        renewers.retain(|renewer| alive().any(|node| node == *renewer));
+        self.registry.set_reaches_renewer(!renewers.is_empty());
+        // By a clock that is ahead, certificates would be renewed early and for too long.
+        let delegation = rights.renewer(self.node).filter(|_| !self.is_clock_ahead());
+        let Some(delegation) = delegation.cloned() else { return };
+        let alive: BTreeSet<NodeId> = alive().collect();
         let belongs = |node: NodeId| {
             let certificate = self.registry.certificate(node)?;
             let member = Member { node, validity: certificate.validity()? };
@@ -94,8 +99,9 @@ impl Driver {
         if left.is_zero() {
             tracing::error!(
                 renewers,
-                "this node's certificate has expired, by its clock: the others evict it. If the clock is \
-                 right, the holder of the mesh's key issues a new one: wattle mesh renew {node}"
+                "this node's certificate has expired, by its clock. It goes on serving its apps, but other nodes \
+                 may refuse it. If the clock is right and no renewer renews it, the holder of the mesh's key \
+                 issues a new one: wattle mesh renew {node}"
             );
         } else if renewers.is_empty() {
             tracing::warn!(

@@ -66,7 +66,8 @@ pub(in crate::net) async fn start(
     service: Arc<dyn Service>,
 ) -> Result<Inner, MeshError> {
     let (node, mesh) = (config.node(), config.mesh());
-    config.certificate.verify(mesh, node, config.clock.now())?;
+    // Not its dates: with a wrong clock or an expired certificate, the node still serves what it has.
+    config.certificate.prove(mesh, node)?;
     if config.listen.is_empty() {
         return Err(MeshError::NoAddress);
     }
@@ -151,7 +152,7 @@ pub(in crate::net) async fn start(
         renewing: Renewing::new(node),
         clocks: Clocks::default(),
         duplicates: Duplicates::default(),
-        clock_off: watch::channel(None).0,
+        wrong_clock: watch::channel(None).0,
         registry: registry.clone(),
         config,
     };
@@ -193,6 +194,7 @@ pub(in crate::net) async fn start(
         tokio::spawn(discovery::remember(file, driver.remember.subscribe()));
     }
     let timing = config.timing.clone();
+    driver.check_clock(driver.now(), driver.config.clock.now());
     driver.publish_about();
     driver.perform_outputs();
 
@@ -210,7 +212,7 @@ pub(in crate::net) async fn start(
         about,
         listening: driver.listening.subscribe(),
         view: driver.view.subscribe(),
-        clock_off: driver.clock_off.subscribe(),
+        wrong_clock: driver.wrong_clock.subscribe(),
         records,
         leaving: AtomicBool::new(false),
         registry,

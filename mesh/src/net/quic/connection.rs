@@ -13,7 +13,7 @@ use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use quinn::{Connecting, ConnectionError, RecvStream, SendStream, VarInt};
 use rustls::pki_types::CertificateDer;
 
-use super::tls;
+use super::certificate;
 
 /// A connection that is being made, and who is at its other end then.
 pub(super) type Handshake = BoxFuture<'static, io::Result<(PeerId, Connection)>>;
@@ -29,7 +29,7 @@ pub(super) fn handshake(connecting: Connecting, limit: Duration) -> Handshake {
         let shown = connection.peer_identity();
         let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'_>>>().ok());
         let peer = match shown.as_deref().map(Vec::as_slice) {
-            Some([shown]) => tls::owner(shown).map_err(io::Error::other)?,
+            Some([shown]) => certificate::owner(shown).map_err(io::Error::other)?,
             _ => return Err(io::Error::other("the other side has shown no certificate")),
         };
         Ok((peer, Connection::new(connection)))

@@ -1,11 +1,10 @@
 //! TLS as libp2p specifies it: both sides show one certificate, in which their key vouches for that of the handshake.
 //!
-//! libp2p makes and checks the certificates. Whether their owner may stay is for admission to say.
+//! libp2p generates the certificates. Whether their owner may stay is for admission to say.
 
 use std::io;
 use std::sync::Arc;
 
-use libp2p::PeerId;
 use libp2p::identity::Keypair;
 use libp2p::tls::certificate;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -19,6 +18,8 @@ use rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, ServerConfig,
     SignatureScheme,
 };
+
+use super::certificate::{SCHEMES, check_signature, owner};
 
 const ALPN: &[u8] = b"libp2p";
 
@@ -82,11 +83,6 @@ pub(super) fn configs(
     Ok((client, server))
 }
 
-/// Whose key has vouched for this certificate.
-pub(super) fn owner(shown: &CertificateDer<'_>) -> Result<PeerId, Error> {
-    Ok(certificate::parse(shown)?.peer_id())
-}
-
 /// Asks the same of both sides.
 #[derive(Debug)]
 struct Verifier;
@@ -97,23 +93,6 @@ fn check_chain(own: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Resu
         _ => Err(Error::General("a node shows one certificate, and no chain".into())),
     }
 }
-
-/// Whether the other side has the key of the certificate that it shows.
-fn check_signature(
-    message: &[u8],
-    shown: &CertificateDer<'_>,
-    signed: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, Error> {
-    certificate::parse(shown)?.verify_signature(signed.scheme, message, signed.signature())?;
-    Ok(HandshakeSignatureValid::assertion())
-}
-
-/// What libp2p makes certificates with, and what it may.
-const SCHEMES: [SignatureScheme; 3] = [
-    SignatureScheme::ECDSA_NISTP256_SHA256,
-    SignatureScheme::ECDSA_NISTP384_SHA384,
-    SignatureScheme::ED25519,
-];
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(

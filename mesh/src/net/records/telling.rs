@@ -23,7 +23,7 @@ impl Driver {
         self.audit.note(AuditEvent::RecordTaken {
             key: key.to_string(),
             writer: record.version.writer,
-            written: record.version.at.millis,
+            written: record.version.at.written().0,
             deletes: record.is_tombstone(),
         });
     }

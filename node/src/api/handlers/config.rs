@@ -57,7 +57,7 @@ fn all(node: &Node) -> ConfigReply {
             from_node: None,
             origin: Origin::Record.name().into(),
             writer: setting.version.writer,
-            at: setting.version.at.millis,
+            at: setting.version.at.written().0,
             instead_of: setting.instead_of.clone(),
         };
         values.insert((component.clone(), name.to_string()), info);
@@ -83,7 +83,7 @@ fn of_apps(desired: &DesiredState) -> impl Iterator<Item = ConfigInfo> {
                     from_node,
                     origin: Origin::Manifest.name().into(),
                     writer: version.writer,
-                    at: version.at.millis,
+                    at: version.at.written().0,
                     instead_of: None,
                 })
             })

@@ -32,7 +32,7 @@ pub(super) fn nodes(node: &Node) -> Option<NodesReply> {
         nodes: view.nodes.values().map(of).collect(),
         differs: differences(&view, node.id()),
         renewers: mesh.rights().renewers(now).collect(),
-        clock_off: mesh.clock_off().map(|off| off.to_string()),
+        clock_off: mesh.wrong_clock().map(|off| off.to_string()),
         refused_by: mesh.refusals().into_iter().map(describe_refusal).collect(),
     })
 }
@@ -49,6 +49,7 @@ fn describe_certificate(mesh: &Mesh, node: NodeId, now: UnixMillis) -> Option<Ce
         until: validity.until.0,
         renewed_by: certificate.renewal.as_ref().map(|renewal| renewal.renewer()),
         late: validity.is_late(now),
+        expired: validity.left(now).is_zero(),
     })
 }
 
@@ -141,7 +142,8 @@ pub(super) fn apps(node: &Node, caller: &Caller) -> AppsReply {
     let elsewhere = components.flat_map(|component| compiling_elsewhere(component, &view));
     let compiling = here.chain(elsewhere).collect();
     let named = |node: &NodeView| Some((node.id, node.name.clone()?));
-    AppsReply { apps, compiling, names: view.nodes.values().filter_map(named).collect() }
+    let clock_off = node.mesh().and_then(Mesh::wrong_clock).map(|wrong| wrong.to_string());
+    AppsReply { apps, compiling, clock_off, names: view.nodes.values().filter_map(named).collect() }
 }
 
 /// The other nodes that compile a component. They don't say so: it is where a node should run it,

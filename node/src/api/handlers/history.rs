@@ -52,7 +52,7 @@ fn change(record: &Record, by: String) -> Change {
         (None, body) => serde_json::to_value(body).ok(),
     };
     Change {
-        at_millis: record.version.at.millis,
+        at_millis: record.version.at.written().0,
         counter: record.version.at.counter,
         writer: record.version.writer,
         by,
@@ -73,7 +73,7 @@ fn version_info(
         number: version.number,
         is_current,
         health,
-        at_millis: version.declared.at.millis,
+        at_millis: version.declared.at.written().0,
         writer: version.declared.writer,
         by,
         artifacts: components.map(|(name, spec)| (name.clone(), spec.digest)).collect(),

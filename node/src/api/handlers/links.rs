@@ -74,7 +74,7 @@ fn all(node: &Node) -> LinksReply {
         options: target.options.as_ref().clone(),
         origin: target.origin.name().into(),
         writer: target.version.writer,
-        at: target.version.at.millis,
+        at: target.version.at.written().0,
         instead_of: target.instead_of.clone(),
         served_by: running(&view, &desired, &target.to),
     });

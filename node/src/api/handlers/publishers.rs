@@ -18,7 +18,7 @@ pub(super) async fn list(State(shared): State<Shared>) -> Json<PublishersReply> 
         key: *key,
         publisher: publisher.clone(),
         writer: version.writer,
-        at: version.at.millis,
+        at: version.at.written().0,
     });
     let (publishers, own) = (publishers.collect(), shared.node.trusted().to_vec());
     Json(PublishersReply { publishers, own })

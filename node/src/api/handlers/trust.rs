@@ -1,6 +1,7 @@
 //! Members and operators.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, Request, State};
@@ -19,6 +20,7 @@ use wattle_mesh::net::{Mesh, Records, WallClock};
 use super::{Shared, apply_failure, failure};
 use crate::api::caller::Caller;
 use crate::api::trust::*;
+use crate::calls::Node;
 use crate::deploy::{ApplyError, drafting};
 use crate::wired::Wired;
 
@@ -36,7 +38,7 @@ pub(super) fn routes() -> Router<Shared> {
 
 /// A client that signs itself gets drafts of what it asks for, in the place of having it done. Over
 /// the network callers get nothing else: the node signs nothing for them.
-pub(super) async fn draft(request: Request, next: Next) -> Response {
+pub(super) async fn draft(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
     let signs = request.extensions().get().is_some_and(Caller::signs);
     if !signs && !request.headers().contains_key(DRAFT) {
         return next.run(request).await;
@@ -59,11 +61,17 @@ pub(super) async fn draft(request: Request, next: Next) -> Response {
         Ok(reply) => reply,
         Err(error) => return internal(error.to_string()),
     };
+    let records = node.mesh().map(Mesh::records).unwrap_or_default();
+    let now = WallClock::default().now();
+    let replaced = drafts.iter().filter_map(|draft| records.get(&draft.key));
+    let replaced = replaced.filter(|record| record.version.at.millis > now.0);
+    let replaced = replaced.filter_map(|record| Wired::of(record).ok()).collect();
     match drafts.iter().map(Wired::of).collect() {
-        Ok(drafts) => {
-            (StatusCode::ACCEPTED, Json(DraftsReply { drafts, reply, takes_batches: true }))
-                .into_response()
-        }
+        Ok(drafts) => (
+            StatusCode::ACCEPTED,
+            Json(DraftsReply { drafts, reply, takes_batches: true, replaced }),
+        )
+            .into_response(),
         Err(error) => internal(error.to_string()),
     }
 }

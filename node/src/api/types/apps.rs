@@ -20,6 +20,9 @@ pub(crate) struct AppsReply {
     /// What the nodes are called. Nodes of version 0.1 don't tell.
     #[serde(default)]
     pub(crate) names: Names,
+    /// The evidence that the clock of the node that answers is wrong, if it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) clock_off: Option<String>,
 }
 
 /// A component that a node compiles.

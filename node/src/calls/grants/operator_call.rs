@@ -5,6 +5,7 @@ use std::sync::PoisonError;
 
 use wattle_contracts::call::{CallError, CallRoute, OperatorCall, OperatorCallProof};
 use wattle_contracts::record::{Denial, Rule};
+use wattle_contracts::trust::UnixMillis;
 use wattle_mesh::net::WallClock;
 
 use super::End;
@@ -47,7 +48,10 @@ impl Node {
             None => return Err(format!("{key} is no operator of this mesh (any more)")),
         }
         let mut once = self.grants().operator_calls.lock().unwrap_or_else(PoisonError::into_inner);
-        once.take(WallClock::default().now(), key, proof.at, proof.nonce)
+        let now = WallClock::default().now();
+        let uptime = u64::try_from(self.uptime().as_millis()).unwrap_or(u64::MAX);
+        once.set_start(UnixMillis(now.0.saturating_sub(uptime)));
+        once.take(now, key, proof.at, proof.nonce)
             .map_err(|refusal| format!("the call that {key} has signed is not taken: {refusal}"))?;
         Ok(arguments)
     }

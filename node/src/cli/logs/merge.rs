@@ -15,8 +15,25 @@ const MERGE_WINDOW: Duration = Duration::from_millis(300);
 const MAX_WAITING: usize = 10_000;
 
 /// Where a line stands among those of all nodes. Those of one node always stay in their order.
-pub(super) fn position(NodeLine { node, line }: &NodeLine) -> (u64, NodeId) {
+fn position(NodeLine { node, line }: &NodeLine) -> (u64, NodeId) {
     (line.number.max(line.at.saturating_mul(1000)), *node)
+}
+
+/// Sorts the lines of several nodes by time. Numbers stay high after a clock was ahead, so they only order the lines of one
+/// node, and no line counts as later than the next one of its node.
+pub(super) fn in_order(mut lines: Vec<NodeLine>) -> Vec<NodeLine> {
+    lines.sort_by_key(position);
+    let mut next: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let with_time = |line: NodeLine| {
+        let end_of_millisecond = line.line.at.saturating_mul(1000).saturating_add(999);
+        let time = next.entry(line.node).or_insert(u64::MAX);
+        *time = position(&line).0.min(end_of_millisecond).min(*time);
+        (*time, line)
+    };
+    let mut timed: Vec<(u64, NodeLine)> = lines.into_iter().rev().map(with_time).collect();
+    timed.reverse();
+    timed.sort_by_key(|(time, _)| *time);
+    timed.into_iter().map(|(_, line)| line).collect()
 }
 
 /// Lines that wait to be shown.
@@ -79,6 +96,15 @@ mod tests {
             span_id: None,
         };
         NodeLine { node: NodeId::from_bytes([node; 32]), line }
+    }
+
+    #[test]
+    fn the_lines_of_a_node_whose_clock_was_ahead_do_not_hide_those_of_others() {
+        let mut corrected = line(1, 9_000_001);
+        corrected.line.at = 5;
+        let lines = in_order(vec![line(1, 9_000_000), corrected, line(2, 4000), line(2, 7000)]);
+        let numbers: Vec<u64> = lines.iter().map(|line| line.line.number).collect();
+        assert_eq!(numbers, [4000, 9_000_000, 9_000_001, 7000]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::timeout;
 use wattle_contracts::id::NodeId;
 
-use super::merge::position;
+use super::merge::in_order;
 use super::{NodeLine, Wanted};
 use crate::api::{ClientError, NodeInfo, NodesReply, QuestionRequest};
 use crate::cli::questions::{Answer, Answers, Asker};
@@ -81,9 +81,8 @@ impl LogReader {
             let read = read.entry(*node).or_default();
             *read = line.number.max(*read);
         }
-        let mut lines: Vec<_> =
-            lines.into_iter().map(|(node, line)| NodeLine { node, line }).collect();
-        lines.sort_by_key(position);
+        let lines =
+            in_order(lines.into_iter().map(|(node, line)| NodeLine { node, line }).collect());
         Ok(LastLines { lines, read, failed })
     }
 

@@ -84,6 +84,6 @@ impl Mv {
         let body = with_home(&record, &self.store, to);
         let body = body.context("the node has answered with the record of another app")?;
         let asked = Asked::record(RecordKey::App(self.store.app.clone()), body);
-        Ok(Wired::of(&sign_draft(draft, &data_dir::read_key(&key)?, &asked)?)?)
+        Ok(Wired::of(&sign_draft(draft, &data_dir::read_key(&key)?, &asked, &[record])?)?)
     }
 }

@@ -1,0 +1,142 @@
+//! Records that are dated in the future.
+//!
+//! A record from more than [`MAX_AHEAD`](crate::clock::MAX_AHEAD) ahead is held back while the clock that dated it is
+//! wrong. It can't be dated again afterwards, because an operator may have signed it. Instead, a node that finds future
+//! dates among its own records publishes a [`ClockCorrection`], and the other nodes accept those dates. Later changes of
+//! the same keys are ordered directly after them ([`Clock::after_record`](crate::clock::Clock::after_record)), so
+//! nothing changes when real time reaches the date.
+//!
+//! A node whose clock is behind publishes one too. It covers only past dates, and has no effect on the others.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::Rng;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::{ClockCorrection, Hlc, Record, RecordKey, Version};
+use wattle_contracts::trust::UnixMillis;
+
+use super::{MAX_HELD_BACK, Moment, Output, Records};
+use crate::clock::{self, TooFarAhead};
+use crate::time::Time;
+
+/// Delay before a correction is written, and between attempts. A node that has just connected learns the time first.
+const CORRECTION_DELAY: Duration = Duration::from_secs(1);
+
+/// An index of the corrections among the records.
+#[derive(Debug, Default)]
+pub(super) struct Corrections {
+    /// The last one of each writer. It counts while its record is current.
+    by_writer: BTreeMap<NodeId, (RecordKey, Version, ClockCorrection)>,
+    /// An upper bound of the dates that this node's own correction does not cover. It saves scanning the records.
+    latest_uncovered: Hlc,
+    due: Option<Time>,
+}
+
+impl Corrections {
+    /// Indexes a record that has become current on the node `me`.
+    pub(super) fn learn(&mut self, me: NodeId, record: &Record) {
+        let Version { at, writer } = record.version;
+        if let Some(correction) = ClockCorrection::of(record) {
+            self.by_writer.insert(writer, (record.key.clone(), record.version, correction));
+            if writer == me {
+                self.latest_uncovered = Version::GREATEST.at;
+            }
+        } else if !self.is_covered_by(me, at) {
+            self.latest_uncovered = self.latest_uncovered.max(at);
+        }
+    }
+
+    fn is_covered_by(&self, writer: NodeId, at: Hlc) -> bool {
+        self.by_writer.get(&writer).is_some_and(|(_, _, correction)| correction.covers(at))
+    }
+}
+
+impl Records {
+    /// The correction that this node has to write now, if it holds future records that its peers may be holding back.
+    pub fn due_correction(&mut self, now: Time, wall: UnixMillis) -> Option<ClockCorrection> {
+        let is_future = |at: &Hlc| clock::check(wall, *at).is_err();
+        let is_alone = self.peers.is_empty() && self.remote_peers.is_empty();
+        if is_alone || !is_future(&self.corrections.latest_uncovered) {
+            self.corrections.due = None;
+            return None;
+        }
+        if now < *self.corrections.due.get_or_insert(now.plus(CORRECTION_DELAY)) {
+            return None;
+        }
+        self.corrections.due = None;
+        let records = self.set.iter().filter(|record| ClockCorrection::of(record).is_none());
+        let dates = records.map(|record| record.version.at);
+        let dates: Vec<Hlc> = dates.filter(|at| at.millis <= ClockCorrection::LATEST.0).collect();
+        let uncovered = dates.iter().filter(|at| !self.corrections.is_covered_by(self.me, **at));
+        self.corrections.latest_uncovered = uncovered.max().copied().unwrap_or_default();
+        if !is_future(&self.corrections.latest_uncovered) {
+            return None;
+        }
+        let future = dates.into_iter().filter(is_future).map(|at| UnixMillis(at.millis));
+        Some(ClockCorrection { from: future.clone().min()?, until: future.max()? })
+    }
+
+    /// Checks that `record` need not be held back.
+    pub(super) fn check_date(&self, wall: UnixMillis, record: &Record) -> Result<(), TooFarAhead> {
+        let current = self.set.version(&record.key).map(|version| version.at);
+        match self.check_reading(wall, record.version.at, current) {
+            // The clock that dated it may have been set back twice.
+            Err(_) if ClockCorrection::of(record).is_some() => Ok(()),
+            checked => checked,
+        }
+    }
+
+    /// Checks that a record dated `at` need not be held back, where the current one of its key is dated `current`.
+    pub(super) fn check_reading(
+        &self,
+        wall: UnixMillis,
+        at: Hlc,
+        current: Option<Hlc>,
+    ) -> Result<(), TooFarAhead> {
+        let Err(why) = clock::check(wall, at) else { return Ok(()) };
+        let covers = |(key, version, correction): &(RecordKey, Version, ClockCorrection)| {
+            correction.covers(at) && self.set.version(key) == Some(*version)
+        };
+        let follows = current.is_some_and(|current| clock::is_within_a_step(current, at));
+        if follows || self.corrections.by_writer.values().any(covers) { Ok(()) } else { Err(why) }
+    }
+
+    pub(super) fn is_held_back(&self, key: &RecordKey, version: Version) -> bool {
+        self.held_back.get(key).is_some_and(|held| held.version == version)
+    }
+
+    /// Of several from the future about one key, the one that is due first is kept.
+    pub(super) fn hold_back(&mut self, record: Record) {
+        let is_full = self.held_back.len() >= MAX_HELD_BACK;
+        match self.held_back.get_mut(&record.key) {
+            Some(held) if held.version <= record.version => {}
+            Some(held) => *held = record,
+            None if is_full => {}
+            None => {
+                self.held_back.insert(record.key.clone(), record);
+            }
+        }
+    }
+
+    /// Takes the records that were held back and are due.
+    pub(super) fn release(
+        &mut self,
+        (now, wall): Moment,
+        rng: &mut impl Rng,
+        out: &mut Vec<Output>,
+    ) {
+        let mut held_back = std::mem::take(&mut self.held_back);
+        let is_due = |_: &RecordKey, held: &mut Record| self.check_date(wall, held).is_ok();
+        let due: Vec<Record> = held_back.extract_if(.., is_due).map(|(_, record)| record).collect();
+        self.held_back = held_back;
+        let mut news = Vec::new();
+        for record in due {
+            match self.take((now, wall), record, &mut Vec::new(), out) {
+                Ok(taken) => news.extend(taken),
+                Err(reason) => out.push(Output::Refused { from: None, reason }),
+            }
+        }
+        self.spread(now, &news, None, rng, out);
+    }
+}
