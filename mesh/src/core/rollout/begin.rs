@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{ComponentId, Digest, LocalName, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeId};
 use wattle_contracts::record::{
     App, ComponentSpec, ProviderSpec, Record, RecordBody, Update, UpdatePolicy,
 };
@@ -51,11 +51,30 @@ impl Rollouts {
             _ => (declared.alone(), record.version.at),
         };
         let is_strict = is_paused || *policy != UpdatePolicy::default();
-        let affected = affected(&previous, app, policy, is_strict);
+        let mut affected = affected(&previous, app, policy, is_strict);
+        // A return to the previous version needs no trial, unless a node would then start what has failed there.
+        if policy.probe.is_some() {
+            affected.extend(
+                app.components
+                    .keys()
+                    .filter(|name| {
+                        let version = app.component_version(name);
+                        version == previous.component_version(name)
+                            && self.is_rejected(&app.name, version)
+                    })
+                    .cloned(),
+            );
+        }
         let text = wire::encode(&(RecordBody::of_app(app.clone()), now)).unwrap_or_default();
         let id = Digest::of(&text).hex().chars().take(ID_LENGTH).collect();
         let update = Update::new(id, previous, since, policy.clone(), deadline);
         Some(Update { is_paused, affected, ..update }).filter(|update| needs_trial(app, update))
+    }
+
+    /// Whether this version of a component has failed to start on any node.
+    fn is_rejected(&self, app: &AppName, version: Option<String>) -> bool {
+        let mut verdicts = self.verdicts.values().filter_map(|report| report.apps.get(app));
+        version.is_some_and(|version| verdicts.any(|verdict| verdict.rejected.contains(&version)))
     }
 
     /// The nodes to which a pause confines `update`: those that have proven a component, or else its first wave. They are

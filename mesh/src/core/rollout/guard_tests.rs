@@ -262,6 +262,10 @@ fn a_node_that_missed_an_update_never_takes_a_version_that_fails_there() {
         late.restart();
     }
 
+    assert_eq!(early.update(third.clone(), shop(2, "b")).update, None, "no failure is known");
+    let reverted = late.update(third, shop(2, "b"));
+    assert_eq!(late.step(&reverted, 1).checks[&name("web")].update, None);
+
     let mut fresh = Node::new(1);
     fresh.hear(&early);
     let second = early.update(shop(1, "a"), shop(2, "b"));
