@@ -21,7 +21,7 @@ use zeroize::Zeroizing;
 use crate::input;
 
 pub(crate) use lines::{pairs, read_lines, write_pairs};
-pub(crate) use lock::{DataDirLock, Release};
+pub(crate) use lock::{DataDirLock, Release, release};
 
 /// This version, as far as what is on disk depends on it.
 pub(crate) const RELEASE: Release = (0, 3);
@@ -219,7 +219,7 @@ impl DataDir {
 
 /// The file in a data folder with the node's key, the one that it is to have, and the folder with
 /// what it had before.
-const NODE_KEY: &str = "node.key";
+pub(crate) const NODE_KEY: &str = "node.key";
 const NEXT_NODE_KEY: &str = "node.key.next";
 const FORMER: &str = "former";
 
@@ -410,6 +410,6 @@ mod tests {
 
     #[test]
     fn the_release_is_that_of_the_package() {
-        assert_eq!(lock::release(env!("CARGO_PKG_VERSION")), Some(RELEASE));
+        assert_eq!(release(env!("CARGO_PKG_VERSION")), Some(RELEASE));
     }
 }

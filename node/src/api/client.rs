@@ -1,5 +1,6 @@
 //! The API's client, for the command line.
 
+mod too_old;
 mod transport;
 
 use std::path::{Path, PathBuf};
@@ -62,6 +63,12 @@ pub(crate) enum ClientError {
     /// The node refused.
     #[error("{}", .0.error)]
     Refused(ApiError),
+    /// The node runs an earlier release, which does not know the request.
+    #[error(
+        "the node runs Wattle {version}, which is too old for this command: upgrade it to {} (install the newer \
+         package on its machine, or replace the binary and restart the node)", env!("CARGO_PKG_VERSION")
+    )]
+    TooOld { version: String },
     /// What was asked for can't be signed.
     #[error("this was not signed, so nothing was changed: {0}")]
     Unsigned(String),
@@ -275,6 +282,30 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<Response<Incoming>, ClientError> {
+        let response = self.send(method, path, body).await?;
+        let status = response.status();
+        if matches!(status, StatusCode::OK | StatusCode::ACCEPTED) {
+            return Ok(response);
+        }
+        let bytes = response.into_body().collect().await.map_err(ClientError::broken)?.to_bytes();
+        let text = String::from_utf8_lossy(&bytes);
+        if too_old::is_unknown_request(status, &text)
+            && let Some(version) = self.older_version().await
+        {
+            return Err(ClientError::TooOld { version });
+        }
+        Err(match serde_json::from_slice(&bytes) {
+            Ok(error) => ClientError::Refused(error),
+            Err(_) => ClientError::Broken(text.into_owned()),
+        })
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Response<Incoming>, ClientError> {
         let mut sender = self.transport.open().await?;
         let mut request = Request::builder()
             .method(method)
@@ -293,14 +324,7 @@ impl Client {
         if let Some(notice) = response.headers().get(NOTICE).and_then(|text| text.to_str().ok()) {
             eprintln!("wattle: note: {notice}");
         }
-        if matches!(response.status(), StatusCode::OK | StatusCode::ACCEPTED) {
-            return Ok(response);
-        }
-        let bytes = response.into_body().collect().await.map_err(ClientError::broken)?.to_bytes();
-        Err(match serde_json::from_slice(&bytes) {
-            Ok(error) => ClientError::Refused(error),
-            Err(_) => ClientError::Broken(String::from_utf8_lossy(&bytes).into_owned()),
-        })
+        Ok(response)
     }
 }
 

@@ -19,14 +19,11 @@ use wattle_mesh::net::WallClock;
 use super::NodeArgs;
 use super::output::shown;
 use crate::api::{
-    AnswerLine, ApiError, Client, ClientError, MAX_QUESTIONS, Names, NodesReply, QuestionRequest,
+    AnswerLine, Client, ClientError, MAX_QUESTIONS, Names, NodesReply, QuestionRequest,
 };
 use crate::calls::QUESTIONS;
 use crate::data_dir;
 use crate::wired::Wired;
-
-/// What a node answers that has no questions in its API.
-const NO_SUCH_PATH: &str = "the API has no such path";
 
 /// Asks nodes of one mesh. Where there is an operator's key, it signs each question for the node that is to answer.
 pub(super) struct Asker {
@@ -97,7 +94,7 @@ impl Asker {
         arguments: &A,
     ) -> Result<impl Stream<Item = Result<T, ClientError>> + use<T, A>, ClientError> {
         let request = self.question(node, target, question, arguments)?;
-        self.client.post_lines("/v1/questions", &request).await.map_err(name_old_node)
+        self.client.post_lines("/v1/questions", &request).await
     }
 
     /// The answers to all of these questions, over one connection.
@@ -106,7 +103,7 @@ impl Asker {
         questions: Vec<QuestionRequest>,
     ) -> Result<Answers<T>, ClientError> {
         let lines = self.client.post_lines::<AnswerLine<T>, _>("/v1/questions/all", &questions);
-        let lines = lines.await.map_err(name_old_node)?;
+        let lines = lines.await?;
         let answer = |AnswerLine { node, line, failed }| match (line, failed) {
             (Some(line), _) => (node, Answer::Line(line)),
             (None, Some(why)) => (node, Answer::Failed(why)),
@@ -150,21 +147,6 @@ impl Asker {
             failed.entry(node).or_insert_with(|| why.clone());
         }
         (lines, failed)
-    }
-}
-
-/// Says of a node at hand that is too old for a request why it refuses that.
-pub(super) fn name_old_node(error: ClientError) -> ClientError {
-    name_older_node(error, "the node at hand runs Wattle 0.1, which asks no others")
-}
-
-/// The same for another request that not all nodes know, with `why` it is refused.
-pub(super) fn name_older_node(error: ClientError, why: &str) -> ClientError {
-    match error {
-        ClientError::Refused(ApiError { error, kind: None }) if error == NO_SUCH_PATH => {
-            ClientError::Refused(ApiError { error: why.into(), kind: None })
-        }
-        error => error,
     }
 }
 

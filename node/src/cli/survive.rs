@@ -6,7 +6,6 @@ use wattle_contracts::id::AppName;
 
 use super::NodeArgs;
 use super::output::{print, print_json, table};
-use super::questions::name_older_node;
 use crate::api::{FailureInfo, SurviveReply};
 
 #[derive(Args)]
@@ -20,10 +19,7 @@ pub(super) struct Survive {
 impl Survive {
     pub(super) async fn run(self) -> Result<()> {
         let only = self.app.as_ref().map(|app| format!("?app={app}")).unwrap_or_default();
-        let reply = self.node.client()?.get(&format!("/v1/survive{only}")).await;
-        let too_old =
-            "the node at hand is too old to say that; ask one that is updated (wattle nodes)";
-        let reply: SurviveReply = reply.map_err(|error| name_older_node(error, too_old))?;
+        let reply: SurviveReply = self.node.client()?.get(&format!("/v1/survive{only}")).await?;
         if self.node.json {
             return print_json(&reply);
         }

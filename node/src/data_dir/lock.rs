@@ -127,7 +127,7 @@ fn check_release(root: &Path, lock: &Path, own: Release) -> Result<()> {
 }
 
 /// The first two numbers of a version.
-pub(super) fn release(version: &str) -> Option<Release> {
+pub(crate) fn release(version: &str) -> Option<Release> {
     let mut numbers = version.split('.');
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }

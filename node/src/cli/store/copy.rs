@@ -13,7 +13,7 @@ use super::bytes;
 use super::progress::Progress;
 use crate::api::{ApiError, Client, ClientError, LinkInfo, LinksReply, Names, NodesReply};
 use crate::cli::output::{notes, print, print_json};
-use crate::cli::questions::{Asker, name_old_node};
+use crate::cli::questions::Asker;
 use crate::cli::{NodeArgs, links};
 use crate::deploy::LinkRequest;
 use crate::stores::{CopyPlan, CopyStatus, CopyStore, OpenStatus, OpenStore, PlanCopy};
@@ -53,7 +53,7 @@ impl Copy {
         let (asker, names) = (Asker::new(&self.node, &nodes)?, nodes.names());
         let path = format!("/v1/stores/{}/{}/copy", self.from.app, self.from.name);
         let plan = PlanCopy { to: self.to.clone(), switch: self.switch };
-        let plan: CopyPlan = client.post(&path, &plan).await.map_err(name_old_node)?;
+        let plan: CopyPlan = client.post(&path, &plan).await?;
         let done = self.copy(&asker, &plan, &names).await?;
         let CopyStatus::Copied { switched, .. } = &done else { bail!("nothing was copied") };
         let moved = if *switched { self.change_links(&client).await? } else { Vec::new() };
