@@ -25,6 +25,10 @@ pub enum Control {
     Peers(Vec<PeerHint>),
     /// The node that this statement names leaves on purpose; no node need suspect it. It says so
     /// itself, or a node that heard it passes that on to those who did not.
+    ///
+    /// A statement of the receiver itself has another meaning: the sender holds it, and therefore ignores the receiver's
+    /// current one, whose number is lower. Nodes before 0.3 ignore that; a new kind would end a connection of
+    /// [`wire::VERSION`].
     Goodbye(Box<SignedStatement>),
     /// Whether a node is there.
     Probe(Probe),

@@ -35,6 +35,12 @@ impl SignedStatement {
         Ok(Self { node, topic: topic.into(), sequence, body, signature })
     }
 
+    /// The same statement under another number. `key` must be that of its node.
+    pub fn renumbered(&self, key: &SigningKey, sequence: u64) -> Result<Self, WireError> {
+        let bytes = signed_bytes(self.node, &self.topic, sequence, &self.body)?;
+        Ok(Self { sequence, signature: key.sign(Purpose::SignedStatement, &bytes), ..self.clone() })
+    }
+
     /// Whether the node it names said it.
     pub fn is_genuine(&self) -> bool {
         signed_bytes(self.node, &self.topic, self.sequence, &self.body).is_ok_and(|bytes| {

@@ -57,4 +57,5 @@ pub use records::Records;
 pub use refusals::Refusal;
 pub use service::{ArtifactSource, Loaded, RecordStore, Reply, Service};
 pub use statement::{About, AboutStatement, ComponentLoad, Declaration, Failure, Load, Runs};
+pub use versions::oldest_known_version;
 pub use view::{FoundBy, NodeStatus, NodeView, Report, Seen, View};

@@ -10,9 +10,10 @@ mod messages;
 mod provider_files;
 mod records;
 mod reserve;
+mod snapshot;
 
 pub(crate) use artifacts::{ArtifactStore, StoreArtifactError};
-pub(crate) use copy::copy_database;
+pub(crate) use copy::{DatabaseSnapshot, check_database_copy};
 pub(crate) use damage::{
     ARTIFACTS, DATABASE, Damage, IsCancelled, KnownDamage, damage_seen, note_damage,
 };
@@ -27,3 +28,4 @@ pub(crate) use provider_files::{PLAIN_FILES, ProviderFiles};
 pub(crate) use records::RecordTable;
 #[cfg(any(feature = "files", feature = "sqlite"))]
 pub(crate) use reserve::Reserve;
+pub(crate) use snapshot::{BlobSnapshot, StoreWrite};

@@ -105,7 +105,21 @@ bytes32!(
 impl Digest {
     /// The SHA-256 of `bytes` (FIPS 180-4).
     pub fn of(bytes: &[u8]) -> Self {
-        let hash = ring::digest::digest(&ring::digest::SHA256, bytes);
+        Self::from_hash(ring::digest::digest(&ring::digest::SHA256, bytes))
+    }
+
+    /// The SHA-256 of all parts together, or the first error among them.
+    pub fn of_parts<E>(
+        parts: impl IntoIterator<Item = Result<impl AsRef<[u8]>, E>>,
+    ) -> Result<Self, E> {
+        let mut context = ring::digest::Context::new(&ring::digest::SHA256);
+        for part in parts {
+            context.update(part?.as_ref());
+        }
+        Ok(Self::from_hash(context.finish()))
+    }
+
+    fn from_hash(hash: ring::digest::Digest) -> Self {
         let mut digest = [0u8; 32];
         for (to, from) in digest.iter_mut().zip(hash.as_ref()) {
             *to = *from;

@@ -246,6 +246,23 @@ impl Membership {
         self.nodes.get(&id)
     }
 
+    /// The statement held here because of which a different one, `statement`, is ignored.
+    pub fn superseding(&self, statement: &SignedStatement) -> Option<&SignedStatement> {
+        self.rival_of(statement).filter(|held| held.sequence >= statement.sequence)
+    }
+
+    /// The statement held here that a node which holds `statement` ignores. `None` if `statement` is forged.
+    pub fn superseded_by(&self, statement: &SignedStatement) -> Option<&SignedStatement> {
+        let held = self.rival_of(statement)?;
+        (held.sequence <= statement.sequence && statement.is_genuine()).then_some(held)
+    }
+
+    /// The held statement of the same node on the same topic, if it differs.
+    fn rival_of(&self, statement: &SignedStatement) -> Option<&SignedStatement> {
+        let held = self.nodes.get(&statement.node)?.signed_statement(&statement.topic)?;
+        (held != statement).then_some(held)
+    }
+
     /// Whether a node tries to connect and does not hear the answers, so that the partition between
     /// here and there is a one-way one.
     pub fn is_one_way(&self, now: Time, id: NodeId) -> bool {

@@ -21,10 +21,11 @@
 //!
 //! Pure: the driver writes to disk, sends, and tells the outcome. What is settled counts only
 //! once that is on disk ([`Outbox::settled`]): the floor that a receiver is told never goes back,
-//! whatever crashes.
+//! whatever crashes. After a restore from a backup, the node continues in a new [`Epoch`].
 
 mod age;
 mod call;
+mod epoch;
 mod handling;
 mod inbox;
 mod limits;
@@ -45,6 +46,7 @@ use wattle_contracts::trust::UnixMillis;
 
 pub use self::age::{AgeClock, BootTime, ClockNote, OutboxTime};
 pub use self::call::{CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, call_header};
+pub use self::epoch::Epoch;
 pub use self::handling::{Conditions, Handling, Next};
 pub use self::inbox::Inbox;
 pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};

@@ -62,6 +62,11 @@ impl Versions {
         self.said(node).unwrap_or(VERSION)
     }
 
+    /// The oldest version that any node has reported.
+    pub fn oldest(&self) -> Option<u16> {
+        self.said.values().copied().min()
+    }
+
     /// Forgets who is no member any more.
     pub fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
         self.said.retain(|node, _| is_member(*node));

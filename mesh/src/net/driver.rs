@@ -9,6 +9,7 @@ mod eviction;
 mod outputs;
 mod renewal;
 mod start;
+mod statements;
 mod stop;
 mod view;
 
@@ -209,6 +210,9 @@ impl Driver {
     fn on_message(&mut self, from: NodeId, message: PeerMessage) {
         let (now, rng) = (self.now(), &mut self.rng);
         match message {
+            PeerMessage::Goodbye(statement) if statement.node == self.node => {
+                self.on_returned(&statement);
+            }
             PeerMessage::Goodbye(statement) => self.on_goodbye(now, from, *statement),
             PeerMessage::Probe(probe) => self.machine.handle_probe(now, from, probe, rng),
             PeerMessage::HolePunch(message) => {
@@ -231,6 +235,7 @@ impl Driver {
         if let Some(nodes) = duplicates {
             self.on_duplicates(nodes);
         }
+        self.return_superseding(&statements);
         self.machine.handle_gossip(now, (live, dead), statements, &mut self.rng);
     }
 
@@ -248,16 +253,6 @@ impl Driver {
         match self.publisher.sign(Topic::About, &statement) {
             Ok(said) => self.publish(said),
             Err(size) => tracing::warn!(size, "what this node says of itself is too long"),
-        }
-    }
-
-    /// Passes on what this node says of itself.
-    fn publish(&mut self, said: PublishedStatement) {
-        let now = self.now();
-        self.machine.handle_statement(now, said.statement.clone());
-        if self.says.try_send(GossipCommand::SignedStatement(said)).is_err() {
-            // It is said again with its next change.
-            tracing::warn!("gossip is busy; others hear later what this node says of itself");
         }
     }
 

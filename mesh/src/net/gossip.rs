@@ -41,6 +41,7 @@ pub use encoding::{chitchat_config, is_urgent, node_of, parse, synthetic, text_o
 pub use filter::GossipFilter;
 pub use reader::{GossipChanges, Reader};
 use sequence_file::SequenceFile;
+pub use sequence_file::skip_statement_numbers;
 use transport::Carrier;
 
 /// So many rounds a generation lasts at the least. A member that lies all the time makes no more of them than
@@ -84,25 +85,39 @@ impl StatementPublisher {
         topic: Topic,
         statement: &T,
     ) -> Result<PublishedStatement, usize> {
-        let sequence = {
-            let sequence = self.sequence.lock();
-            let mut sequence = sequence.unwrap_or_else(std::sync::PoisonError::into_inner);
-            let (number, reserved) = sequence.next(self.clock.now());
-            if let (Some(file), Some(reserved)) = (&self.file, reserved)
-                && let Err(error) = file.write(reserved)
-            {
-                tracing::warn!(
-                    %error,
-                    "how far this node's statements are numbered can't be stored: should its \
-                     clock be set back before it starts again, others will not believe it for so long"
-                );
-            }
-            number
-        };
-        let statement = SignedStatement::sign(&self.key, topic.name(), sequence, statement)
+        let statement = SignedStatement::sign(&self.key, topic.name(), self.next(0), statement)
             .map_err(|_| usize::MAX)?;
         let text = text_of(&statement)?;
         Ok(PublishedStatement { topic, statement, text })
+    }
+
+    /// Signs `statement` again, with a higher number than that of `rival`.
+    pub(super) fn renumber(
+        &self,
+        topic: Topic,
+        statement: &SignedStatement,
+        rival: &SignedStatement,
+    ) -> Option<PublishedStatement> {
+        let statement = statement.renumbered(&self.key, self.next(rival.sequence)).ok()?;
+        let text = text_of(&statement).ok()?;
+        Some(PublishedStatement { topic, statement, text })
+    }
+
+    /// The next number, which is above `used`.
+    fn next(&self, used: u64) -> u64 {
+        let mut sequence = self.sequence.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        sequence.skip_past(used);
+        let (number, reserved) = sequence.next(self.clock.now());
+        if let (Some(file), Some(reserved)) = (&self.file, reserved)
+            && let Err(error) = file.write(reserved)
+        {
+            tracing::warn!(
+                %error,
+                "how far this node's statements are numbered can't be stored: should its \
+                 clock be set back before it starts again, others will not believe it for so long"
+            );
+        }
+        number
     }
 }
 

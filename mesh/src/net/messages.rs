@@ -120,6 +120,9 @@ impl Messenger {
         for ((group, publisher), (floor, handled)) in stored.handled {
             inbox.load(group, publisher, floor, handled);
         }
+        for (group, publisher, floor) in stored.epoch_floors {
+            inbox.load(group, publisher, floor, BTreeSet::new());
+        }
         let contract = CONTRACT.parse().map_err(|error| StoreError(format!("{error}")))?;
         let records = mesh.records();
         let subscriptions = Arc::new(subscriptions(&records));

@@ -9,6 +9,12 @@ use wattle_contracts::id::NodeId;
 
 use crate::core::versions::Versions;
 
+/// The oldest version of the wire that a member reads, as recorded in the data folder `data`.
+pub fn oldest_known_version(data: &Path) -> Option<u16> {
+    let file = VersionsFile::open(Some(data));
+    file.versions.into_inner().unwrap_or_else(PoisonError::into_inner).oldest()
+}
+
 /// `versions` in the node's data folder: a line for each node.
 #[derive(Debug)]
 pub(super) struct VersionsFile {

@@ -3,21 +3,19 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 use futures::StreamExt as _;
-use wattle_contracts::id::NodeId;
 
-use super::output::print;
-use crate::api::{BackupLine, BackupRequest, Client};
-use crate::backup::{self, Progress};
-use crate::data_dir::{self, DataDir};
-use crate::state::Database;
+use super::output::{print, shown};
+use crate::api::{BackupLine, BackupRequest, Client, ClientError};
+use crate::backup::{self, OnDamage, Progress};
+use crate::data_dir::DataDir;
 
 /// Copy a node's data folder while the node runs.
 ///
-/// The copy has the node's key, records, stores, messages, component files and audit log as they are at one moment. Run
-/// again, this brings it up to date, also after it was interrupted.
+/// The copy has the node's key, records, stores, messages, component files and audit log. All stores are from one moment.
+/// Run again, this replaces the backup; the previous one can be restored until the new one is complete.
 #[derive(Args)]
 pub(super) struct Backup {
     /// The folder to copy to: a new one, or an earlier backup. Keep it private, it holds the node's key.
@@ -30,7 +28,7 @@ pub(super) struct Backup {
 
 /// Make a data folder from a backup.
 ///
-/// The node must not run elsewhere: one key is one node.
+/// Every file is verified. The node must not run elsewhere: one key is one node.
 #[derive(Args)]
 pub(super) struct Restore {
     /// The backup.
@@ -39,62 +37,60 @@ pub(super) struct Restore {
     /// The data folder to make: a new one, or one that this has begun.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
+    /// Leave out and list damaged or missing files, instead of failing.
+    #[arg(long)]
+    skip_damaged: bool,
 }
 
 impl Backup {
     pub(super) async fn run(self) -> Result<()> {
         let to = std::path::absolute(&self.to)?;
         let client = Client::new(&self.data.join("api.sock"), None);
-        let node = match client.post_lines("/v1/backup", &BackupRequest { to: to.clone() }).await {
-            Ok(lines) => {
-                let mut lines = Box::pin(lines);
-                loop {
-                    match lines.next().await.transpose()? {
-                        Some(BackupLine::Copied(progress)) => show(progress),
-                        Some(BackupLine::Done { node }) => break node,
-                        Some(BackupLine::Failed { why }) => bail!("no backup was made: {why}"),
-                        None => bail!("the node has stopped in the middle; run this again"),
+        let (node, verified) =
+            match client.post_lines("/v1/backup", &BackupRequest { to: to.clone() }).await {
+                Ok(lines) => {
+                    let mut lines = Box::pin(lines);
+                    loop {
+                        match lines.next().await.transpose()? {
+                            Some(BackupLine::Copied(progress)) => show(progress),
+                            Some(BackupLine::Done { node, verified }) => break (node, verified),
+                            Some(BackupLine::Failed { why }) => bail!("the backup failed: {why}"),
+                            None => bail!("the node has stopped in the middle; run this again"),
+                        }
                     }
                 }
-            }
-            // No node runs on the folder, so this process copies it.
-            Err(error) if error.is_nobody() => self.copy_stopped(&to)?,
-            Err(error) => return Err(error.into()),
-        };
+                // No node runs on the folder, so this process copies it.
+                Err(error) if error.is_nobody() => {
+                    (backup::make_of_stopped(&self.data, &to, &mut on_progress)?, true)
+                }
+                Err(error @ ClientError::TooOld { .. }) => {
+                    bail!("{error}; or stop the node, and run this command again")
+                }
+                Err(error) => return Err(error.into()),
+            };
         clear();
         print(&format!("{}\n", to.display()))?;
         eprintln!("a backup of {node}; wattle restore {} makes a data folder of it", to.display());
-        Ok(())
-    }
-
-    fn copy_stopped(&self, to: &std::path::Path) -> Result<NodeId> {
-        if !self.data.is_dir() {
-            bail!("there is no data folder {}: name one with --data", self.data.display());
+        if !verified {
+            eprintln!(
+                "the node runs Wattle 0.2, which neither verifies a backup nor copies all stores at one moment: \
+                 upgrade it"
+            );
         }
-        let data_dir = DataDir::open(&self.data)?;
-        let node = data_dir::node_id(
-            &data_dir
-                .known_node_key()
-                .with_context(|| format!("{} is no data folder of a node", self.data.display()))?,
-        );
-        let _lock = data_dir.lock()?;
-        let database = Database::open(&data_dir.database())?;
-        backup::make(&data_dir, &database, to, &mut |progress| {
-            show(progress);
-            Ok(())
-        })?;
-        Ok(node)
+        Ok(())
     }
 }
 
 impl Restore {
     pub(super) fn run(self) -> Result<()> {
-        let restored = backup::restore(&self.from, &self.data, &mut |progress| {
-            show(progress);
-            Ok(())
-        });
-        let node = restored?;
+        let on_damage = if self.skip_damaged { OnDamage::Skip } else { OnDamage::Fail };
+        let restored = backup::restore(&self.from, &self.data, on_damage, &mut on_progress);
         clear();
+        let restored = restored?;
+        for (file, damage) in &restored.skipped {
+            eprintln!("left out: {}", shown(&format!("{} ({damage})", file.display())));
+        }
+        let node = restored.node;
         print(&format!("{node}\n"))?;
         eprintln!(
             "start it with the flags that it had: wattle up --data {}. It must not run anywhere else: \
@@ -103,6 +99,11 @@ impl Restore {
         );
         Ok(())
     }
+}
+
+fn on_progress(progress: Progress) -> Result<()> {
+    show(progress);
+    Ok(())
 }
 
 /// Shows how far it is, where an operator looks on.

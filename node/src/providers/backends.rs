@@ -12,6 +12,8 @@ mod files;
 mod mqtt;
 #[cfg(feature = "nats")]
 mod nats;
+#[cfg(not(feature = "sqlite"))]
+mod no_sqlite;
 #[cfg(feature = "onnx")]
 mod onnx;
 #[cfg(feature = "openai")]
@@ -39,6 +41,10 @@ use wattle_contracts::record::{Backend, Version};
 use wattle_mesh::net::Records;
 
 pub(crate) use self::embedded::{check_files, count_entries, repair_files};
+#[cfg(not(feature = "sqlite"))]
+pub(crate) use self::no_sqlite::{SqlSnapshot, check_sql_copy};
+#[cfg(feature = "sqlite")]
+pub(crate) use self::sqlite::{SqlSnapshot, check_sql_copy};
 use super::blobstore::Containers;
 use super::inference::Models;
 use super::keyvalue::KeyPage;
@@ -291,19 +297,11 @@ impl Backends {
     }
 }
 
-/// Copies what back ends keep in files that can't be copied as such, below the folder `from`, as it is now: they go on
-/// to use it meanwhile.
-pub(crate) fn copy_files(from: &Path, to: &Path) -> anyhow::Result<()> {
-    #[cfg(feature = "sqlite")]
-    sqlite::copy_files(from, to)?;
-    #[cfg(not(feature = "sqlite"))]
-    anyhow::ensure!(
-        crate::state::ProviderFiles::new(from.into()).folders_with("data.sqlite")?.is_empty(),
-        "this version of Wattle has no SQLite, to copy the databases in {} to {}",
-        from.display(),
-        to.display()
-    );
-    Ok(())
+/// Checks the copy of a blob's file. A build without that backend can't read it, and copies it as it is.
+pub(crate) fn check_blob_copy(file: &Path) -> std::io::Result<()> {
+    #[cfg(feature = "files")]
+    files::check_copy(file)?;
+    file.metadata().map(drop)
 }
 
 #[cfg(test)]

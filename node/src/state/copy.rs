@@ -1,12 +1,12 @@
-//! The database as it was at one moment, copied while the node goes on to write.
+//! A snapshot of the node's database, copied while the node goes on writing.
 //!
-//! redb's file can't be copied while it is open: pages of several moments would be mixed. So the rows
-//! of one read transaction are put into a database of its own. Only those that differ are written:
-//! who was interrupted, or has an older copy, goes on from there.
+//! redb's file can't be copied while it is open: pages of several moments would be mixed. So the rows of one read
+//! transaction are written to a new database.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use redb::{
     Key, ReadTransaction, ReadableTable as _, ReadableTableMetadata as _, TableDefinition,
     TableHandle as _, Value,
@@ -18,36 +18,55 @@ use crate::data_dir;
 /// About so many bytes are written by one transaction.
 const BYTES_PER_TRANSACTION: usize = 32 << 20;
 
-/// Takes note of how far a copy is: so many rows of so many. An error ends it.
-pub(crate) type Tell<'a> = dyn FnMut(u64, u64) -> Result<()> + 'a;
+/// Receives the number of rows copied, and the total. An error aborts the copy.
+type Tell<'a> = dyn FnMut(u64, u64) -> Result<()> + 'a;
 
-/// Makes the database at `to`, made if it is not there, hold what `from` does now.
-pub(crate) fn copy_database(from: &Database, to: &Path, tell: &mut Tell<'_>) -> Result<()> {
-    // The library would make a file that everybody can read.
-    drop(data_dir::open_private(to)?);
-    let to = redb::Builder::new()
-        .set_cache_size(2 * BYTES_PER_TRANSACTION)
-        .create(to)
-        .with_context(|| format!("can't write the database {}", to.display()))?;
-    let read = from.read()?;
-    let names: Vec<String> = read.list_tables()?.map(|table| table.name().to_owned()).collect();
-    let gone = to.begin_write()?;
-    let extra: Vec<_> = gone
-        .list_tables()?
-        .filter(|table| !names.iter().any(|name| name == table.name()))
-        .collect();
-    for table in extra {
-        gone.delete_table(table)?;
+/// The database at one moment. Its file keeps deleted rows until this is dropped.
+pub(crate) struct DatabaseSnapshot(ReadTransaction);
+
+impl DatabaseSnapshot {
+    pub(crate) fn begin(database: &Database) -> Result<Self> {
+        database.read().map(Self)
     }
-    gone.commit()?;
-    let mut copy = Copy { read, to, done: 0, of: 0, tell };
-    // First how many there are, then the rows.
-    for counting in [true, false] {
-        for name in &names {
-            copy.table(name, counting)?;
-        }
+
+    /// Writes all rows to a new database at `to`.
+    pub(crate) fn copy_to(self, to: &Path, tell: &mut Tell<'_>) -> Result<()> {
+        // The library would make a file that everybody can read.
+        drop(data_dir::open_private(to)?);
+        let (read, to) = (self.0, builder().create(to)?);
+        without_panic(|| {
+            let names: Vec<String> =
+                read.list_tables()?.map(|table| table.name().to_owned()).collect();
+            let mut copy = Copy { read, to, done: 0, of: 0, tell };
+            // First how many there are, then the rows.
+            for counting in [true, false] {
+                for name in &names {
+                    copy.table(name, counting)?;
+                }
+            }
+            Ok(())
+        })
     }
-    Ok(())
+}
+
+/// Verifies the checksums of all pages of a database that is not in use. This changes its file.
+pub(crate) fn check_database_copy(path: &Path) -> Result<()> {
+    without_panic(|| {
+        ensure!(builder().open(path)?.check_integrity()?, "it fails the integrity check");
+        Ok(())
+    })
+}
+
+fn builder() -> redb::Builder {
+    let mut builder = redb::Builder::new();
+    builder.set_cache_size(2 * BYTES_PER_TRANSACTION);
+    builder
+}
+
+/// redb panics on some damage.
+fn without_panic(work: impl FnOnce() -> Result<()>) -> Result<()> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|_| Err(anyhow!("the database has a damaged page")))
 }
 
 struct Copy<'t, 'f> {
@@ -84,9 +103,6 @@ impl Copy<'_, '_> {
             self.of += from.len()?;
             return Ok(());
         }
-        let write = self.to.begin_write()?;
-        write.open_table(table)?.retain(|key, _| !matches!(from.get(key), Ok(None)))?;
-        write.commit()?;
         let mut rows = from.iter()?;
         let mut is_over = false;
         while !is_over {
@@ -99,15 +115,9 @@ impl Copy<'_, '_> {
                     break;
                 };
                 let (key, value) = row?;
-                let value = value.value();
-                let new = V::as_bytes(&value);
-                let is_there = to
-                    .get(key.value())?
-                    .is_some_and(|old| V::as_bytes(&old.value()).as_ref() == new.as_ref());
-                if !is_there {
-                    bytes += new.as_ref().len();
-                    to.insert(key.value(), &value)?;
-                }
+                let (key, value) = (key.value(), value.value());
+                bytes += K::as_bytes(&key).as_ref().len() + V::as_bytes(&value).as_ref().len();
+                to.insert(&key, &value)?;
                 self.done += 1;
                 if self.done.is_multiple_of(1024) {
                     (self.tell)(self.done, self.of)?;
@@ -126,7 +136,7 @@ mod tests {
     use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 
     use super::*;
-    use crate::state::{KeyValueTables, MessageTables};
+    use crate::state::KeyValueTables;
 
     async fn set(database: &Database, key: &str, value: &[u8]) {
         let operation = Op::Set(key.into(), value.to_vec());
@@ -149,32 +159,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_copy_is_of_one_moment_and_goes_on_from_an_older_one() {
+    async fn a_copy_has_the_rows_of_one_moment_and_damage_to_it_is_found() {
         let folder = tempfile::tempdir().unwrap();
         let (path, to) = (folder.path().join("db"), folder.path().join("copy"));
         let database = Database::open(&path).unwrap();
-        for key in ["a", "b", "c"] {
-            set(&database, key, key.as_bytes()).await;
-        }
-        MessageTables::new(database.clone()).leave_gap().unwrap();
-        // An interrupted one.
-        let mut first = |_, _| anyhow::bail!("interrupted");
-        copy_database(&database, &to, &mut first).unwrap_err();
+        set(&database, "a", b"the first value").await;
+        let snapshot = DatabaseSnapshot::begin(&database).unwrap();
+        set(&database, "a", b"another").await;
+        set(&database, "b", b"later").await;
         let mut told = Vec::new();
-        copy_database(&database, &to, &mut |done, of| {
+        let mut tell = |done, of| {
             told.push((done, of));
             Ok(())
-        })
-        .unwrap();
-        assert_eq!(told.last(), Some(&(4, 4)));
-        assert_eq!(values(&to).len(), 3);
+        };
+        snapshot.copy_to(&to, &mut tell).unwrap();
+        assert_eq!(told.last(), Some(&(1, 1)));
+        check_database_copy(&to).unwrap();
+        assert_eq!(values(&to), [("a".into(), b"the first value".to_vec())]);
 
-        set(&database, "b", b"another").await;
-        let operation = Op::Delete("c".into());
-        let request = KeyValueRequest { bucket: "b".into(), operation };
-        let store = "app/store".parse().unwrap();
-        KeyValueTables::new(database.clone()).handle(&store, request).await.unwrap();
-        copy_database(&database, &to, &mut |_, _| Ok(())).unwrap();
-        assert_eq!(values(&to), [("a".into(), b"a".to_vec()), ("b".into(), b"another".to_vec())]);
+        let mut bytes = std::fs::read(&to).unwrap();
+        let at = bytes.windows(15).position(|part| part == b"the first value").unwrap();
+        bytes[at] ^= 1;
+        std::fs::write(&to, bytes).unwrap();
+        check_database_copy(&to).unwrap_err();
     }
 }

@@ -1,21 +1,25 @@
 //! The messages on disk: those that this node keeps for others, and what its own components have
 //! handled.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod handled;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context as _, Result};
 use futures::future::BoxFuture;
-use redb::{
-    ReadTransaction, ReadableTable as _, Table, TableDefinition, TableError, WriteTransaction,
-};
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+use redb::{ReadableTable as _, Table, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::Group;
+use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
-use wattle_mesh::core::outbox::{ClockNote, OutboxTime, Settled, StoredGroup, StoredMessage};
+use wattle_mesh::core::outbox::{
+    ClockNote, Epoch, OutboxTime, Settled, StoredGroup, StoredMessage,
+};
 use wattle_mesh::net::{KeptMessage, MessageStore, StoreError, StoredMessages};
 
 use super::{DamagedPage, Database, catch_damage};
@@ -39,8 +43,6 @@ pub(super) const HANDLED: TableDefinition<'_, (&str, &[u8; 32], u64), ()> =
 
 /// So many deliveries have their bodies read at once, each on a thread that may wait for the disk.
 const MAX_READERS: usize = 4;
-/// More sequences than a node gives out between a backup and the day on which it is needed.
-const SEQUENCE_GAP_AFTER_BACKUP: u64 = 1 << 40;
 /// So many sequences are set aside by one write.
 const SEQUENCES_PER_RESERVATION: u64 = 1_000_000;
 
@@ -75,13 +77,15 @@ impl MessageTables {
         Self { database, set_aside: Arc::default(), readers }
     }
 
-    /// Leaves out the sequences that may have been given out since what is here was copied: who has
-    /// handled messages with them would take new ones for those.
-    pub(crate) fn leave_gap(&self) -> Result<()> {
-        self.database.write_blocking(|transaction| {
+    /// Continues in a new epoch after a restore: subscribers have seen sequences that were given out after the backup.
+    pub(crate) fn begin_epoch(&self, wall: UnixMillis, has_older_peers: bool) -> Result<()> {
+        self.database.write_blocking(move |transaction| {
             let mut table = transaction.open_table(NEXT)?;
             let next = table.get(())?.map_or(0, |next| next.value());
-            table.insert((), next.saturating_add(SEQUENCE_GAP_AFTER_BACKUP))?;
+            let newest = transaction.open_table(HEADS)?.last()?.map(|(key, _)| key.value());
+            let (next, random) = (next.max(newest.unwrap_or(0)), &mut SmallRng::from_os_rng());
+            let epoch = Epoch::after_restore(next, wall, has_older_peers, random);
+            table.insert((), *epoch.sequences().start())?;
             Ok(())
         })
     }
@@ -120,7 +124,7 @@ impl MessageTables {
                 }
             }
         }
-        read_handled(&read, &mut all.handled)?;
+        handled::read(&read, &mut all)?;
         Ok(all)
     }
 
@@ -162,33 +166,6 @@ fn stored(sequence: u64, head: Head) -> StoredMessage {
         taken: head.taken,
         groups: head.groups,
     }
-}
-
-fn read_handled(
-    read: &ReadTransaction,
-    all: &mut BTreeMap<(Group, NodeId), (u64, BTreeSet<u64>)>,
-) -> Result<()> {
-    if let Some(table) = table(read.open_table(FLOORS))? {
-        for entry in table.iter()? {
-            let (key, floor) = entry?;
-            let (group, publisher) = key.value();
-            if let Ok(group) = group.parse() {
-                let publisher = NodeId::from_bytes(*publisher);
-                all.entry((group, publisher)).or_default().0 = floor.value();
-            }
-        }
-    }
-    if let Some(table) = table(read.open_table(HANDLED))? {
-        for entry in table.iter()? {
-            let (key, _) = entry?;
-            let (group, publisher, sequence) = key.value();
-            if let Ok(group) = group.parse() {
-                let publisher = NodeId::from_bytes(*publisher);
-                all.entry((group, publisher)).or_default().1.insert(sequence);
-            }
-        }
-    }
-    Ok(())
 }
 
 fn change_group(
@@ -382,17 +359,7 @@ impl MessageStore for MessageTables {
         Box::pin(async move {
             let group = group.to_string();
             self.write(move |transaction| {
-                let (group, publisher) = (group.as_str(), publisher.as_bytes());
-                let mut floors = transaction.open_table(FLOORS)?;
-                let before = floors.get((group, publisher))?.map_or(0, |floor| floor.value());
-                let mut handled = transaction.open_table(HANDLED)?;
-                handled.insert((group, publisher, sequence), ())?;
-                if floor > before {
-                    floors.insert((group, publisher), floor)?;
-                    let settled = (group, publisher, 0)..(group, publisher, floor);
-                    handled.retain_in(settled, |_, ()| false)?;
-                }
-                Ok(())
+                handled::write(transaction, &group, publisher, sequence, floor)
             })
             .await
         })

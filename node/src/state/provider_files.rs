@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use wattle_contracts::id::ComponentId;
 
-use super::StoreSize;
+use super::{StoreSize, StoreWrite};
 
 /// The file that tells of the folder it is in: each file there is whole, and never changed once it has its name. Such
 /// folders are copied as they are.
@@ -41,16 +41,6 @@ impl ProviderFiles {
         Ok(found)
     }
 
-    /// The folders of databases and containers that have a file called `file`.
-    pub(crate) fn folders_with(&self, file: &str) -> io::Result<Vec<PathBuf>> {
-        let mut found = Vec::new();
-        for provider in self.providers()? {
-            let folders = entries(&self.of(&provider))?.into_iter().map(|folder| folder.path());
-            found.extend(folders.filter(|folder| folder.join(file).is_file()));
-        }
-        Ok(found)
-    }
-
     /// How many databases or containers a provider has here, and how much they take.
     pub(crate) fn size(&self, provider: &ComponentId) -> io::Result<StoreSize> {
         let mut size = StoreSize::default();
@@ -66,10 +56,12 @@ impl ProviderFiles {
 
     pub(crate) fn delete(&self, provider: &ComponentId) -> io::Result<()> {
         let folder = self.of(provider);
-        match folder.exists() {
-            true => fs::remove_dir_all(folder),
-            false => Ok(()),
+        if !folder.exists() {
+            return Ok(());
         }
+        let write = StoreWrite::begin();
+        write.discard(&folder);
+        fs::remove_dir_all(folder)
     }
 }
 
@@ -114,8 +106,6 @@ mod tests {
         fs::write(files.of(&orders).join(".new/data"), [1; 100]).unwrap();
         assert_eq!(files.providers().unwrap(), std::slice::from_ref(&orders));
         assert_eq!(files.size(&orders).unwrap(), StoreSize { entries: 2, bytes: 210 });
-        let found = files.folders_with("a/more").unwrap();
-        assert_eq!(found, [files.of(&orders).join("default")]);
         files.delete(&orders).unwrap();
         files.delete(&orders).unwrap();
         assert_eq!(files.size(&orders).unwrap(), StoreSize::default());

@@ -3,13 +3,15 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
+use wattle_tests::clock::{Clock, DAY};
 use wattle_tests::command::{self, Answer};
+use wattle_tests::disk::SmallDisk;
 use wattle_tests::http::served;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::steady::Steady;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, TestNode, Up};
+use wattle_tests::{TestMesh, TestNode, Up, requirement};
 
 use crate::secrets;
 
@@ -93,4 +95,61 @@ async fn the_folder_of_a_stopped_node_is_copied_as_well() {
     let inside = node.data().join("inside");
     let said = node.verb([OsStr::new("backup"), inside.as_os_str()]).await.refused_in_one_line();
     assert!(said.contains("into itself"), "{said}");
+}
+
+#[tokio::test]
+async fn a_backup_that_fills_its_disk_leaves_the_previous_one_and_the_space() {
+    if !requirement::mounts("a backup on a full disk") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    let disk = SmallDisk::new(&mesh, "stick", 16 << 10);
+    let backup = [OsStr::new("backup"), disk.folder().as_os_str()];
+    node.verb(backup).await.ok();
+    let large = node.data().join("large");
+    std::fs::write(&large, vec![7; 17 << 20]).unwrap();
+    let said = node.verb(backup).await.refused_in_one_line();
+    assert!(said.contains("No space left"), "{said}");
+    assert_eq!(
+        restore(disk.folder(), &mesh.folder().join("restored")).await.ok().trim(),
+        node.id()
+    );
+    std::fs::remove_file(large).unwrap();
+    node.verb(backup).await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_heard_after_each_restore_of_one_backup_whatever_the_clock_said() {
+    if !Clock::is_available("restores with a wrong clock") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let [mut till, office] = Up::start_all([mesh.node("till"), mesh.node("office")]).await;
+    meet(&[&till, &office], PATIENCE).await;
+    let messages = ManifestText::of_example("messages")
+        .on("component.ledger", "office")
+        .on("provider.book", "office");
+    till.apply(&messages.write(&mesh, "messages.toml").await).await.ok();
+    let folder = mesh.folder().join("backup");
+    till.verb([OsStr::new("backup"), folder.as_os_str()]).await.ok();
+
+    // Each restore counts from below the one before it.
+    let clock = Clock::new(mesh.folder(), "till");
+    for (round, offset) in [400 * DAY, 0, -400 * DAY].into_iter().enumerate() {
+        till.kill();
+        std::fs::remove_dir_all(till.data()).unwrap();
+        clock.set_offset(offset);
+        till.verb_on(&clock, [OsStr::new("restore"), folder.as_os_str()]).await.ok();
+        till.restart().await;
+        meet(&[&till, &office], PATIENCE).await;
+        let sale = format!("sale {round}");
+        till.verb(["publish", "notes.a", &sale, "--durable"]).await.ok();
+        handles(&office, &sale).await;
+        let app = format!(
+            "app = \"vault{round}\"\n[component.keeper]\nwasm = \"keeper.wasm\"\non = {{ name = \"till\" }}\n"
+        );
+        till.apply(&ManifestText::new(app).write(&mesh, "vault.toml").await).await.ok();
+        office.sees_running(&format!("vault{round}/keeper"), &[&till]).await;
+    }
 }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::Group;
 
-use super::Refused;
+use super::{Epoch, Refused};
 
-/// How much is remembered of one publisher and group. A publisher keeps to less
+/// How much is remembered of one publisher, group and epoch. A publisher keeps to less
 /// ([`super::Config::window`]); this is for one that does not.
 const MAX_AHEAD: usize = 4096;
 
@@ -20,19 +20,60 @@ pub struct Inbox {
 /// What came from one publisher for one group.
 #[derive(Debug, Default)]
 struct Stream {
-    /// Everything below is settled.
-    floor: u64,
-    /// Handled, at or above the floor.
-    handled: BTreeSet<u64>,
+    windows: BTreeMap<Epoch, Window>,
     /// The subjects of which something is being handled now.
     running: BTreeSet<Subject>,
 }
 
+/// The settled messages of one epoch.
+#[derive(Debug, Default)]
+struct Window {
+    /// Everything below is settled.
+    floor: u64,
+    /// Handled, at or above the floor.
+    handled: BTreeSet<u64>,
+}
+
+impl Stream {
+    /// The window that contains `sequence`. A new one evicts the lowest if there are too many; a message of that epoch
+    /// that comes again is then handled again.
+    fn window(&mut self, sequence: u64) -> &mut Window {
+        let epoch = Epoch::of(sequence);
+        if epoch != Epoch::INITIAL && !self.windows.contains_key(&epoch) {
+            let restored = self.windows.keys().rev().filter(|other| **other != Epoch::INITIAL);
+            if let Some(lowest) = restored.copied().nth(Epoch::MAX_REMEMBERED - 1) {
+                self.windows.remove(&lowest);
+            }
+        }
+        self.windows.entry(epoch).or_default()
+    }
+
+    fn raise_floor(&mut self, floor: u64) {
+        let window = self.window(floor);
+        if floor > window.floor {
+            window.floor = floor;
+            window.handled = window.handled.split_off(&floor);
+        }
+    }
+
+    /// Records a handled message, and returns the floor of its epoch.
+    fn insert(&mut self, sequence: u64) -> u64 {
+        let window = self.window(sequence);
+        if sequence >= window.floor {
+            window.handled.insert(sequence);
+        }
+        window.floor
+    }
+}
+
 impl Inbox {
-    /// What was on disk: for each publisher and group the floor, and what is handled above.
+    /// Adds a floor and handled sequences from the disk. Each counts in its own epoch.
     pub fn load(&mut self, group: Group, publisher: NodeId, floor: u64, handled: BTreeSet<u64>) {
-        let running = BTreeSet::new();
-        self.streams.insert((group, publisher), Stream { floor, handled, running });
+        let stream = self.streams.entry((group, publisher)).or_default();
+        stream.raise_floor(floor);
+        for sequence in handled {
+            stream.insert(sequence);
+        }
     }
 
     /// Begins a delivery. Until [`Inbox::end`], no other of the same subject can begin.
@@ -44,11 +85,8 @@ impl Inbox {
         floor: u64,
     ) -> Result<(), Refused> {
         let stream = self.streams.entry((group.clone(), publisher)).or_default();
-        if floor > stream.floor {
-            stream.floor = floor;
-            stream.handled = stream.handled.split_off(&floor);
-        }
-        if stream.handled.len() >= MAX_AHEAD {
+        stream.raise_floor(floor);
+        if stream.windows.values().any(|window| window.handled.len() >= MAX_AHEAD) {
             return Err(Refused::TooFarAhead);
         }
         match stream.running.insert(subject.clone()) {
@@ -60,16 +98,13 @@ impl Inbox {
     /// Whether a message is settled already: it is to be acknowledged, not handled.
     pub(super) fn is_settled(&self, group: &Group, publisher: NodeId, sequence: u64) -> bool {
         let stream = self.streams.get(&(group.clone(), publisher));
-        stream.is_some_and(|stream| sequence < stream.floor || stream.handled.contains(&sequence))
+        let window = stream.and_then(|stream| stream.windows.get(&Epoch::of(sequence)));
+        window.is_some_and(|window| sequence < window.floor || window.handled.contains(&sequence))
     }
 
-    /// A message was handled. Returns the floor, to be written to disk together with it.
+    /// A message was handled. Returns the floor of its epoch, to be written to disk together with it.
     pub(super) fn handled(&mut self, group: &Group, publisher: NodeId, sequence: u64) -> u64 {
-        let stream = self.streams.entry((group.clone(), publisher)).or_default();
-        if sequence >= stream.floor {
-            stream.handled.insert(sequence);
-        }
-        stream.floor
+        self.streams.entry((group.clone(), publisher)).or_default().insert(sequence)
     }
 
     /// A delivery has come to an end, wherever it stopped.
@@ -82,7 +117,41 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use rand::SeedableRng as _;
+    use rand::rngs::SmallRng;
+    use wattle_contracts::trust::UnixMillis;
+
     use super::*;
+
+    proptest! {
+        /// The backup holds three waiting messages, which every restored node sends again before its new ones.
+        #[test]
+        fn every_message_is_handled_once_however_often_a_backup_is_restored_and_whatever_the_clock_says(
+            restores in prop::collection::vec((prop::sample::select(vec![0, 1_800_000_000_000, u64::MAX]), 1u64..6), 1..40),
+        ) {
+            let (mut inbox, group) = (Inbox::default(), "shop".parse::<Group>().unwrap());
+            let (node, subject) = (NodeId::from_bytes([1; 32]), "a".parse::<Subject>().unwrap());
+            let mut random = SmallRng::seed_from_u64(1);
+            let mut is_handled = |sequence| {
+                inbox.begin(&group, node, &subject, sequence).unwrap();
+                let is_new = !inbox.is_settled(&group, node, sequence);
+                inbox.handled(&group, node, sequence);
+                inbox.end(&group, node, &subject);
+                is_new
+            };
+            prop_assert!((100..110).all(&mut is_handled));
+            for (wall, count) in restores {
+                let epoch = Epoch::after_restore(103, UnixMillis(wall), false, &mut random);
+                let first = *epoch.sequences().start();
+                prop_assert!(!(100..103).any(&mut is_handled));
+                prop_assert!((first..first + count).all(&mut is_handled));
+                prop_assert!(!(first..first + count).any(&mut is_handled));
+            }
+            let windows = inbox.streams[&(group, node)].windows.len();
+            prop_assert!(windows <= Epoch::MAX_REMEMBERED + 1);
+        }
+    }
 
     #[test]
     fn what_is_below_the_floor_or_was_handled_is_settled() {

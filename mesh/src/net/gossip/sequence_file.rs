@@ -4,7 +4,16 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use wattle_contracts::trust::UnixMillis;
+
+use crate::core::membership::sequence::Sequence;
 use crate::net::replace_file::replace_file;
+
+/// Skips the statement numbers that a node may have used since the backup from which its folder `data` was restored.
+pub fn skip_statement_numbers(data: &Path, wall: UnixMillis) -> io::Result<()> {
+    let file = SequenceFile::new(data);
+    file.write(Sequence::reserved_after_restore(file.read(), wall))
+}
 
 /// `said` in the node's data folder: one number, as text.
 #[derive(Debug)]

@@ -37,6 +37,8 @@ pub struct StoredMessages {
     /// What components of this node have handled: for each group and publisher the floor, and the
     /// sequences from there on.
     pub handled: BTreeMap<(Group, NodeId), (u64, BTreeSet<u64>)>,
+    /// The floors of publishers that were restored from a backup, one per epoch.
+    pub epoch_floors: Vec<(Group, NodeId, u64)>,
 }
 
 /// A disk for messages. What a method has returned from survives a crash, and writes become
@@ -84,7 +86,7 @@ pub trait MessageStore: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), StoreError>>;
 
     /// Notes that a component of this node has handled a message, and that everything of its
-    /// publisher for this group below `floor` is settled.
+    /// publisher for this group below `floor`, within the epoch of `sequence`, is settled.
     fn handled<'a>(
         &'a self,
         group: &'a Group,

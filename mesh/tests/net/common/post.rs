@@ -61,6 +61,7 @@ impl MessageStore for Shelf {
             clock: kept.clock.clone(),
             groups: kept.groups.clone().into_iter().collect(),
             handled: kept.handled.clone(),
+            epoch_floors: Vec::new(),
         })
     }
 

@@ -2,7 +2,6 @@
 //! written where the request says.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use axum::Json;
 use axum::Router;
@@ -16,7 +15,6 @@ use wattle_contracts::id::NodeId;
 
 use super::{Shared, ndjson};
 use crate::backup::{self, Progress};
-use crate::calls::Node;
 
 /// Where a node is to copy its data folder to.
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,8 +29,15 @@ pub(crate) struct BackupRequest {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum BackupLine {
     Copied(Progress),
-    Done { node: NodeId },
-    Failed { why: String },
+    Done {
+        node: NodeId,
+        /// Nodes of version 0.2 neither verify a backup nor send this.
+        #[serde(default)]
+        verified: bool,
+    },
+    Failed {
+        why: String,
+    },
 }
 
 pub(in crate::api) fn routes() -> Router<Shared> {
@@ -41,10 +46,9 @@ pub(in crate::api) fn routes() -> Router<Shared> {
 
 async fn make(State(shared): State<Shared>, Json(request): Json<BackupRequest>) -> Response {
     let (lines, answer) = mpsc::channel(64);
-    let node = Arc::clone(&shared.node);
     tokio::task::spawn_blocking(move || {
-        let line = match copy(&node, &request.to, &lines) {
-            Ok(()) => BackupLine::Done { node: node.id() },
+        let line = match copy(&shared, &request.to, &lines) {
+            Ok(()) => BackupLine::Done { node: shared.node.id(), verified: true },
             Err(error) => BackupLine::Failed { why: format!("{error:#}") },
         };
         let _ = lines.blocking_send(line);
@@ -57,10 +61,10 @@ async fn make(State(shared): State<Shared>, Json(request): Json<BackupRequest>) 
     ndjson(Body::from_stream(answer))
 }
 
-fn copy(node: &Node, to: &Path, lines: &mpsc::Sender<BackupLine>) -> anyhow::Result<()> {
-    backup::make(node.data_dir(), node.database(), to, &mut |progress| {
-        // The client has disconnected.
-        anyhow::ensure!(!lines.is_closed(), "it was given up");
+fn copy(shared: &Shared, to: &Path, lines: &mpsc::Sender<BackupLine>) -> anyhow::Result<()> {
+    backup::make(shared.node.data_dir(), shared.node.database(), to, &mut |progress| {
+        anyhow::ensure!(!lines.is_closed(), "the client has disconnected");
+        anyhow::ensure!(!shared.stop.is_cancelled(), "the node is stopping");
         let _ = lines.try_send(BackupLine::Copied(progress));
         Ok(())
     })

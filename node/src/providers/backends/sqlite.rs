@@ -22,7 +22,7 @@ use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, S
 use wattle_contracts::record::Backend;
 
 pub(super) use self::check::{check, count_rows, is_database, repair};
-pub(super) use self::copy::copy_files;
+pub(crate) use self::copy::{SqlSnapshot, check_sql_copy};
 use self::pool::{InUse, Pool};
 use super::{Kind, Service};
 use crate::providers::sql::{Databases, Transaction};

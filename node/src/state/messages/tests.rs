@@ -86,6 +86,25 @@ async fn what_was_handled_is_kept_from_the_floor_on() {
 }
 
 #[tokio::test]
+async fn each_epoch_keeps_its_own_floor_and_the_lowest_are_evicted() {
+    let folder = tempfile::tempdir().unwrap();
+    let tables = MessageTables::new(Database::open(&folder.path().join("db")).unwrap());
+    let (group, node) = ("shop".parse::<Group>().unwrap(), NodeId::from_bytes([4; 32]));
+    tables.handled(&group, node, 6, 5).await.unwrap();
+    let start = |epoch: usize| (1 << 60) + ((epoch as u64) << 40);
+    for epoch in (1..=Epoch::MAX_REMEMBERED).chain([0]) {
+        tables.handled(&group, node, start(epoch), 0).await.unwrap();
+        tables.handled(&group, node, start(epoch) + 2, start(epoch) + 1).await.unwrap();
+    }
+    let stored = tables.load().unwrap();
+    let kept = || (0..=Epoch::MAX_REMEMBERED).filter(|epoch| *epoch != 1).map(start);
+    let floors: Vec<u64> = stored.epoch_floors.iter().map(|(.., floor)| *floor).collect();
+    assert_eq!(floors, kept().map(|start| start + 1).collect::<Vec<_>>());
+    let handled = kept().map(|start| start + 2).chain([6]).collect();
+    assert_eq!(stored.handled[&(group, node)], (5, handled));
+}
+
+#[tokio::test]
 async fn the_clock_goes_on_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let tables = MessageTables::new(Database::open(&folder.path().join("db")).unwrap());

@@ -12,7 +12,7 @@ use super::header::Header;
 use super::{DRAFTS, names_in};
 use crate::data_dir::make_private_folder;
 use crate::providers::blobstore::{ObjectPage, PAGE, no_container};
-use crate::state::{PLAIN_FILES, note_damage};
+use crate::state::{PLAIN_FILES, StoreWrite, note_damage};
 
 /// So many digits of a file's name are that of its folder, too: one with all objects would be slow to list in pages.
 const SHARD: usize = 2;
@@ -101,7 +101,18 @@ impl Container {
     pub(super) fn remove(&self) -> Result<(), String> {
         let remove = || {
             let place = deleted(&self.drafts)?;
-            match fs::rename(&self.folder, place.path().join(PLAIN_FILES)) {
+            let write = StoreWrite::begin();
+            if write.is_in_snapshot(&self.folder) {
+                write.preserve(&self.folder.join(PLAIN_FILES), &self.drafts);
+                for shard in shards(&self.folder)?.into_iter().map(|shard| self.folder.join(shard)) {
+                    for name in names_in(&shard)? {
+                        write.preserve(&shard.join(name), &self.drafts);
+                    }
+                }
+            }
+            let renamed = fs::rename(&self.folder, place.path().join(PLAIN_FILES));
+            drop(write);
+            match renamed {
                 Ok(()) => sync_folder_of(&self.folder)?,
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -117,7 +128,7 @@ impl Container {
             for shard in shards(&self.folder)? {
                 let shard = self.folder.join(shard);
                 for name in names_in(&shard)? {
-                    delete(&shard.join(name))?;
+                    delete(&shard.join(name), &self.drafts)?;
                 }
             }
             Ok(())
@@ -194,14 +205,27 @@ impl Container {
     pub(super) fn delete(&self, objects: &[String]) -> Result<(), String> {
         self.check_exists()?;
         for object in objects {
-            delete(&self.path(object)).map_err(|error| failed("delete", object, &error))?;
+            delete(&self.path(object), &self.drafts)
+                .map_err(|error| failed("delete", object, &error))?;
         }
         Ok(())
     }
 }
 
+/// Checks that the file of an object or a container has a header that matches its path.
+pub(in crate::providers::backends) fn check_copy(path: &Path) -> io::Result<()> {
+    let header = Header::read(&mut File::open(path)?)?;
+    let named = if path.ends_with(PLAIN_FILES) { path.parent().unwrap_or(path) } else { path };
+    if !named.ends_with(file_name(&header.name)) {
+        return Err(io::Error::new(ErrorKind::InvalidData, "its header names another object"));
+    }
+    Ok(())
+}
+
 /// Deletes a file, unless it is gone.
-fn delete(path: &Path) -> io::Result<()> {
+fn delete(path: &Path, drafts: &Path) -> io::Result<()> {
+    let write = StoreWrite::begin();
+    write.preserve(path, drafts);
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),

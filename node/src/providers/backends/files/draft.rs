@@ -10,6 +10,7 @@ use tempfile::{Builder, TempDir, TempPath};
 use super::checksums::Hasher;
 use super::header::Header;
 use crate::data_dir::make_private_folder;
+use crate::state::StoreWrite;
 
 /// A file on its way to its name. Dropped, it is deleted.
 pub(super) struct Draft {
@@ -44,7 +45,10 @@ impl Draft {
         let Self { path, target, hasher } = self;
         hasher.store(file)?;
         file.sync_all()?;
+        let write = StoreWrite::begin();
+        write.preserve(&target, path.parent().unwrap_or(&path));
         path.persist(&target).map_err(|error| error.error)?;
+        drop(write);
         sync_folder_of(&target)
     }
 }

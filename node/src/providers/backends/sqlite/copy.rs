@@ -1,57 +1,75 @@
-//! Copies of databases that are in use.
+//! Snapshots of databases that are in use, and the check of a copy.
 
-use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, bail, ensure};
+use rusqlite::backup::{Backup, StepResult};
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, OpenFlags};
 
-use super::FILE;
-use crate::data_dir::make_private_folder;
+use crate::data_dir::open_private;
 
-/// How long a database may be busy with something that lets nobody read it, such as its recovery after a crash.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum wait for a database that nobody can read, for example during its recovery after a crash.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes the folder `to` hold the databases that are below `from`, each as it is at one moment.
-pub(in crate::providers::backends) fn copy_files(from: &Path, to: &Path) -> Result<()> {
-    let mut copied = BTreeSet::new();
-    for file in databases(from)? {
-        let target = to.join(file.strip_prefix(from)?);
-        copy(&file, &target).with_context(|| format!("can't copy {}", file.display()))?;
-        copied.insert(target);
+/// Number of pages copied between two reports of progress.
+const PAGES_PER_STEP: i32 = 4096;
+
+/// An open read transaction. The database's log can't be truncated until it is dropped.
+pub(crate) struct SqlSnapshot(Connection);
+
+impl SqlSnapshot {
+    pub(crate) fn begin(file: &Path) -> Result<Self> {
+        let connection = open(file)?;
+        // In any other journal mode, as after a restore, a reader blocks writers.
+        connection.execute_batch("PRAGMA journal_mode = WAL; BEGIN")?;
+        // The first read fixes the snapshot.
+        connection.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
+        Ok(Self(connection))
     }
-    for old in databases(to)?.into_iter().filter(|old| !copied.contains(old)) {
-        fs::remove_dir_all(old.parent().unwrap_or(&old))?;
+
+    /// Copies the snapshot to the new file `to`. An error of `on_step` aborts the copy.
+    pub(crate) fn copy_to(self, to: &Path, on_step: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+        drop(open_private(to)?);
+        let mut copy = open(to)?;
+        // An exclusive lock needs no shared memory, which network file systems lack.
+        copy.execute_batch("PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = OFF")?;
+        // `VACUUM INTO` can't run in a transaction.
+        let backup = Backup::new(&self.0, &mut copy)?;
+        loop {
+            match backup.step(PAGES_PER_STEP)? {
+                StepResult::Done => break,
+                StepResult::More => on_step()?,
+                _ => bail!("the database is locked"),
+            }
+        }
+        drop(backup);
+        drop(copy);
+        // The copy has the source's journal mode. It must be readable without a log beside it.
+        let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = DELETE";
+        Ok(open(to)?.execute_batch(settings)?)
     }
+}
+
+/// Runs SQLite's integrity check on a database that is not in use.
+pub(crate) fn check_sql_copy(file: &Path) -> Result<()> {
+    // SQLite takes an empty file for an empty database. A copy has at least its first page.
+    ensure!(file.metadata()?.len() > 0, "it is empty");
+    let connection = open(file)?;
+    // A row may violate a constraint that depends on the time; that is not damage.
+    connection.execute_batch("PRAGMA ignore_check_constraints = ON")?;
+    let verdict: String =
+        connection.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
+    ensure!(verdict == "ok", "{}", verdict.replace('\n', " "));
     Ok(())
 }
 
-/// SQLite's own file can't be copied while others write to it, and a part of it may be in the log beside it.
-fn copy(file: &Path, target: &Path) -> Result<()> {
-    let folder = target.parent().unwrap_or(target);
-    make_private_folder(folder)?;
-    let new = tempfile::Builder::new().prefix(".tmp").tempfile_in(folder)?;
-    let from = super::vfs::connect(file)?;
-    from.busy_timeout(BUSY_TIMEOUT)?;
-    from.execute("VACUUM INTO ?1", [new.path().to_str().context("its path is not UTF-8")?])?;
-    File::open(new.path())?.sync_all()?;
-    new.persist(target).map_err(|error| error.error)?;
-    Ok(File::open(folder)?.sync_all()?)
-}
-
-/// The databases of all providers below `root`.
-fn databases(root: &Path) -> Result<Vec<PathBuf>> {
-    // Of each app, each of its providers, and each database of that.
-    let mut folders = vec![root.to_owned()];
-    for _ in 0..3 {
-        let mut next = Vec::new();
-        for folder in folders.iter().filter(|folder| folder.is_dir()) {
-            for entry in fs::read_dir(folder)? {
-                next.push(entry?.path());
-            }
-        }
-        folders = next;
-    }
-    Ok(folders.into_iter().map(|folder| folder.join(FILE)).filter(|file| file.is_file()).collect())
+fn open(file: &Path) -> Result<Connection> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let connection = Connection::open_with_flags(file, flags)?;
+    connection.busy_timeout(BUSY_TIMEOUT)?;
+    // A component wrote the schema.
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
+    Ok(connection)
 }

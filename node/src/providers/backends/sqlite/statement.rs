@@ -9,6 +9,7 @@ use super::connection::Guarded;
 use super::quota::MAX_HEAP;
 use super::reclaim;
 use crate::providers::sql::Answer;
+use crate::state::StoreWrite;
 
 const REFUSED: &str = "the statement does what it may not: begin or end a transaction (there are functions for that), use \
                        another file, load an extension, or change how the connection works";
@@ -57,6 +58,7 @@ pub(super) fn begin(connection: &Guarded) -> Result<(), SqlError> {
 }
 
 pub(super) fn end(connection: &Guarded, commit: bool) -> Result<(), SqlError> {
+    let _write = commit.then(StoreWrite::begin);
     connection.run(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)
 }
 

@@ -155,13 +155,15 @@ async fn a_copy_has_what_was_there_at_one_moment() {
     let (from, to) = (folder.path().join("from"), folder.path().join("to"));
     let databases = open(&from.join("shop/orders"));
     databases.run(DEFAULT, execute("CREATE TABLE t (a integer)", &[])).await.unwrap();
-    databases.run("gone", execute("CREATE TABLE t (a integer)", &[])).await.unwrap();
-    copy_files(&from, &to).unwrap();
-    fs::remove_dir_all(from.join("shop/orders/gone")).unwrap();
     databases.run(DEFAULT, execute("INSERT INTO t VALUES (5)", &[])).await.unwrap();
     let mut writing = databases.begin(DEFAULT).await.unwrap();
     writing.run(execute("UPDATE t SET a = 6", &[])).await.unwrap();
-    copy_files(&from, &to).unwrap();
-    assert!(!to.join("shop/orders/gone").exists());
+    let file = Path::new("shop/orders/default").join(FILE);
+    let snapshot = SqlSnapshot::begin(&from.join(&file)).unwrap();
+    writing.end(true).await.unwrap();
+    fs::create_dir_all(to.join("shop/orders/default")).unwrap();
+    snapshot.copy_to(&to.join(&file), &mut || Ok(())).unwrap();
+    check_sql_copy(&to.join(&file)).unwrap();
+    assert_eq!(fs::read_dir(to.join("shop/orders/default")).unwrap().count(), 1);
     assert_eq!(number(&*open(&to.join("shop/orders")), "SELECT a FROM t").await, 5);
 }
