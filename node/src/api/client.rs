@@ -185,7 +185,7 @@ impl Client {
         match self.get(&format!("/v1/apps/{app}/record")).await {
             Ok(reply) => Ok(RollbackTargets::of(app, &reply, &key)),
             // The app was never declared, or the node is one of version 0.1.
-            Err(ClientError::Refused(_)) => nothing_to_prove,
+            Err(ClientError::Refused(_) | ClientError::TooOld { .. }) => nothing_to_prove,
             Err(error) => Err(error),
         }
     }

@@ -1,14 +1,13 @@
 //! The kinds of files in a data folder, and the check of a copy of each.
 
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::trust::NodeCertificate;
 
 use crate::data_dir::{self, CERTIFICATE, NODE_KEY, PROVIDERS};
+use crate::input::credential_file;
 use crate::providers::backends::{check_blob_copy, check_sql_copy};
 use crate::state::{PLAIN_FILES, check_database_copy};
 
@@ -67,7 +66,7 @@ impl Kind {
                 ensure!(is_intact, "its content does not match the digest in its name");
             }
             Self::Key => _ = node_of_key(copy)?,
-            Self::Certificate => _ = NodeCertificate::from_text(&fs::read_to_string(copy)?)?,
+            Self::Certificate => _ = data_dir::certificate_in(&credential_file(copy)?)?,
             Self::SqlLog | Self::Note | Self::Other => {}
         }
         Ok(())
@@ -85,5 +84,5 @@ impl Kind {
 
 /// The node whose key is in `file`. Ignores the file's mode, which a USB stick may not keep.
 pub(super) fn node_of_key(file: &Path) -> Result<NodeId> {
-    Ok(data_dir::node_id(&SigningKey::from_text(&fs::read_to_string(file)?)?))
+    Ok(data_dir::node_id(&SigningKey::from_text(&credential_file(file)?)?))
 }
