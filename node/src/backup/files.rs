@@ -11,8 +11,9 @@ use wattle_contracts::id::Digest;
 
 use crate::data_dir::{BACKUP, PROCESSES, make_private_folder, open_private};
 
-/// Names in a data folder that belong to a running node, are regenerated, or can't be copied consistently.
-const LEFT_OUT: [&str; 5] = ["lock.next", "api.sock", "code", PROCESSES, BACKUP];
+/// Names in a data folder that belong to a running node, are regenerated, are damaged, or can't be copied consistently.
+const LEFT_OUT: [&str; 6] =
+    ["state.redb.damaged", "lock.next", "api.sock", "code", PROCESSES, BACKUP];
 
 /// Names that file systems and desktops create on an empty disk.
 const SYSTEM_NAMES: [&str; 6] = [

@@ -1,14 +1,15 @@
 //! The kinds of files in a data folder, and the check of a copy of each.
 
+use std::fs::File;
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::key::SigningKey;
 
-use crate::data_dir::{self, CERTIFICATE, NODE_KEY, PROVIDERS};
+use crate::data_dir::{self, CERTIFICATE, NODE_KEY, PROVIDERS, SQL_CHECKSUMS};
 use crate::input::credential_file;
-use crate::providers::backends::{check_blob_copy, check_sql_copy};
+use crate::providers::backends::{check_blob, check_sql_copy};
 use crate::state::{PLAIN_FILES, check_database_copy};
 
 /// The node's database in a data folder.
@@ -21,8 +22,8 @@ pub(super) const SQL_FILE: &str = "data.sqlite";
 pub(super) enum Kind {
     Database,
     Sql,
-    /// SQLite's log or shared memory. Its content is copied with the database.
-    SqlLog,
+    /// The log, shared memory or checksums of an SQL database. They are not copied, but created again.
+    SqlSideFile,
     Blob,
     /// A component file, with the digest in its name.
     Artifact(Digest),
@@ -43,7 +44,8 @@ impl Kind {
             [NODE_KEY] | ["former", _, NODE_KEY] => Self::Key,
             [CERTIFICATE] => Self::Certificate,
             [PROVIDERS, _, _, _, SQL_FILE] => Self::Sql,
-            [PROVIDERS, _, _, _, name] if name.starts_with("data.sqlite-") => Self::SqlLog,
+            [PROVIDERS, _, _, _, name] if name.starts_with("data.sqlite-") => Self::SqlSideFile,
+            [PROVIDERS, _, _, _, SQL_CHECKSUMS] => Self::SqlSideFile,
             [PROVIDERS, _, _, _, PLAIN_FILES] => Self::Blob,
             [PROVIDERS, _, _, _, _, name] if digest(name).is_some() => Self::Blob,
             ["artifacts", name] if name.ends_with(".set-aside") => Self::Note,
@@ -60,14 +62,16 @@ impl Kind {
         match self {
             Self::Database => check_database_copy(copy)?,
             Self::Sql => check_sql_copy(copy)?,
-            Self::Blob => check_blob_copy(copy)?,
+            Self::Blob => {
+                check_blob(File::open(copy)?, copy).map_err(|_| anyhow!("its header is invalid"))?
+            }
             Self::Artifact(named) => {
                 let is_intact = super::files::has_digest(copy, named);
                 ensure!(is_intact, "its content does not match the digest in its name");
             }
             Self::Key => _ = node_of_key(copy)?,
             Self::Certificate => _ = data_dir::certificate_in(&credential_file(copy)?)?,
-            Self::SqlLog | Self::Note | Self::Other => {}
+            Self::SqlSideFile | Self::Note | Self::Other => {}
         }
         Ok(())
     }

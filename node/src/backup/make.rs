@@ -1,6 +1,6 @@
 //! Makes a backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -13,8 +13,8 @@ use super::kind::{DATABASE, Kind, SQL_FILE, node_of_key};
 use super::marker::{Manifest, Marker};
 use super::owner::Owner;
 use super::{OnProgress, Progress};
-use crate::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS};
-use crate::providers::backends::SqlSnapshot;
+use crate::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS, SQL_CHECKSUMS};
+use crate::providers::backends::{SqlSnapshot, check_blob};
 use crate::state::{BlobSnapshot, Database, DatabaseSnapshot};
 
 /// Number of names in the path of an SQL database's folder: `providers/APP/PROVIDER/DATABASE`.
@@ -145,8 +145,9 @@ impl Staging<'_> {
         self.add_database(Path::new(DATABASE), |to| rows.copy_to(to, &mut on_rows))?;
 
         let is_database =
-            |path: &Path| matches!(Kind::of(path), Kind::Database | Kind::Sql | Kind::SqlLog);
-        let listed = files::list(root, &is_database)?;
+            |path: &Path| matches!(Kind::of(path), Kind::Database | Kind::Sql | Kind::SqlSideFile);
+        // A repair sets damaged databases aside in `.damaged`.
+        let listed = files::list(root, &|path| is_database(path) || path.ends_with(".damaged"))?;
         let all = blobs.files(listed.iter().map(|file| root.join(file)).collect())?;
         drop(listed);
         for (done, path) in all.iter().enumerate() {
@@ -205,6 +206,10 @@ impl Staging<'_> {
             Some(reused) => reused,
             None => (&staged, files::copy(source, &staged)?),
         };
+        if Kind::of(file) == Kind::Blob {
+            // Only the original has checksums. Damage from before the copy was made is still there.
+            check_blob(source.try_clone()?, file)?;
+        }
         check(file, copy)?;
         self.files.insert(file.to_owned(), digest);
         Ok(())
@@ -238,10 +243,12 @@ fn begin_sql_snapshots(root: &Path) -> Result<Vec<(PathBuf, SqlSnapshot)>> {
     let is_elsewhere = |path: &Path| match path.iter().count() {
         0 => false,
         1..=SQL_FOLDER_DEPTH => !path.starts_with(PROVIDERS),
-        _ => !path.ends_with(SQL_FILE),
+        _ => !path.ends_with(SQL_FILE) && !path.ends_with(SQL_CHECKSUMS),
     };
-    let mut found = files::list(root, &is_elsewhere)?;
-    found.retain(|file| Kind::of(file) == Kind::Sql);
+    // Checksums without a database show that its file is lost, which must fail the backup.
+    let found = files::list(root, &is_elsewhere)?.into_iter();
+    let found = found.filter(|file| matches!(Kind::of(file), Kind::Sql | Kind::SqlSideFile));
+    let found: BTreeSet<PathBuf> = found.map(|file| file.with_file_name(SQL_FILE)).collect();
     let begin = |file: PathBuf| {
         let path = root.join(&file);
         let snapshot = SqlSnapshot::begin(&path);

@@ -117,7 +117,7 @@ fn entries(folder: &Folder, on_damage: OnDamage) -> Result<Vec<Entry>> {
              restores the files that are there"
         ),
         Some(Marker::Unlisted | Marker::Unreadable(_)) => {
-            let found = files::list(root, &|path| Kind::of(path) == Kind::SqlLog)?;
+            let found = files::list(root, &|path| Kind::of(path) == Kind::SqlSideFile)?;
             found.into_iter().map(|file| (file, None)).collect()
         }
         Some(Marker::Restoring(_)) => bail!("{shown} is no backup, but an unfinished restore"),

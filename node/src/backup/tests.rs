@@ -364,6 +364,23 @@ fn damage_in_the_data_folder_fails_the_backup_and_spares_the_previous_one() {
 }
 
 #[test]
+fn a_flipped_bit_in_a_blob_or_a_lost_database_does_not_reach_the_backup() {
+    let site = Site::new();
+    site.back_up();
+    let is_object = |file: &PathBuf| Kind::of(file) == Kind::Blob && !file.ends_with("container");
+    let blob = site.data().join(files_in(site.data()).into_iter().find(is_object).unwrap());
+    let mut bytes = fs::read(&blob).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&blob, bytes).unwrap();
+    let error = site.backup_error();
+    assert!(error.contains(blob.to_str().unwrap()) && error.contains("damaged"), "{error}");
+    site.stores.write(2);
+    fs::remove_file(site.data().join(SQL)).unwrap();
+    assert!(site.backup_error().contains(SQL));
+    assert_eq!(site.restored_numbers(), [1; 4]);
+}
+
+#[test]
 fn a_store_that_is_deleted_meanwhile_fails_the_backup() {
     let site = Site::new();
     let files = ProviderFiles::new(site.stores.data_dir.providers());

@@ -297,11 +297,12 @@ impl Backends {
     }
 }
 
-/// Checks the copy of a blob's file. A build without that backend can't read it, and copies it as it is.
-pub(crate) fn check_blob_copy(file: &Path) -> std::io::Result<()> {
+/// Checks the `file` of a blob, whose place is `path`. A build without that backend can't read it, and accepts it.
+#[cfg_attr(not(feature = "files"), allow(unused_variables, reason = "nothing can be checked"))]
+pub(crate) fn check_blob(file: std::fs::File, path: &Path) -> std::io::Result<()> {
     #[cfg(feature = "files")]
-    files::check_copy(file)?;
-    file.metadata().map(drop)
+    files::check_file(file, path)?;
+    Ok(())
 }
 
 #[cfg(test)]

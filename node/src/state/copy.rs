@@ -3,16 +3,15 @@
 //! redb's file can't be copied while it is open: pages of several moments would be mixed. So the rows of one read
 //! transaction are written to a new database.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use redb::{
     Key, ReadTransaction, ReadableTable as _, ReadableTableMetadata as _, TableDefinition,
     TableHandle as _, Value,
 };
 
-use super::{Database, keyvalue, messages};
+use super::{Database, catch_damage, keyvalue, messages};
 use crate::data_dir;
 
 /// About so many bytes are written by one transaction.
@@ -25,8 +24,15 @@ type Tell<'a> = dyn FnMut(u64, u64) -> Result<()> + 'a;
 pub(crate) struct DatabaseSnapshot(ReadTransaction);
 
 impl DatabaseSnapshot {
+    /// Fails if a repair has left out data, and no operator has accepted that.
     pub(crate) fn begin(database: &Database) -> Result<Self> {
-        database.read().map(Self)
+        if let Some(store) = database.losses().get().first_irreplaceable() {
+            bail!(
+                "`{store}` has lost data that the previous backup may still have: restore that, or accept the loss \
+                 (wattle store check says how)"
+            );
+        }
+        catch_damage(|| database.read()).map(Self)
     }
 
     /// Writes all rows to a new database at `to`.
@@ -34,7 +40,7 @@ impl DatabaseSnapshot {
         // The library would make a file that everybody can read.
         drop(data_dir::open_private(to)?);
         let (read, to) = (self.0, builder().create(to)?);
-        without_panic(|| {
+        catch_damage(|| {
             let names: Vec<String> =
                 read.list_tables()?.map(|table| table.name().to_owned()).collect();
             let mut copy = Copy { read, to, done: 0, of: 0, tell };
@@ -51,7 +57,7 @@ impl DatabaseSnapshot {
 
 /// Verifies the checksums of all pages of a database that is not in use. This changes its file.
 pub(crate) fn check_database_copy(path: &Path) -> Result<()> {
-    without_panic(|| {
+    catch_damage(|| {
         ensure!(builder().open(path)?.check_integrity()?, "it fails the integrity check");
         Ok(())
     })
@@ -61,12 +67,6 @@ fn builder() -> redb::Builder {
     let mut builder = redb::Builder::new();
     builder.set_cache_size(2 * BYTES_PER_TRANSACTION);
     builder
-}
-
-/// redb panics on some damage.
-fn without_panic(work: impl FnOnce() -> Result<()>) -> Result<()> {
-    catch_unwind(AssertUnwindSafe(work))
-        .unwrap_or_else(|_| Err(anyhow!("the database has a damaged page")))
 }
 
 struct Copy<'t, 'f> {

@@ -20,7 +20,7 @@ use wattle_contracts::wire;
 use wattle_mesh::core::outbox::{
     ClockNote, Epoch, OutboxTime, Settled, StoredGroup, StoredMessage,
 };
-use wattle_mesh::net::{KeptMessage, MessageStore, StoreError, StoredMessages};
+use wattle_mesh::net::{KeptMessage, MessageStore, StoreError, StoredMessages, WallClock};
 
 use super::{DamagedPage, Database, catch_damage};
 
@@ -79,15 +79,7 @@ impl MessageTables {
 
     /// Continues in a new epoch after a restore: subscribers have seen sequences that were given out after the backup.
     pub(crate) fn begin_epoch(&self, wall: UnixMillis, has_older_peers: bool) -> Result<()> {
-        self.database.write_blocking(move |transaction| {
-            let mut table = transaction.open_table(NEXT)?;
-            let next = table.get(())?.map_or(0, |next| next.value());
-            let newest = transaction.open_table(HEADS)?.last()?.map(|(key, _)| key.value());
-            let (next, random) = (next.max(newest.unwrap_or(0)), &mut SmallRng::from_os_rng());
-            let epoch = Epoch::after_restore(next, wall, has_older_peers, random);
-            table.insert((), *epoch.sequences().start())?;
-            Ok(())
-        })
+        self.database.write_blocking(move |write| begin_epoch(write, wall, has_older_peers))
     }
 
     fn read_all(&self) -> Result<StoredMessages> {
@@ -136,12 +128,22 @@ impl MessageTables {
     }
 }
 
-/// Replaces a lost [`NEXT`] by a number above all that a node can have given out.
+/// Replaces a lost [`NEXT`] by a sequence that the node can't have given out.
 pub(super) fn skip_sequences(transaction: &WriteTransaction) -> Result<()> {
+    begin_epoch(transaction, WallClock::default().now(), true)
+}
+
+fn begin_epoch(
+    transaction: &WriteTransaction,
+    wall: UnixMillis,
+    has_older_peers: bool,
+) -> Result<()> {
     let mut table = transaction.open_table(NEXT)?;
     let next = table.get(())?.map_or(0, |next| next.value());
-    let micros = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
-    table.insert((), micros.max(next.saturating_add(SEQUENCE_GAP_AFTER_BACKUP)))?;
+    let newest = transaction.open_table(HEADS)?.last()?.map(|(key, _)| key.value());
+    let (next, random) = (next.max(newest.unwrap_or(0)), &mut SmallRng::from_os_rng());
+    let epoch = Epoch::after_restore(next, wall, has_older_peers, random);
+    table.insert((), *epoch.sequences().start())?;
     Ok(())
 }
 

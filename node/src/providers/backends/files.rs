@@ -28,7 +28,7 @@ use wattle_runtime::BlobData;
 pub(super) use self::check::{check, count_objects, repair};
 use self::checksums::Object;
 use self::container::Container;
-pub(super) use self::container::check_copy;
+pub(super) use self::container::check_file;
 use super::{Kind, Service};
 use crate::data_dir::make_private_folder;
 use crate::providers::blobstore::{Containers, ObjectPage, no_bytes, no_object};

@@ -122,6 +122,12 @@ impl Losses {
             .collect()
     }
 
+    /// A store whose lost data does not come back from other nodes, if there is one.
+    pub(crate) fn first_irreplaceable(&self) -> Option<String> {
+        let known = BTreeSet::new();
+        self.names(&known).into_iter().find(|name| *name != RECORDS).map(str::to_owned)
+    }
+
     /// Refuses a key-value store that has lost data.
     pub(crate) fn check(&self, store: &str) -> Result<(), Damage> {
         if self.has(store) { Err(Damage::lost(store, "some of its keys are lost")) } else { Ok(()) }
@@ -149,7 +155,9 @@ mod tests {
         assert!(!losses.has("new/data"));
         losses.narrow(&BTreeSet::new());
         assert_eq!(losses.names(&BTreeSet::new()), ["a/data", "c/data", MESSAGES].into());
+        assert!(losses.first_irreplaceable().is_some());
         ["a/data", "c/data", MESSAGES].into_iter().for_each(|store| losses.remove(store));
+        assert_eq!(Losses { records: true, ..losses.clone() }.first_irreplaceable(), None);
         assert_eq!(losses, Losses::default());
     }
 }

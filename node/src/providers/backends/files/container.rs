@@ -104,7 +104,8 @@ impl Container {
             let write = StoreWrite::begin();
             if write.is_in_snapshot(&self.folder) {
                 write.preserve(&self.folder.join(PLAIN_FILES), &self.drafts);
-                for shard in shards(&self.folder)?.into_iter().map(|shard| self.folder.join(shard)) {
+                for shard in shards(&self.folder)?.into_iter().map(|shard| self.folder.join(shard))
+                {
                     for name in names_in(&shard)? {
                         write.preserve(&shard.join(name), &self.drafts);
                     }
@@ -212,14 +213,14 @@ impl Container {
     }
 }
 
-/// Checks that the file of an object or a container has a header that matches its path.
-pub(in crate::providers::backends) fn check_copy(path: &Path) -> io::Result<()> {
-    let header = Header::read(&mut File::open(path)?)?;
-    let named = if path.ends_with(PLAIN_FILES) { path.parent().unwrap_or(path) } else { path };
-    if !named.ends_with(file_name(&header.name)) {
-        return Err(io::Error::new(ErrorKind::InvalidData, "its header names another object"));
+/// Checks the `file` of an object or a container, whose place is `path`: its header, and its checksums if it has any.
+pub(in crate::providers::backends) fn check_file(mut file: File, path: &Path) -> io::Result<()> {
+    io::Seek::rewind(&mut file)?;
+    let mut object = Object::open(file)?;
+    if !path.ends_with(PLAIN_FILES) && !path.ends_with(file_name(&object.header.name)) {
+        return Err(damaged());
     }
-    Ok(())
+    if object.has_checksums() { object.read_all(|_| Ok(())) } else { Ok(()) }
 }
 
 /// Deletes a file, unless it is gone.

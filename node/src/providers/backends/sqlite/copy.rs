@@ -8,6 +8,7 @@ use rusqlite::backup::{Backup, StepResult};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
+use super::check::{damaged, is_damage};
 use crate::data_dir::open_private;
 
 /// Maximum wait for a database that nobody can read, for example during its recovery after a crash.
@@ -21,11 +22,13 @@ pub(crate) struct SqlSnapshot(Connection);
 
 impl SqlSnapshot {
     pub(crate) fn begin(file: &Path) -> Result<Self> {
-        let connection = open(file)?;
+        // Verifies each page against its checksum.
+        let connection = super::vfs::connect(file)?;
+        connection.busy_timeout(BUSY_TIMEOUT)?;
         // In any other journal mode, as after a restore, a reader blocks writers.
-        connection.execute_batch("PRAGMA journal_mode = WAL; BEGIN")?;
+        connection.execute_batch("PRAGMA journal_mode = WAL; BEGIN").map_err(explain)?;
         // The first read fixes the snapshot.
-        connection.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
+        connection.query_row("PRAGMA schema_version", [], |_| Ok(())).map_err(explain)?;
         Ok(Self(connection))
     }
 
@@ -38,7 +41,7 @@ impl SqlSnapshot {
         // `VACUUM INTO` can't run in a transaction.
         let backup = Backup::new(&self.0, &mut copy)?;
         loop {
-            match backup.step(PAGES_PER_STEP)? {
+            match backup.step(PAGES_PER_STEP).map_err(explain)? {
                 StepResult::Done => break,
                 StepResult::More => on_step()?,
                 _ => bail!("the database is locked"),
@@ -65,10 +68,14 @@ pub(crate) fn check_sql_copy(file: &Path) -> Result<()> {
     Ok(())
 }
 
+fn explain(error: rusqlite::Error) -> anyhow::Error {
+    if is_damage(&error) { anyhow::Error::msg(damaged().why) } else { error.into() }
+}
+
+/// Opens a copy, which has no checksums beside it.
 fn open(file: &Path) -> Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(file, flags)?;
-    connection.busy_timeout(BUSY_TIMEOUT)?;
     // A component wrote the schema.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
     Ok(connection)
