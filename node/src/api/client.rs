@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::RecordKey;
+use wattle_contracts::record::{Record, RecordKey};
 
 pub(crate) use self::transport::{ApiTransport, NetworkAddress};
 use super::json_lines::json_lines;
