@@ -78,6 +78,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_the_deployers_of_an_app_read_why_its_messages_wait() {
+        let problem = |role: Role| {
+            let group = json!({
+                "group": "shop/books", "waiting": 1, "bytes": 1, "parked": 0, "expired": 0, "problem": "card 4111",
+            });
+            let caller = Caller::Operator { key: OperatorKey::from_bytes([2; 32]), role };
+            caller.filter_outbox(serde_json::from_value(group).unwrap()).problem.unwrap()
+        };
+        let deployer = |app: &str| Role::Deployer([app.parse().unwrap()].into());
+        assert_eq!(problem(deployer("shop")), "card 4111");
+        assert_eq!([Role::Viewer, deployer("bank")].map(problem), [HIDDEN; 2]);
+    }
+
+    #[test]
     fn only_admins_read_the_records_with_the_failures_of_all_apps() {
         let node = NodeId::from_bytes([1; 32]);
         let (verdicts, _) = UpdateVerdicts::default().to_record(node);

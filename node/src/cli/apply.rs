@@ -18,6 +18,7 @@ pub(crate) use self::signed_app::{SignedApp, as_declared};
 use super::NodeArgs;
 use super::compiling;
 use super::output::{notes, print, print_json};
+use super::units::{SECONDS, duration};
 use crate::api::{ApplyReply, Client};
 
 #[derive(Args)]
@@ -34,10 +35,10 @@ pub(super) struct Apply {
 /// The options of every command that declares an app.
 #[derive(Args, Debug, Clone, Copy)]
 pub(super) struct Declare {
-    /// How long to wait until the app runs, in seconds. The default is 30, plus the time for compiling and for an update.
-    /// With 0, exit status 0 only means that the app is declared.
-    #[arg(long, value_name = "SECONDS", value_parser = super::units::whole::<u64>(super::units::SECONDS))]
-    wait: Option<u64>,
+    /// How long to wait until the app runs, in seconds or with a unit (5min). The default is 30, plus the time for
+    /// compiling and for an update. With 0, exit status 0 only means that the app is declared.
+    #[arg(long, value_name = "SECONDS", value_parser = duration(SECONDS, 0..=u32::MAX))]
+    wait: Option<Duration>,
     #[command(flatten)]
     changes: Changes,
 }
@@ -135,7 +136,7 @@ impl Declare {
     ) -> Result<Applied> {
         let name = app.manifest().app.clone();
         let first_calls = match self.wait {
-            Some(0) => None,
+            Some(wait) if wait.is_zero() => None,
             _ => Some(FirstCalls::before(node, &name).await?),
         };
         let mut sent = BTreeSet::new();
@@ -147,7 +148,7 @@ impl Declare {
             ));
             return Ok(Applied { app: name, state: State::Declared, notes });
         };
-        let (begun, patience) = (Instant::now(), self.wait.map(Duration::from_secs));
+        let (begun, patience) = (Instant::now(), self.wait);
         let running = watch::until_running(client, app, patience, self.changes.pause);
         let (state, more) = match compiling::told(client, Some(&name), running).await {
             Ok(outcome) => outcome,

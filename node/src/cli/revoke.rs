@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use futures::TryStreamExt as _;
+use serde_json::json;
 use tokio::time::timeout;
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{ComponentId, NodeId};
@@ -14,7 +15,7 @@ use wattle_contracts::record::{RecordBody, RecordKey, Revocation, Revoked};
 use super::NodeArgs;
 use super::deploy::{confirm, is_interactive};
 use super::operator::{Signer, prints, put};
-use super::output::{notes, print, shown};
+use super::output::{notes, print_outcome, shown};
 use super::questions::Asker;
 use crate::api::{AppsReply, Client, ClientError, NodesReply, OperatorsReply};
 use crate::apps::HOME_IS_GONE;
@@ -98,7 +99,13 @@ impl Revoke {
             }
             (_, count) => format!("; {count} records that it had signed stay"),
         };
-        print(&format!("revoked {revoked}{name}{stays}\n{}", notes(&lost)))
+        let outcome =
+            json!({ "revoked": revoked.to_string(), "retained": retained.len(), "notes": lost });
+        print_outcome(
+            self.node.json,
+            &outcome,
+            &format!("revoked {revoked}{name}{stays}\n{}", notes(&lost)),
+        )
     }
 
     /// The key that the operator means, and the name to show after it if that was used. A revocation is permanent, so no

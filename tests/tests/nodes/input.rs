@@ -215,11 +215,9 @@ async fn a_viewer_sees_that_something_fails_but_not_why() {
     let viewer = Operator::added(&mesh, (&node, &admin), "vera", &["--role", "viewer"]).await;
     let (url, token) = (format!("https://{api}#{}", node.id()), viewer.token(&node, &[]).await);
 
-    for (args, reason) in [
-        (&["apps", "--json"][..], "absent"),
-        (&["outbox", "--json"], "refuse always"),
-        (&["outbox", "parked", "--json"], "refuse always"),
-    ] {
+    for (args, reason) in
+        [(&["apps", "--json"][..], "absent"), (&["outbox", "parked", "--json"], "refuse always")]
+    {
         eventually("the owner sees the reason", PATIENCE, async || {
             let seen = node.verb(args).await.ok();
             holds(seen.contains(reason), seen)
@@ -249,6 +247,7 @@ async fn commands_that_manage_trust_answer_in_json() {
         json(&["mesh", "renew", node.id(), "--key", key, "--days", "2w"]).await["until"].is_u64()
     );
     assert_eq!(json(&["mesh", "renewer", node.id(), "--key", key]).await["renewer"], node.id());
+    assert_eq!(json(&["revoke", ann.public(), "--key", key]).await["revoked"], ann.public());
     let next = mesh.folder().join("next.key");
     let rotated = json(&["mesh", "rotate", "--key", key, "--out", text(&next)]).await;
     assert_eq!((&rotated["certificates"], &rotated["renewers"]), (&1.into(), &1.into()));
