@@ -16,7 +16,7 @@ use crate::api::VersionInfo;
 use crate::apps::{Earlier, Timeline, is_same_version};
 use crate::deploy::AppFiles;
 
-/// Declare the last healthy version of an app again, or another earlier one.
+/// Declare the last healthy version of an app again, or another.
 ///
 /// That makes a new version, which is rolled out and probed like any update. Stores stay where they are, with their data;
 /// overrides and secrets stay, too.
