@@ -139,7 +139,7 @@ enum Verb {
     /// Give components secrets.
     #[command(subcommand)]
     Secret(secret::SecretVerb),
-    /// List, move and delete the data of key-value stores.
+    /// List, move, check and delete the data of stores.
     #[command(subcommand)]
     Store(store::StoreVerb),
     /// Call a function of a component.

@@ -146,8 +146,10 @@ impl Staging<'_> {
 
         let is_database =
             |path: &Path| matches!(Kind::of(path), Kind::Database | Kind::Sql | Kind::SqlSideFile);
-        // A repair sets damaged databases aside in `.damaged`.
-        let listed = files::list(root, &|path| is_database(path) || path.ends_with(".damaged"))?;
+        // A repair sets damaged databases aside in `.damaged` and `state.redb.damaged`.
+        let listed = files::list(root, &|path| {
+            is_database(path) || path.as_os_str().as_encoded_bytes().ends_with(b".damaged")
+        })?;
         let all = blobs.files(listed.iter().map(|file| root.join(file)).collect())?;
         drop(listed);
         for (done, path) in all.iter().enumerate() {

@@ -152,10 +152,10 @@ mod tests {
         let table = read.open_table(keyvalue::VALUES).unwrap();
         let row = |row: Result<(redb::AccessGuard<'_, _>, redb::AccessGuard<'_, &[u8]>), _>| {
             let (key, value) = row.unwrap();
-            let (_, _, key): (&str, &str, &str) = key.value();
-            (key.to_owned(), value.value().to_vec())
+            let (store, _, key): (&str, &str, &str) = key.value();
+            (!keyvalue::is_spacer(store)).then(|| (key.to_owned(), value.value().to_vec()))
         };
-        table.iter().unwrap().map(row).collect()
+        table.iter().unwrap().filter_map(row).collect()
     }
 
     #[tokio::test]
@@ -173,7 +173,7 @@ mod tests {
             Ok(())
         };
         snapshot.copy_to(&to, &mut tell).unwrap();
-        assert_eq!(told.last(), Some(&(1, 1)));
+        assert_eq!(told.last(), Some(&(3, 3)), "the key, and the two rows of its spacer");
         check_database_copy(&to).unwrap();
         assert_eq!(values(&to), [("a".into(), b"the first value".to_vec())]);
 

@@ -127,7 +127,7 @@ async fn a_flipped_bit_anywhere_changes_no_answer() {
     let path = folder.path().join("db");
     drop(fill(&path).await);
     let whole = fs::read(&path).unwrap();
-    let used: Vec<usize> = (0..whole.len()).filter(|at| whole[*at] != 0).collect();
+    let used: Vec<usize> = (0..whole.len()).filter(|at| !matches!(whole[*at], 0 | 0xff)).collect();
     let (mut rng, mut found) = (SmallRng::seed_from_u64(1), 0);
     for round in 0..30 {
         let at = if round < 8 {
@@ -254,6 +254,19 @@ async fn a_check_finds_nothing_in_a_sound_database_that_is_being_written() {
         );
     }
     assert_eq!(checks.join().unwrap(), 0);
+}
+
+#[tokio::test]
+async fn keys_written_in_order_share_pages_in_spite_of_the_spacers() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = fill(&folder.path().join("db")).await;
+    for (store, sign) in [("a/data", 1), ("b/data", -1), ("d/data", 1)] {
+        let pairs = (0..500).map(|number| (format!("{}", 5000 + sign * number), vec![1; 8]));
+        assert_eq!(ask(&database, store, Op::SetMany(pairs.collect())).await, KeyValueReply::Done);
+    }
+    let table = database.read().unwrap().open_table(crate::state::keyvalue::VALUES).unwrap();
+    let leaves = redb::ReadableTableMetadata::stats(&table).unwrap().leaf_pages();
+    assert!(leaves < 60, "{leaves} leaves");
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use redb::{ReadTransaction, TableDefinition, TableError, TableHandle as _, Write
 use serde::{Deserialize, Serialize};
 
 use super::walk::{CATALOG, Fault, SYSTEM};
-use crate::state::damage::{MESSAGES, RECORDS};
+use crate::state::damage::{DATABASE, MESSAGES, RECORDS};
 use crate::state::{Damage, keyvalue, records};
 
 /// [`Losses`] as JSON, under the key "".
@@ -90,7 +90,9 @@ impl Losses {
     /// Replaces the ranges by the `known` stores in them, so that a store created later is not affected.
     pub(super) fn narrow(&mut self, known: &BTreeSet<String>) {
         let lost = known.iter().filter(|store| self.has(store));
-        let exact = |names: &&Names| names.until == Some(successor(&names.from));
+        let exact = |names: &&Names| {
+            names.until == Some(successor(&names.from)) && !keyvalue::is_spacer(&names.from)
+        };
         let lost = lost.map(|store| Names::inclusive(Some(store), Some(store)));
         self.stores = lost.chain(self.stores.iter().filter(exact).cloned()).collect();
     }
@@ -125,7 +127,9 @@ impl Losses {
     /// A store whose lost data does not come back from other nodes, if there is one.
     pub(crate) fn first_irreplaceable(&self) -> Option<String> {
         let known = BTreeSet::new();
-        self.names(&known).into_iter().find(|name| *name != RECORDS).map(str::to_owned)
+        let named = self.names(&known).into_iter().find(|name| *name != RECORDS);
+        // A range has no names until a check has narrowed it.
+        named.or((!self.stores.is_empty()).then_some(DATABASE)).map(str::to_owned)
     }
 
     /// Refuses a key-value store that has lost data.
@@ -151,6 +155,7 @@ mod tests {
         let known = ["a/data", "b/data", "c/data"].map(String::from).into();
         assert_eq!(losses.names(&known), ["a/data", "c/data", MESSAGES].into());
         assert!(losses.has("new/data"));
+        assert!(Losses { messages: false, ..losses.clone() }.first_irreplaceable().is_some());
         losses.narrow(&known);
         assert!(!losses.has("new/data"));
         losses.narrow(&BTreeSet::new());

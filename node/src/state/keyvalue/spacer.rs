@@ -12,7 +12,11 @@ use crate::state::catch_damage;
 /// Appended to a store's name, this gives the name that sorts directly after it.
 pub(in crate::state) const SPACER_MARK: char = '\0';
 
-static SPACER: [u8; 4096] = [0; 4096];
+const PAGE_BYTES: usize = 4096;
+
+/// The keys and values of a spacer. The empty row sorts first and ends the store's last leaf. Without it, a key above all
+/// others of the store would be routed to the large row's leaf, and get a page of its own.
+static SPACER: [(&str, &[u8]); 2] = [("page", &[0; PAGE_BYTES]), ("", &[])];
 
 pub(in crate::state) fn is_spacer(store: &str) -> bool {
     store.ends_with(SPACER_MARK)
@@ -26,14 +30,20 @@ pub(in crate::state) fn store_of(key: &[u8]) -> &str {
 /// Adds the spacer of `store` if it is missing.
 pub(super) fn insert(table: &mut WritableValues<'_>, store: &str) -> Result<()> {
     let name = format!("{store}{SPACER_MARK}");
-    if catch_damage(|| Ok(table.get((&*name, "", ""))?.is_none()))? {
-        table.insert((&*name, "", ""), SPACER.as_slice())?;
+    for (key, value) in SPACER {
+        // A damaged page here must not fail a write to another one.
+        if catch_damage(|| Ok(table.get((&*name, "", key))?.is_none())).unwrap_or(false) {
+            table.insert((&*name, "", key), value)?;
+        }
     }
     Ok(())
 }
 
 pub(super) fn remove(table: &mut WritableValues<'_>, store: &str) -> Result<()> {
-    table.remove((&*format!("{store}{SPACER_MARK}"), "", ""))?;
+    let name = format!("{store}{SPACER_MARK}");
+    for (key, _) in SPACER {
+        table.remove((&*name, "", key))?;
+    }
     Ok(())
 }
 
@@ -44,7 +54,7 @@ impl KeyValueTables {
         if stores.is_empty() {
             return Ok(());
         }
-        let bytes = (stores.len() * SPACER.len()) as u64;
+        let bytes = (stores.len() * 2 * PAGE_BYTES) as u64;
         self.database
             .write_with_room(bytes, move |transaction| {
                 let mut table = transaction.open_table(VALUES)?;

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 use rusqlite::{Connection, Error, ErrorCode, ffi};
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 
+use super::checksums::PageChecksums;
 use super::{FILE, vfs};
 use crate::data_dir::{SQL_CHECKSUMS, make_private_folder};
 use crate::state::{Damage, IsCancelled, note_damage};
@@ -53,21 +54,30 @@ fn connect(folder: &Path) -> Result<Connection> {
     Ok(connection)
 }
 
+fn is_sound(folder: &Path, is_cancelled: &IsCancelled) -> Result<bool> {
+    let (mut connection, file, poll) =
+        (connect(folder)?, folder.join(FILE), Arc::clone(is_cancelled));
+    connection.progress_handler(POLL_INTERVAL, Some(move || poll()))?;
+    connection.execute_batch("PRAGMA ignore_check_constraints = ON")?;
+    let checksums = PageChecksums::open(&file)?.context("the database was deleted")?;
+    let free_pages: i64 = connection.query_row("PRAGMA freelist_count", [], |row| row.get(0))?;
+    let mismatches =
+        if free_pages > 0 { checksums.mismatches(&file, &**is_cancelled)? } else { Vec::new() };
+    let verdict: String = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
+    if verdict == "ok" {
+        // These pages are not in use. They would fail every backup, which copies free pages too.
+        checksums.forget(&mismatches)?;
+    }
+    Ok(verdict == "ok")
+}
+
 /// Reads every page in use of the database in `folder`, which verifies it, and checks the structure.
 pub(in crate::providers::backends) fn check(
     store: &str,
     folder: &Path,
     is_cancelled: &IsCancelled,
 ) -> Result<Vec<Damage>> {
-    let is_sound = || -> Result<bool> {
-        let (mut connection, is_cancelled) = (connect(folder)?, Arc::clone(is_cancelled));
-        connection.progress_handler(POLL_INTERVAL, Some(move || is_cancelled()))?;
-        connection.execute_batch("PRAGMA ignore_check_constraints = ON")?;
-        let verdict: String =
-            connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
-        Ok(verdict == "ok")
-    };
-    match folder.join(FILE).exists().then(is_sound) {
+    match folder.join(FILE).exists().then(|| is_sound(folder, is_cancelled)) {
         Some(Ok(true)) => return Ok(Vec::new()),
         Some(Err(error)) if !error.downcast_ref().is_some_and(is_damage) => return Err(error),
         _ => {}

@@ -61,12 +61,7 @@ impl PageChecksums {
 
     /// Verifies the page at `offset`. If it has no checksum, it gets one if it `is_complete`.
     pub(super) fn verify(&self, offset: u64, page: &[u8], is_complete: bool) -> io::Result<bool> {
-        let mut entry = [0; ENTRY_BYTES as usize];
-        let stored = match self.0.read_exact_at(&mut entry, entry_offset(offset)) {
-            Ok(()) => u64::from_le_bytes(entry),
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => 0,
-            Err(error) => return Err(error),
-        };
+        let stored = self.stored(offset)?;
         // A bit that flips in the checksum is no damage of the page, which would change about half of its bits.
         if stored.count_ones() > 1 {
             return Ok((stored ^ xxh3_64(page)).count_ones() <= 1);
@@ -75,6 +70,44 @@ impl PageChecksums {
             tracing::debug!(%error, "can't store the checksum of a page");
         }
         Ok(true)
+    }
+
+    fn stored(&self, offset: u64) -> io::Result<u64> {
+        let mut entry = [0; ENTRY_BYTES as usize];
+        match self.0.read_exact_at(&mut entry, entry_offset(offset)) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),
+            read => read.map(|()| u64::from_le_bytes(entry)),
+        }
+    }
+
+    /// The offset and the stored checksum of each page of the file that differs from it, whether the page is in use or not.
+    pub(super) fn mismatches(
+        &self,
+        database: &Path,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> io::Result<Vec<(u64, u64)>> {
+        let (file, mut page, mut found) = (File::open(database)?, [0; PAGE_BYTES], Vec::new());
+        for offset in
+            (0..file.metadata()?.len()).step_by(PAGE_BYTES).take_while(|_| !is_cancelled())
+        {
+            let stored = self.stored(offset)?;
+            if file.read_exact_at(&mut page, offset).is_ok()
+                && !self.verify(offset, &page, false)?
+            {
+                found.push((offset, stored));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Drops the checksums that [`Self::mismatches`] has returned, unless their pages were written since.
+    pub(super) fn forget(&self, mismatches: &[(u64, u64)]) -> io::Result<()> {
+        for (offset, stored) in mismatches {
+            if self.stored(*offset)? == *stored {
+                self.0.write_all_at(&[0; ENTRY_BYTES as usize], entry_offset(*offset))?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn written(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {

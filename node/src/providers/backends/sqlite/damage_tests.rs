@@ -153,3 +153,18 @@ async fn a_database_of_an_earlier_version_gets_checksums_and_a_repair_sets_a_dam
     let aside = fs::read_dir(root.path().join(".damaged")).unwrap().next().unwrap().unwrap();
     assert!(aside.path().join(FILE).exists());
 }
+
+#[test]
+fn damage_in_a_free_page_is_not_reported_and_stops_no_backup_after_a_check() {
+    let root = tempfile::tempdir().unwrap();
+    let (folder, file) = (root.path().join("default"), root.path().join("default").join(FILE));
+    create(&folder).execute_batch("PRAGMA wal_checkpoint; DELETE FROM sales WHERE id = 8").unwrap();
+    let bytes = fs::read(&file).unwrap();
+    flip(&file, bytes.windows(7).rposition(|text| text == b"sale 7;").unwrap(), 0);
+    let backup =
+        |name: &str| SqlSnapshot::begin(&file)?.copy_to(&root.path().join(name), &mut || Ok(()));
+    assert!(backup("first").unwrap_err().to_string().contains("wattle store check"));
+    assert!(!is_damaged(&folder));
+    backup("second").unwrap();
+    assert_eq!(count_rows(&folder).unwrap(), 7);
+}
