@@ -55,7 +55,8 @@ impl Pool {
         if let Ok(runtime) = Handle::try_current() {
             // An earlier run may have left free space.
             pool.written.notify_one();
-            runtime.spawn(reclaim::run(Arc::downgrade(&pool), Arc::clone(&pool.written)));
+            let (written, app) = (Arc::clone(&pool.written), Arc::clone(&pool.quota.app));
+            runtime.spawn(reclaim::run(Arc::downgrade(&pool), written, app));
         }
         pool
     }

@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use tokio::sync::Notify;
+
 use crate::state::Reserve;
 
 /// Maximum heap of all SQLite connections of one app, in bytes.
@@ -36,6 +38,8 @@ pub(super) struct AppUsage {
     heap: AtomicUsize,
     /// Write-ahead logs and temporary files.
     disk: AtomicU64,
+    /// Wakes all of the app's databases when one is refused space: their idle logs may hold it.
+    pub(super) disk_refused: Notify,
 }
 
 impl AppUsage {
@@ -138,6 +142,8 @@ impl FileCharge {
         let is_granted = disk.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
         if is_granted {
             *bytes += more;
+        } else {
+            self.quota.app.disk_refused.notify_waiters();
         }
         is_granted
     }

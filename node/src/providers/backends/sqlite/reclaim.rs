@@ -3,7 +3,6 @@
 //! It runs in the background after writes, in short steps between which components can write.
 
 use std::fs;
-use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -14,6 +13,7 @@ use wattle_contracts::provider::SqlErrorKind;
 
 use super::connection::{BUSY_TIMEOUT, Guarded, MAX_IDLE_WAL, PAGE};
 use super::pool::Pool;
+use super::quota::AppUsage;
 use super::statement::explain;
 
 /// The delay after a write. Writes that come meanwhile share one check.
@@ -61,11 +61,14 @@ pub(super) enum Progress {
     NeedsVacuum,
 }
 
-/// Reclaims space after each notification of `written`, until the pool is gone.
-pub(super) async fn run(pool: Weak<Pool>, written: Arc<Notify>) {
+/// Reclaims space after each notification of `written`, and when `app` is short of it, until the pool is gone.
+pub(super) async fn run(pool: Weak<Pool>, written: Arc<Notify>, app: Arc<AppUsage>) {
     let mut has_warned = false;
     loop {
-        written.notified().await;
+        tokio::select! {
+            () = written.notified() => {}
+            () = app.disk_refused.notified() => {}
+        }
         let (mut pause, mut has_begun) = (DELAY, false);
         loop {
             sleep(pause).await;
@@ -108,12 +111,9 @@ pub(super) fn step(connection: &Guarded, has_begun: bool) -> rusqlite::Result<Pr
     let (size, free) = (bytes("PRAGMA page_count")?, bytes("PRAGMA freelist_count")?);
     let left = connection.reserve().left().unwrap_or(u64::MAX);
     let transient = connection.reserve().left_for_transient().unwrap_or(u64::MAX);
-    let path = connection.of_component().path().unwrap_or_default();
     // The file shrinks only with a checkpoint.
-    let is_log_due = has_begun
-        || file_size(path) > size
-        || file_size(format!("{path}-wal"))
-            > (transient / 4).clamp(MIN_FREE_BYTES / 4, MAX_IDLE_WAL);
+    let is_log_due =
+        has_begun || file_size(connection, "") > size || is_log_long(connection, transient);
     if is_log_due && !truncate_log(connection)? {
         return Ok(Progress::Blocked);
     }
@@ -132,6 +132,16 @@ pub(super) fn step(connection: &Guarded, has_begun: bool) -> rusqlite::Result<Pr
         return Ok(Progress::NeedsVacuum);
     }
     Ok(Progress::More)
+}
+
+/// Empties the log before a write on a nearly full disk, where it would leave the statement no temporary files.
+pub(super) fn make_room(connection: &Guarded) -> rusqlite::Result<()> {
+    match connection.reserve().left_for_transient() {
+        Some(transient) if transient / 4 < MAX_IDLE_WAL && is_log_long(connection, transient) => {
+            truncate_log(connection).map(drop)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Rebuilds the database, in the format whose free pages can be returned one by one.
@@ -170,6 +180,13 @@ fn truncate_log(connection: &Guarded) -> rusqlite::Result<bool> {
     Ok(busy? == 0)
 }
 
-fn file_size(path: impl AsRef<Path>) -> u64 {
-    fs::metadata(path).map_or(0, |file| file.len())
+/// Whether the log takes too much of the `transient` space that the disk has for such files.
+fn is_log_long(connection: &Guarded, transient: u64) -> bool {
+    file_size(connection, "-wal") > (transient / 4).clamp(MIN_FREE_BYTES / 4, MAX_IDLE_WAL)
+}
+
+/// The size of the database's file, or of the one beside it whose name has this suffix.
+fn file_size(connection: &Guarded, suffix: &str) -> u64 {
+    let path = connection.of_component().path().unwrap_or_default();
+    fs::metadata(format!("{path}{suffix}")).map_or(0, |file| file.len())
 }

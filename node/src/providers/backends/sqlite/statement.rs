@@ -53,6 +53,7 @@ pub(super) fn run(connection: &Guarded, statement: &SqlStatement) -> Result<SqlR
 
 /// Begins a transaction that may write. One that would find out later that it can't would have done its work for nothing.
 pub(super) fn begin(connection: &Guarded) -> Result<(), SqlError> {
+    reclaim::make_room(connection).map_err(explain)?;
     connection.leave_room().map_err(explain)?;
     connection.run("BEGIN IMMEDIATE").map_err(explain)
 }
