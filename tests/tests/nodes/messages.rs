@@ -250,7 +250,7 @@ async fn a_full_outbox_and_bad_messages_are_refused_with_the_reason() {
     let large = site._mesh.write("large", vec![b'x'; 600 * 1024]);
     let said = publish("notes.a", &format!("--file={}", large.display())).await;
     let said = said.refused_in_one_line();
-    assert!(said.contains("614400") && said.contains("524288"), "{said}");
+    assert!(said.contains("large: it is larger than the limit of 512KiB"), "{said}");
 
     site.network.cut_off(&site.south_wire);
     for text in ["one", "two", "three"] {
