@@ -113,7 +113,9 @@ impl Revert {
         });
         let Some(number) = self.to.or_else(|| Timeline::new(current, earlier).revert_target())
         else {
-            bail!("`{name}` has no other version that was healthy; see: wattle history {name}");
+            bail!(
+                "`{name}` has no other version that was healthy, so nothing was changed; see: wattle history {name}"
+            );
         };
         let Some(chosen) = all.iter().find(|(info, _)| info.number == number) else {
             let kept: Vec<String> = all.iter().map(|(info, _)| info.number.to_string()).collect();
