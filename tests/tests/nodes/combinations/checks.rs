@@ -137,7 +137,7 @@ impl Run {
             let stores = self.machines[0].wattle(&["store", "ls", "--json"]).await;
             let stores: Value = stores.json();
             let nodes: Nodes = self.machines[0].wattle(&["nodes", "--json"]).await.json();
-            let all = stores["stores"].as_array().unwrap().iter();
+            let all = stores.as_array().unwrap().iter();
             let homes: Vec<_> = all
                 .filter(|store| store["store"] == "till/data" && store["state"] == "home")
                 .filter_map(|store| nodes.get(store["node"].as_str()?)?.labels.get("name"))
