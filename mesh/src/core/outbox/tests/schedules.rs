@@ -379,7 +379,7 @@ fn schedule(seed: u64, receivers: usize) -> u64 {
     let taken = world.outbox.take_parked(&group());
     assert_eq!(parked, taken.iter().copied().collect());
     world.outbox.dropped(&group(), &taken, true);
-    assert!(world.outbox.is_empty() && world.outbox.bytes == 0);
+    assert!(world.outbox.is_empty() && world.outbox.space == Default::default());
     world.doubles
 }
 
