@@ -54,9 +54,14 @@ impl StoreVerb {
 
 /// The node that an operator means by its name or id, or by the first or last characters of the id.
 fn find_node<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo> {
+    // A name comes first: a short one is often the end of some id as well.
+    let is_name = nodes.nodes.iter().any(|node| node.name.as_deref() == Some(text));
     let is_meant = |node: &&NodeInfo| {
+        if is_name {
+            return node.name.as_deref() == Some(text);
+        }
         let id = node.id.to_string();
-        id.starts_with(text) || id.ends_with(text) || node.name.as_deref() == Some(text)
+        id.starts_with(text) || id.ends_with(text)
     };
     let found: Vec<&NodeInfo> = nodes.nodes.iter().filter(is_meant).collect();
     match found.as_slice() {
