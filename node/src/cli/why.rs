@@ -258,6 +258,7 @@ mod tests {
     ) -> ComponentInfo {
         let ids = |numbers: &[u8]| numbers.iter().map(|number| id(*number)).collect();
         ComponentInfo {
+            outdated: Vec::new(),
             former: Vec::new(),
             id: "shop/basket".parse().unwrap(),
             digest: wattle_contracts::id::Digest::of(b""),

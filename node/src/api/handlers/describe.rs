@@ -172,13 +172,15 @@ fn describe_app(node: &Node, desired: &DesiredState, app: &App, view: &View) -> 
         let id = ComponentId::new(app.name.clone(), name.clone());
         let spec = node.replicas().scaled(&id, spec);
         let placed = placement::place(&id, &spec, &homes);
+        let (running, outdated) = by_version(view, desired, &id);
         ComponentInfo {
             digest: spec.digest,
             publisher: spec.publisher,
             replicas: spec.replicas,
             on: spec.on.clone(),
             placed: placed.nodes,
-            running: up_to_date(view, desired, &id),
+            running,
+            outdated,
             former: former(node, view, desired, &id),
             shortfall: placed.reason.map(|reason| reason.to_string()),
             failing: failing(view, desired, &id),
@@ -293,13 +295,18 @@ pub(super) fn running(view: &View, desired: &DesiredState, id: &ComponentId) -> 
     view.alive().filter(serves).map(|node| node.id).collect()
 }
 
-/// Those that serve it in the version which is to run everywhere.
-fn up_to_date(view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
+/// The nodes that serve `id` in the version which is to run everywhere, and those that serve it in another.
+fn by_version(view: &View, desired: &DesiredState, id: &ComponentId) -> (Vec<NodeId>, Vec<NodeId>) {
     let wanted = desired.wanted_declaration(id);
-    view.alive()
-        .filter(|node| wanted.is_some() && node.runs.components.get(id) == wanted.as_ref())
-        .map(|node| node.id)
-        .collect()
+    let (mut current, mut others) = (Vec::new(), Vec::new());
+    for node in view.alive() {
+        match node.runs.components.get(id) {
+            Some(served) if Some(*served) == wanted => current.push(node.id),
+            Some(_) => others.push(node.id),
+            None => {}
+        }
+    }
+    (current, others)
 }
 
 /// Those that serve it in the version before. That a node has proven the new one may be known before it says what it runs.

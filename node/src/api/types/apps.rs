@@ -116,6 +116,9 @@ pub(crate) struct ComponentInfo {
     /// Where it runs in the version before, since an update has not come there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) former: Vec<NodeId>,
+    /// The nodes that serve it in any other version than the declared one, for whatever reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) outdated: Vec<NodeId>,
     /// Why it does not run as often as it should.
     pub(crate) shortfall: Option<String>,
     /// The nodes that should run it and can't, and why.

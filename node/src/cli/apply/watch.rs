@@ -224,14 +224,17 @@ impl Watch {
         Ok(())
     }
 
-    /// Checks that every component runs as often as it should.
+    /// Checks that every component runs as often as it should, and that no node serves another version of it.
     fn step_components(
         &self,
         now: Duration,
         app: &AppInfo,
         reply: &AppsReply,
     ) -> Result<Option<State>, NotRunning> {
-        let lacking = app.components.iter().filter(|one| one.running.len() < one.replicas as usize);
+        let lacking = app
+            .components
+            .iter()
+            .filter(|one| one.running.len() < one.replicas as usize || !one.outdated.is_empty());
         let lacking: Vec<&ComponentInfo> = lacking.collect();
         if lacking.is_empty() {
             return Ok(Some(State::Running));
@@ -256,6 +259,10 @@ impl Watch {
         }
         let components = lacking.iter().map(|component| match &component.here {
             Some(Status::Failed(why)) => format!("{} ({why})", component.id),
+            _ if !component.outdated.is_empty() => {
+                let nodes = shown(&reply.names.all(&component.outdated));
+                format!("{} (another version still serves on {nodes})", component.id)
+            }
             _ => component.id.to_string(),
         });
         let components = components.collect::<Vec<_>>().join(", ");

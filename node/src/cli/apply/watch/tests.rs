@@ -75,3 +75,14 @@ fn a_version_without_reachable_nodes_fails_also_when_it_is_scaled_to_zero() {
     assert!(matches!(verdict(&reply, false, 4), Err(NotRunning::Stopped { .. })));
     assert!(matches!(check_sleepers(&reply.apps[0], &[]), Err(NotRunning::Unplaced { .. })));
 }
+
+#[test]
+fn a_node_that_serves_another_version_is_waited_for_and_named() {
+    let mut reply = report(Some(("done", 3)));
+    let other = NodeId::from_bytes([2; 32]);
+    reply.apps[0].components[0].outdated.push(other);
+    assert_eq!(verdict(&reply, false, 1), Ok(None));
+    let error = verdict(&reply, false, 31).unwrap_err().to_string();
+    assert!(error.contains("another version still serves on"), "{error}");
+    assert!(error.contains(&other.short()), "{error}");
+}
