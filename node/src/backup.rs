@@ -17,7 +17,7 @@ mod tests;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::make::{make, make_of_stopped};
+pub(crate) use self::make::{make, make_of_stopped, with_stopped};
 pub(crate) use self::restore::{OnDamage, restore};
 
 /// The progress of a backup or a restore.

@@ -26,20 +26,29 @@ pub(crate) fn make_of_stopped(
     to: &Path,
     on_progress: &mut OnProgress<'_>,
 ) -> Result<NodeId> {
+    let (node, ()) =
+        with_stopped(data, |data_dir, database| make(data_dir, database, to, on_progress))?;
+    Ok(node)
+}
+
+/// Opens a data folder on which no node runs for `work`, and returns the node's id with the result.
+pub(crate) fn with_stopped<T>(
+    data: &Path,
+    work: impl FnOnce(&DataDir, &Database) -> Result<T>,
+) -> Result<(NodeId, T)> {
     ensure!(data.is_dir(), "there is no data folder {}: name one with --data", data.display());
     let data_dir = DataDir::open(data)?;
     let key = data_dir.known_node_key();
     let key = key.with_context(|| format!("{} is not a node's data folder", data.display()))?;
     let _lock = data_dir.lock()?;
-    let made = Database::open(&data_dir.database())
-        .and_then(|database| make(&data_dir, &database, to, on_progress));
+    let done = Database::open(&data_dir.database()).and_then(|database| work(&data_dir, &database));
     // Locking and opening the folder may have rewritten these.
     if let Some(owner) = Owner::of(data_dir.root()) {
         for name in ["formats", "lock", DATABASE] {
             unless_missing(owner.adopt_tree(&data_dir.root().join(name)))?;
         }
     }
-    made.map(|()| data_dir::node_id(&key))
+    done.map(|result| (data_dir::node_id(&key), result))
 }
 
 /// Backs up a data folder, whose `database` is open, to the folder `to`.

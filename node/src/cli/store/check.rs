@@ -11,11 +11,11 @@ use serde::Serialize;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 
 use crate::api::{AppsReply, Names, NodesReply};
+use crate::backup::with_stopped;
 use crate::cli::NodeArgs;
 use crate::cli::output::{print, print_json, shown};
 use crate::cli::questions::Asker;
-use crate::data_dir::{self, DataDir};
-use crate::state::{Database, IsCancelled};
+use crate::state::IsCancelled;
 use crate::stores::{CheckStatus, Findings, STORES_OF_ALL, check_folder};
 
 /// The number of nodes that check at the same time.
@@ -161,16 +161,12 @@ async fn ask(asker: &Asker, node: NodeId, target: &ComponentId, question: &str) 
 
 /// Checks a data folder on which no node runs.
 fn check_stopped(folder: &Path, app: Option<&AppName>) -> Result<NodeReport> {
-    let data_dir = DataDir::open(folder)?;
-    let key = data_dir.known_node_key().with_context(|| {
-        format!("no node runs on {}, and it is not a data folder", folder.display())
-    })?;
-    let _lock = data_dir.lock()?;
-    eprintln!("no node runs on {}: checking only that folder", folder.display());
     let is_cancelled: IsCancelled = Arc::new(|| false);
-    let findings =
-        check_folder(&data_dir, &Database::open(&data_dir.database())?, app, &is_cancelled)?;
-    Ok(NodeReport { node: data_dir::node_id(&key), findings, failed: None })
+    let (node, findings) = with_stopped(folder, |data_dir, database| {
+        eprintln!("no node runs on {}: checking only that folder", folder.display());
+        check_folder(data_dir, database, app, &is_cancelled)
+    })?;
+    Ok(NodeReport { node, findings, failed: None })
 }
 
 /// Prints the findings. Fails if anything is damaged or was not checked.
