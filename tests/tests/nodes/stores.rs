@@ -99,6 +99,11 @@ async fn a_store_moves_under_steady_writes_and_a_killed_node_on_the_way_costs_no
     let again = manifest().write(&mesh, "again.toml").await;
     late.verb(["apply", "--wait", "0", again.to_str().unwrap()]).await.ok();
     assert_eq!(late.apps().await.provider(STORE).unwrap().home.as_ref(), Some(target));
+    eventually("the declaration has reached the gate", PATIENCE, async || {
+        let apps = gate.apps().await;
+        holds(apps.provider(STORE).is_some(), apps)
+    })
+    .await;
     gate.verb(["rm", "counter"]).await.ok();
     let refused = gate.verb(["store", "rm", STORE]).await.refused();
     assert!(refused.contains("--yes"), "{refused}");
