@@ -1,9 +1,10 @@
 //! A wall clock that a test can set while processes run on it.
 //!
-//! It preloads libfaketime, which reads the offset from a file at every call. Monotonic clocks are unaffected, as they are
-//! when the clock of a real machine is set.
+//! It preloads `clock/offset.c`, which adds an offset from a file. Monotonic clocks are unaffected, as they are when the
+//! clock of a real machine is set. libfaketime is not used: a process that is killed leaves its semaphore behind.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -20,31 +21,34 @@ pub const DAY: i64 = 24 * HOUR;
 #[derive(Debug, Clone)]
 pub struct Clock {
     file: PathBuf,
+    library: PathBuf,
 }
 
 impl Clock {
-    /// Whether libfaketime is installed. If not, reports that `test` is left out.
+    /// Whether there is a C compiler for the library. If not, reports that `test` is left out.
     pub fn is_available(test: &str) -> bool {
-        if library().is_none() {
-            let why = "this machine has no libfaketime; `cargo xtask setup` installs it";
-            requirement::left_out(test, why);
-        }
-        library().is_some()
+        requirement::programs(test, &["cc"])
     }
 
-    /// A clock that shows the real time and keeps its offset in `folder`.
+    /// A clock that shows the real time and keeps its files in `folder`.
     pub fn new(folder: &Path, name: &str) -> Self {
-        let clock = Self { file: folder.join(format!("{name}.clock")) };
-        clock.set_offset(0);
-        clock
+        let (file, library) = (folder.join(format!("{name}.clock")), folder.join("clock.so"));
+        if !library.exists() {
+            let source = folder.join("clock.c");
+            fs::write(&source, include_str!("clock/offset.c")).unwrap();
+            let mut cc = Command::new("cc");
+            cc.args(["-shared", "-fPIC", "-O", "-Wall", "-Werror", "-o"]).arg(&library).arg(source);
+            assert!(cc.status().unwrap().success());
+        }
+        fs::write(&file, 0_i64.to_ne_bytes()).unwrap();
+        Self { file, library }
     }
 
     /// Sets the clock `seconds` ahead of the real time, or behind it if negative. Zero corrects it.
     pub fn set_offset(&self, seconds: i64) {
-        // Renamed into place, so that no process reads half of it.
-        let next = self.file.with_extension("clock-next");
-        fs::write(&next, format!("{seconds:+}\n")).unwrap();
-        fs::rename(&next, &self.file).unwrap();
+        // In place: running processes have the file mapped.
+        let file = fs::File::options().write(true).open(&self.file).unwrap();
+        file.write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
     }
 
     /// Sets the clock to `seconds` after the start of 1970.
@@ -55,18 +59,6 @@ impl Clock {
 
     /// Makes `command` run on this clock.
     pub fn apply_to(&self, command: &mut Command) {
-        command
-            .env("LD_PRELOAD", library().expect("libfaketime is installed"))
-            .env("FAKETIME_TIMESTAMP_FILE", &self.file)
-            .env("FAKETIME_NO_CACHE", "1")
-            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+        command.env("LD_PRELOAD", &self.library).env("WATTLE_TEST_CLOCK", &self.file);
     }
-}
-
-/// The thread-safe build, in Debian's multiarch folder or directly in `/usr/lib`.
-fn library() -> Option<PathBuf> {
-    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    let folders = [multiarch.as_str(), "/usr/lib", "/usr/lib64"];
-    let paths = folders.map(|folder| Path::new(folder).join("faketime/libfaketimeMT.so.1"));
-    paths.into_iter().find(|path| path.is_file())
 }

@@ -26,7 +26,6 @@ const NATS: &[(&str, &str)] = &[("nats-server", "nats-server")];
 const COUNTERPARTS: &[(&str, &str)] = &[
     ("chromium", "chromium"),
     ("curl", "curl"),
-    ("faketime", "faketime"),
     ("h2load", "nghttp2-client"),
     ("mosquitto", "mosquitto"),
     ("nats-server", "nats-server"),
