@@ -173,7 +173,7 @@ mod tests {
             Ok(())
         };
         snapshot.copy_to(&to, &mut tell).unwrap();
-        assert_eq!(told.last(), Some(&(3, 3)), "the key, and the two rows of its spacer");
+        assert_eq!(told.last(), Some(&(2, 2)), "the key and its spacer");
         check_database_copy(&to).unwrap();
         assert_eq!(values(&to), [("a".into(), b"the first value".to_vec())]);
 

@@ -231,7 +231,7 @@ impl KeyValueTables {
                 guard.write(&store, &bucket, pairs.iter().map(|(key, _)| key))?;
                 let keys = pairs.iter().map(|(key, _)| key);
                 let mut table = open_to_write(transaction, &losses, &store, &bucket, keys)?;
-                spacer::insert(&mut table, &store)?;
+                spacer::insert(&mut table, &store, pairs.len())?;
                 for (key, value) in &pairs {
                     table.insert((&*store, &*bucket, &**key), value.as_slice())?;
                 }
@@ -305,7 +305,7 @@ fn increment(
     let Some(sum) = u64::checked_add(old, delta) else {
         bail!("`{key}` would pass the largest number of 64 bits");
     };
-    spacer::insert(table, store)?;
+    spacer::insert(table, store, 1)?;
     table.insert((store, bucket, key), sum.to_string().as_bytes())?;
     Ok(sum)
 }

@@ -264,6 +264,10 @@ async fn keys_written_in_order_share_pages_in_spite_of_the_spacers() {
         let pairs = (0..500).map(|number| (format!("{}", 5000 + sign * number), vec![1; 8]));
         assert_eq!(ask(&database, store, Op::SetMany(pairs.collect())).await, KeyValueReply::Done);
     }
+    for number in 0..50 {
+        let set = Op::Set(format!("{}", 5000 + number), vec![1; 8]);
+        assert_eq!(ask(&database, "e/data", set).await, KeyValueReply::Done);
+    }
     let table = database.read().unwrap().open_table(crate::state::keyvalue::VALUES).unwrap();
     let leaves = redb::ReadableTableMetadata::stats(&table).unwrap().leaf_pages();
     assert!(leaves < 60, "{leaves} leaves");

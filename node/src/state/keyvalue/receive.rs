@@ -41,7 +41,7 @@ impl KeyValueTables {
         let write = move |transaction: &WriteTransaction| {
             Handoff::takes(handoff_in(transaction, &store)?.as_ref(), from)?;
             let mut table = transaction.open_table(VALUES)?;
-            spacer::insert(&mut table, &store)?;
+            spacer::insert(&mut table, &store, rows.len())?;
             for Row { bucket, key, value } in &rows {
                 let name = (&*store, &**bucket, &**key);
                 match value {

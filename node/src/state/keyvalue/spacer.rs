@@ -27,12 +27,20 @@ pub(in crate::state) fn store_of(key: &[u8]) -> &str {
     <(&str, &str, &str)>::from_bytes(key).0
 }
 
-/// Adds the spacer of `store` if it is missing.
-pub(super) fn insert(table: &mut WritableValues<'_>, store: &str) -> Result<()> {
+/// Adds the missing rows of the spacer of `store`, before `incoming` keys are written to it.
+pub(super) fn insert(table: &mut WritableValues<'_>, store: &str, incoming: usize) -> Result<()> {
     let name = format!("{store}{SPACER_MARK}");
     for (key, value) in SPACER {
+        let is_due = || -> Result<bool> {
+            if table.get((&*name, "", key))?.is_some() {
+                return Ok(false);
+            }
+            // A store with a single key has nothing to pack, and keeps that key alone in its leaf.
+            let mut rows = table.range::<(&str, &str, &str)>((store, "", "")..(&*name, "", ""))?;
+            Ok(!value.is_empty() || incoming > 1 || rows.nth(1).is_some())
+        };
         // A damaged page here must not fail a write to another one.
-        if catch_damage(|| Ok(table.get((&*name, "", key))?.is_none())).unwrap_or(false) {
+        if catch_damage(is_due).unwrap_or(false) {
             table.insert((&*name, "", key), value)?;
         }
     }
@@ -58,7 +66,7 @@ impl KeyValueTables {
         self.database
             .write_with_room(bytes, move |transaction| {
                 let mut table = transaction.open_table(VALUES)?;
-                stores.iter().try_for_each(|store| insert(&mut table, store))
+                stores.iter().try_for_each(|store| insert(&mut table, store, 0))
             })
             .await
     }
