@@ -219,11 +219,9 @@ fn named<T: FromStr<Err: Display>>(
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     let name: String = text.chars().map(plain).take(MAX_NAME).collect();
     let name = name.trim_matches('-').trim_start_matches(|c: char| !c.is_ascii_lowercase());
-    if name.is_empty() {
-        return Err(format!("{what} needs a name with a letter from a to z, unlike `{text}`"));
-    }
     if name != text {
         notes.push(format!("{what} `{text}` is called `{name}`"));
     }
     parsed(name)
+        .map_err(|why| format!("{what} `{text}` needs a name with letters from a to z: {why}"))
 }
