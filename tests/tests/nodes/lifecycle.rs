@@ -13,9 +13,10 @@ use wattle_tests::command::{Answer, failing_up, wattle};
 use wattle_tests::disk::SmallDisk;
 use wattle_tests::http::{HttpConnection, Pieces};
 use wattle_tests::manifest::ManifestText;
+use wattle_tests::process::Process;
 use wattle_tests::requirement::mounts;
-use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, TestNode};
+use wattle_tests::wait::{PATIENCE, eventually, holds, within};
+use wattle_tests::{TestMesh, TestNode, paths};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
@@ -298,6 +299,25 @@ async fn a_disk_that_fills_up_under_a_node_fails_what_needs_it_and_nothing_else(
     })
     .await;
     node.apply(&streamer).await.ok();
+}
+
+#[tokio::test]
+async fn a_stopping_node_asks_systemd_for_the_time_of_its_drain() {
+    let mesh = TestMesh::new().await;
+    let socket = mesh.folder().join("notify");
+    let systemd = tokio::net::UnixDatagram::bind(&socket).unwrap();
+    let next = async || {
+        let mut message = [0; 128];
+        let length = within("a notification", PATIENCE, systemd.recv(&mut message)).await.unwrap();
+        String::from_utf8_lossy(&message[..length]).into_owned()
+    };
+    let mut up = std::process::Command::new(paths::wattle());
+    up.args(["up", "--dev", "--drain", "5min", "--data"]).arg(mesh.folder().join("a"));
+    up.env("NOTIFY_SOCKET", &socket).env("XDG_RUNTIME_DIR", mesh.folder());
+    let node = Process::start(up, &mesh.folder().join("a.log"));
+    assert_eq!(next().await, "READY=1");
+    node.terminate();
+    assert_eq!(next().await, "STOPPING=1\nEXTEND_TIMEOUT_USEC=320000000");
 }
 
 #[tokio::test]
