@@ -33,7 +33,9 @@ export function messages({ summary, place, ask }) {
     ...(stuck.length > 0
       ? [h("h2", {}, "Parked, as their handler failed too often"),
           table(place, "Parked messages", ["Group", "Number", "Subject", "Age", "Why"], stuck, (message) =>
-            [message.group, message.sequence, message.subject, age(message.age_millis), message.why]),
+            // After a restore the numbers are larger than JavaScript can hold exactly.
+            [message.group, Number.isSafeInteger(message.sequence) ? message.sequence : "see wattle outbox parked",
+              message.subject, age(message.age_millis), message.why]),
           commands(summary, retries)]
       : []),
   ];
