@@ -26,6 +26,8 @@ use super::time::Time;
 pub struct Report {
     /// Whether it runs there.
     pub is_running: bool,
+    /// Whether it is assigned there and fails to start.
+    pub is_failing: bool,
     /// How busy it is, in percent of the calls that it takes at once there; `None` where the node says nothing of that, as
     /// those of other cells. A node that does not run it may report calls that wait for it.
     pub busy_percent: Option<u32>,
@@ -72,7 +74,10 @@ impl Scaling {
                 let mut needed = needed(range, &reports);
                 let known = before.remove(&component);
                 // What is declared anew runs once in any case: whoever declares it is to know whether it can.
-                if known.as_ref().map_or(self.has_begun, |known| known.digest != spec.digest) {
+                let is_new =
+                    known.as_ref().map_or(self.has_begun, |known| known.digest != spec.digest);
+                // A component that can't start must not pass for one that sleeps.
+                if is_new || reports.iter().any(|report| report.is_failing) {
                     needed = within(range, needed.max(1));
                 }
                 let scaled = match known {

@@ -88,6 +88,7 @@ impl LoadReporter {
         }
         Report {
             is_running: said.runs.components.contains_key(component),
+            is_failing: said.runs.failing.contains_key(component),
             // Nodes of other cells say nothing of their load.
             busy_percent: (!said.from_summary).then_some(percent),
         }

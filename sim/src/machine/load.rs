@@ -101,6 +101,8 @@ impl Machine {
             }
         };
         let is_near = node == self.me || self.node.is_near(node);
-        Report { is_running, busy_percent: is_near.then(|| percent.into()) }
+        let is_failing =
+            self.node.runs(node).is_some_and(|runs| runs.failing.contains_key(component));
+        Report { is_running, is_failing, busy_percent: is_near.then(|| percent.into()) }
     }
 }

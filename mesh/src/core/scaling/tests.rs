@@ -59,7 +59,7 @@ fn update(scaling: &mut Scaling, now: Time, app: &App, reports: &[Report]) -> u3
 }
 
 fn busy(percent: u32) -> Report {
-    Report { is_running: percent > 0, busy_percent: Some(percent) }
+    Report { is_running: percent > 0, is_failing: false, busy_percent: Some(percent) }
 }
 
 proptest! {
@@ -127,11 +127,21 @@ fn more_replicas_are_started_at_once_and_fewer_run_after_the_cooldown() {
 #[test]
 fn a_component_that_nobody_calls_runs_nowhere_until_a_call_waits_for_it() {
     let (app, mut scaling) = (app(0, 8), Scaling::default());
-    let waits = Report { is_running: false, busy_percent: Some(1) };
+    let waits = Report { is_running: false, ..busy(1) };
     assert_eq!(update(&mut scaling, at(0), &app, &[busy(0), busy(0)]), 0);
     assert_eq!(update(&mut scaling, at(1), &app, &[busy(0), waits]), 1);
     assert_eq!(update(&mut scaling, at(2), &app, &[busy(0), busy(0)]), 1);
     assert_eq!(update(&mut scaling, at(22), &app, &[busy(0), busy(0)]), 0);
+}
+
+#[test]
+fn a_component_that_fails_to_start_does_not_scale_to_zero() {
+    let (app, mut scaling) = (app(0, 8), Scaling::default());
+    let failing = Report { is_failing: true, ..busy(0) };
+    assert_eq!(update(&mut scaling, at(0), &app, &[busy(0), failing]), 1);
+    assert_eq!(update(&mut scaling, at(100), &app, &[busy(0), failing]), 1);
+    assert_eq!(update(&mut scaling, at(101), &app, &[busy(0), busy(0)]), 1);
+    assert_eq!(update(&mut scaling, at(122), &app, &[busy(0), busy(0)]), 0);
 }
 
 #[test]
@@ -151,7 +161,7 @@ fn a_node_that_joins_keeps_what_runs_and_takes_silent_replicas_for_as_busy_as_th
     let (app, mut scaling) = (app(1, 8), Scaling::default());
     assert_eq!(update(&mut scaling, at(0), &app, &[busy(10), busy(10), busy(10), busy(0)]), 3);
     // Of other cells it is only known what runs there.
-    let silent = Report { is_running: true, busy_percent: None };
+    let silent = Report { busy_percent: None, ..busy(1) };
     let mut scaling = Scaling::default();
     assert_eq!(update(&mut scaling, at(0), &app, &[busy(60), silent, silent, busy(0)]), 3);
     assert_eq!(update(&mut scaling, at(1), &app, &[busy(90), silent, silent, busy(0)]), 4);
