@@ -106,20 +106,19 @@ fn what_a_node_has_acknowledged_it_holds_after_a_crash() {
     }
 }
 
-/// Found by the scenario of clocks that are off: a node whose wall clock was set back refuses
-/// changes until it is there again, and what it had refused came true an hour later.
 #[test]
-fn a_change_that_was_refused_does_not_come_true_later() {
+fn a_node_takes_changes_at_once_after_its_clock_was_set_back() {
     let mut mesh = mesh(5, 3);
     assert!(set(&mut mesh, 1, "before"));
     run(&mut mesh, 2);
     mesh.set_clock(1, -600_000, 0);
     mesh.take_seen();
-    set(&mut mesh, 1, "refused");
+    assert!(set(&mut mesh, 1, "meanwhile"));
     let is_refused = |event: &SimEvent| matches!(event, SimEvent::EditRefused { .. });
-    assert!(mesh.take_seen().iter().any(|event| is_refused(&event.what)));
+    assert!(!mesh.take_seen().iter().any(|event| is_refused(&event.what)));
+    run(&mut mesh, 5);
+    assert_eq!(holders(&mesh, "meanwhile").len(), 3);
     run(&mut mesh, 900);
-    assert!(holders(&mesh, "refused").is_empty());
     assert!(set(&mut mesh, 1, "after"));
     run(&mut mesh, 5);
     assert_eq!(holders(&mesh, "after").len(), 3);

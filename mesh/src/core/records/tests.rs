@@ -250,6 +250,16 @@ fn a_record_that_its_writer_did_not_sign_is_refused_and_the_rest_of_the_message_
 }
 
 #[test]
+fn a_change_that_was_refused_for_its_date_does_not_come_true_later() {
+    let (mut records, mut out) = (empty(Limits::default()), Vec::new());
+    let refused = records.put(Time::ZERO, WALL, record(1, 1, 100_000), &mut rng(), &mut out);
+    assert!(matches!(refused, Err(Refusal::TooFarAhead { .. })));
+    let later = UnixMillis(WALL.0 + 200_000);
+    records.tick(Time::ZERO.plus(Duration::from_secs(200)), later, &mut rng(), &mut out);
+    assert!(records.get(&about(1)).is_none() && records.held_back().count() == 0);
+}
+
+#[test]
 fn a_record_from_the_future_is_reported_once_and_taken_when_its_time_has_come() {
     let mut records = empty(Limits::default());
     records.peer_up(Time::ZERO, node(3), &mut Vec::new());
