@@ -93,7 +93,7 @@ impl Restore {
         let node = restored.node;
         print(&format!("{node}\n"))?;
         eprintln!(
-            "start it with the flags that it had: wattle up --data {}. It must not run anywhere else: \
+            "start it, with the settings that it remembers: wattle up --data {}. It must not run anywhere else: \
              one key is one node",
             self.data.display()
         );

@@ -157,7 +157,9 @@ impl Revoke {
                  NODE), or give up the data with --abandon-stores"
             );
             if is_interactive() {
-                eprintln!("{warning}, and can't come back once it is revoked.");
+                eprintln!(
+                    "{warning}, and neither it nor its backup can come back once it is revoked."
+                );
                 confirm()?;
             }
         }

@@ -31,7 +31,7 @@ pub(crate) enum StoreError {
     /// A second home would split a store whose first home may come back.
     #[error(
         "--new-stores does not replace store `{store}`: its home is unreachable and may come back with the data. If that \
-         node is gone for good, revoke it first: wattle revoke {home}"
+         node is gone for good, restore its backup (wattle restore), or else give up its data: wattle revoke {home}"
     )]
     HomeMayReturn { store: ComponentId, home: NodeId },
     /// The labels of a store that can't move exclude its home.

@@ -87,10 +87,12 @@ async fn a_store_on_a_revoked_node_gets_a_new_home_by_the_command_that_errors_na
         holds(said.contains("which is unreachable"), said)
     })
     .await;
-    says(&admin(&["apply", &path, "--new-stores"]).await.refused(), &["wattle revoke"]);
+    says(&admin(&["apply", &path, "--new-stores"]).await.refused(), &["backup", "wattle revoke"]);
     says(&admin(&["revoke", "back"]).await.ok(), &[back.id(), "counter/counts", "--new-stores"]);
     says(&get(front.http().await, "any.example", "/").await.text, &["revoked", "--new-stores"]);
     says(&admin(&["status", "counter"]).await.stdout, &["revoked", "--new-stores"]);
+    says(&admin(&["store", "check"]).await.refused(), &["not everything could be checked"]);
+    says(&admin(&["store", "check", "nosuch"]).await.refused(), &["no app `nosuch`"]);
 
     let why = admin(&["apply", &path]).await.refused();
     let (_, command) = why.split_once("store: wattle ").expect("it names a way out");

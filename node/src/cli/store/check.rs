@@ -1,5 +1,6 @@
 //! `wattle store check` and `wattle store repair`.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, IsTerminal as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 
-use crate::api::{AppsReply, Names, NodesReply};
+use crate::api::{AppInfo, AppsReply, Names, NodesReply};
 use crate::backup::with_stopped;
 use crate::cli::NodeArgs;
 use crate::cli::output::{print, print_json, shown};
@@ -135,12 +136,30 @@ async fn check_all(
     // A node that has left counts only while it is the home of a store.
     let apps: AppsReply = asker.client().get("/v1/apps").await?;
     let apps = apps.apps.iter().filter(|info| app.is_none_or(|app| info.name == *app));
-    let homes: Vec<NodeId> =
-        apps.flat_map(|app| &app.providers).filter_map(|store| store.home).collect();
+    let apps: Vec<&AppInfo> = apps.collect();
+    let homes: BTreeSet<NodeId> =
+        apps.iter().flat_map(|app| &app.providers).filter_map(|store| store.home).collect();
     let members =
         nodes.nodes.iter().filter(|node| node.status != "left" || homes.contains(&node.id));
     let checks = members.map(|node| ask(asker, node.id, &target, "check-stores"));
-    Ok(futures::stream::iter(checks).buffered(ASKED_AT_ONCE).collect().await)
+    let mut reports: Vec<NodeReport> =
+        futures::stream::iter(checks).buffered(ASKED_AT_ONCE).collect().await;
+    let lost = homes.iter().filter(|home| nodes.nodes.iter().all(|node| node.id != **home));
+    reports.extend(lost.map(|home| NodeReport {
+        node: *home,
+        findings: Findings::default(),
+        failed: Some("it is the home of a store, and no longer a member; see: wattle apps".into()),
+    }));
+    // A removed app may still have stores.
+    let found_nothing = |report: &NodeReport| report.failed.is_none() && is_empty(&report.findings);
+    if let Some(app) = app.filter(|_| apps.is_empty() && reports.iter().all(found_nothing)) {
+        bail!("there is no app `{app}`, and no node has a store of it; see: wattle store ls");
+    }
+    Ok(reports)
+}
+
+fn is_empty(findings: &Findings) -> bool {
+    findings.checked.is_empty() && findings.damaged.is_empty() && findings.unchecked.is_empty()
 }
 
 async fn ask(asker: &Asker, node: NodeId, target: &ComponentId, question: &str) -> NodeReport {
@@ -163,9 +182,15 @@ async fn ask(asker: &Asker, node: NodeId, target: &ComponentId, question: &str) 
 fn check_stopped(folder: &Path, app: Option<&AppName>) -> Result<NodeReport> {
     let is_cancelled: IsCancelled = Arc::new(|| false);
     let (node, findings) = with_stopped(folder, |data_dir, database| {
-        eprintln!("no node runs on {}: checking only that folder", folder.display());
+        eprintln!(
+            "no node runs on {}: checking only that folder; a repair needs the node running",
+            folder.display()
+        );
         check_folder(data_dir, database, app, &is_cancelled)
     })?;
+    if let Some(app) = app.filter(|_| is_empty(&findings)) {
+        bail!("{} has no store of `{app}`", folder.display());
+    }
     Ok(NodeReport { node, findings, failed: None })
 }
 
