@@ -255,9 +255,9 @@ fn two_versions_of_one_host_interface_can_be_imported() {
 }
 
 #[test]
-fn a_memory_limit_over_that_of_the_engine_is_refused() {
+fn a_memory_limit_over_4_gib_is_refused() {
     let (engine, node) = (engine(), Node::new());
-    let limits = Limits { memory: 1 << 30, ..Limits::default() };
+    let limits = Limits { memory: 5 << 30, ..Limits::default() };
     let error = actor_with(&component(&engine, &wat::bad()), "t/bad", &node, limits).unwrap_err();
-    assert!(error.to_string().contains("1024 MiB"), "{error}");
+    assert!(error.to_string().contains("5120 MiB"), "{error}");
 }
