@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 use wattle_tests::clock::Clock;
-use wattle_tests::requirement::{networks, programs};
+use wattle_tests::requirement::networks;
 
 use self::run::Run;
 use self::step::Sequence;
@@ -40,7 +40,7 @@ fn passes(seed: u64) -> bool {
 #[test]
 fn exit_statuses_are_true_failed_versions_never_serve_and_no_data_is_lost() {
     let test = "exit_statuses_are_true_failed_versions_never_serve_and_no_data_is_lost";
-    if !networks(test) || !programs(test, &["curl"]) || !Clock::is_available(test) {
+    if !networks(test) || !Clock::is_available(test) {
         return;
     }
     let jobs = std::env::var(JOBS).map_or(2, |jobs| jobs.parse().unwrap());

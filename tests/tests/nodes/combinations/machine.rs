@@ -1,10 +1,16 @@
 //! A machine with a network namespace and a clock of its own, whose node runs in the background.
 
+use std::ffi::c_int;
 use std::fs;
+use std::net::Ipv4Addr;
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpSocket;
 use wattle_tests::clock::Clock;
 use wattle_tests::command::{self, Answer};
 use wattle_tests::network::Place;
@@ -13,6 +19,9 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 /// Number of lines of a node's log that a failure shows.
 const LOG_LINES: usize = 40;
+
+/// Timeout of a request, which a partition would otherwise hold up for long.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Machine {
     pub(super) name: &'static str,
@@ -87,11 +96,20 @@ impl Machine {
 
     /// Sends a request to the gateway of this machine.
     pub(super) async fn get(&self, app: &str, path: &str) -> Response {
-        let mut curl = self.place.command(Path::new("curl"));
-        curl.args(["--silent", "--noproxy", "*", "--max-time", "3", "--write-out", "%{http_code}"]);
-        curl.args(["--header", &format!("host: {app}"), &format!("http://127.0.0.1:8080{path}")]);
-        let output = command::run(curl.into()).await.stdout;
-        let (body, status) = output.split_at(output.len() - 3);
+        let mut response = String::new();
+        let exchange = async {
+            let socket = socket_beside(self.node.unwrap());
+            let mut stream = socket.connect((Ipv4Addr::LOCALHOST, 8080).into()).await?;
+            stream
+                .write_all(format!("GET {path} HTTP/1.0\r\nhost: {app}\r\n\r\n").as_bytes())
+                .await?;
+            stream.read_to_string(&mut response).await
+        };
+        if !matches!(tokio::time::timeout(REQUEST_TIMEOUT, exchange).await, Ok(Ok(1..))) {
+            return Response { status: 0, version: None, text: response };
+        }
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        let status = head.split(' ').nth(1).unwrap();
         let (first, text) = body.split_once(' ').unwrap_or_default();
         let version = first.parse().ok();
         let text = if version.is_some() { text } else { body };
@@ -118,6 +136,22 @@ impl Drop for Machine {
             eprintln!("--- the end of the log of {}\n{end}\n---", self.name);
         }
     }
+}
+
+/// A TCP socket in the network namespace of a process.
+#[allow(unsafe_code, reason = "a process for each request would double the processor time")]
+fn socket_beside(process: Pid) -> TcpSocket {
+    unsafe extern "C" {
+        safe fn setns(namespace: RawFd, kind: c_int) -> c_int;
+    }
+    let namespace = fs::File::open(format!("/proc/{process}/ns/net"));
+    let namespace = namespace.expect("the node has not ended by itself");
+    // Only this short-lived thread enters the namespace. The socket stays in it.
+    let create = move || {
+        assert_eq!(setns(namespace.as_raw_fd(), 0), 0);
+        TcpSocket::new_v4().unwrap()
+    };
+    std::thread::spawn(create).join().unwrap()
 }
 
 /// The binary under test: `cargo xtask combine` names an optimised one.
