@@ -1,4 +1,7 @@
 //! The API's client, for the command line.
+//!
+//! Generic and `async` functions are compiled in the crate that calls them. The generic methods here only convert JSON, and
+//! leave the rest to functions that return boxed futures.
 
 mod too_old;
 mod transport;
@@ -8,17 +11,20 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, BodyStream, Full};
 use hyper::body::Incoming;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use wattle_contracts::id::AppName;
 use wattle_contracts::record::{Record, RecordKey};
-use wattle_node_storage::data_dir;
+use wattle_node_local::data_dir;
 
-pub use self::transport::{ApiTransport, NetworkAddress};
+pub use self::transport::{ApiTransport, NetworkAddress, NetworkAddressError};
 use crate::signing::{Asked, sign_draft};
 use crate::{
     ApiError, Base64Wire, BatchRequest, DRAFT, DRAFT_PINNED, Draft, DraftsReply, NOTICE,
@@ -163,12 +169,24 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<impl Stream<Item = Result<T, ClientError>> + use<T>, ClientError> {
-        let response = self.request(method, path, body).await?;
-        let parts = BodyStream::new(response.into_body()).map(|frame| match frame {
-            Ok(frame) => Ok(frame.into_data().unwrap_or_default()),
-            Err(error) => Err(ClientError::broken(error)),
-        });
-        Ok(json_lines(parts, ClientError::Broken))
+        Ok(json_lines(self.stream(method, path, body).await?, ClientError::Broken))
+    }
+
+    /// Sends a request, and returns the body of the response as it arrives.
+    fn stream<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<BoxStream<'static, Result<Bytes, ClientError>>, ClientError>> {
+        Box::pin(async move {
+            let response = self.request(method, path, body).await?;
+            let parts = BodyStream::new(response.into_body()).map(|frame| match frame {
+                Ok(frame) => Ok(frame.into_data().unwrap_or_default()),
+                Err(error) => Err(ClientError::broken(error)),
+            });
+            Ok(parts.boxed())
+        })
     }
 
     /// Asks for something to be declared. Where the node does not sign for itself, what was `asked` for is
@@ -183,7 +201,9 @@ impl Client {
         let body = serde_json::to_vec(message).map_err(ClientError::broken)?;
         let (status, bytes) = self.exchange(method, path, body.into()).await?;
         match status {
-            StatusCode::ACCEPTED => self.sign(&bytes, asked).await,
+            StatusCode::ACCEPTED => {
+                serde_json::from_value(self.sign(&bytes, asked).await?).map_err(ClientError::broken)
+            }
             _ => serde_json::from_slice(&bytes).map_err(ClientError::broken),
         }
     }
@@ -239,53 +259,61 @@ impl Client {
         serde_json::from_slice(&bytes).map_err(ClientError::broken)
     }
 
-    async fn exchange(
-        &self,
+    fn exchange<'a>(
+        &'a self,
         method: Method,
-        path: &str,
+        path: &'a str,
         body: Bytes,
-    ) -> Result<(StatusCode, Bytes), ClientError> {
-        let response = self.request(method, path, body).await?;
-        let status = response.status();
-        let whole = response.into_body().collect().await.map_err(ClientError::broken)?;
-        Ok((status, whole.to_bytes()))
+    ) -> BoxFuture<'a, Result<(StatusCode, Bytes), ClientError>> {
+        Box::pin(async move {
+            let response = self.request(method, path, body).await?;
+            let status = response.status();
+            let whole = response.into_body().collect().await.map_err(ClientError::broken)?;
+            Ok((status, whole.to_bytes()))
+        })
     }
 
-    /// Signs what the node has drafted, and hands it back.
-    async fn sign<T: DeserializeOwned>(
+    /// Signs what the node has drafted, submits it, and returns the reply that came with the drafts.
+    fn sign<'a>(
+        &'a self,
+        bytes: &'a [u8],
+        asked: &'a Asked,
+    ) -> BoxFuture<'a, Result<Value, ClientError>> {
+        Box::pin(async move {
+            let unsigned = |error: String| ClientError::Unsigned(error);
+            let path =
+                self.operator_key.as_deref().ok_or_else(|| unsigned("no key was given".into()))?;
+            let key = data_dir::read_key(path).map_err(|error| unsigned(format!("{error:#}")))?;
+            let DraftsReply { drafts, reply, takes_batches, replaced } =
+                serde_json::from_slice(bytes).map_err(ClientError::broken)?;
+            let replaced: Vec<Record> = replaced.iter().filter_map(|one| one.read().ok()).collect();
+            let mut is_batch = takes_batches && drafts.len() > 1;
+            let mut records = Vec::new();
+            for draft in drafts {
+                let draft = draft.read().map_err(ClientError::broken)?;
+                let record = sign_draft(draft, &key, asked, &replaced)
+                    .map_err(|error| unsigned(error.to_string()))?;
+                is_batch &= matches!(record.key, RecordKey::Config(_));
+                records.push(Base64Wire::of(&record).map_err(ClientError::broken)?);
+            }
+            if is_batch {
+                for records in in_batches(records, Base64Wire::size) {
+                    self.submit("/v1/records/batch", &BatchRequest { records }).await?;
+                }
+            } else {
+                for record in records {
+                    self.submit("/v1/records", &RecordRequest { record }).await?;
+                }
+            }
+            Ok(reply)
+        })
+    }
+
+    async fn submit(
         &self,
-        bytes: &[u8],
-        asked: &Asked,
-    ) -> Result<T, ClientError> {
-        let unsigned = |error: String| ClientError::Unsigned(error);
-        let path =
-            self.operator_key.as_deref().ok_or_else(|| unsigned("no key was given".into()))?;
-        let key = data_dir::read_key(path).map_err(|error| unsigned(format!("{error:#}")))?;
-        let DraftsReply { drafts, reply, takes_batches, replaced } =
-            serde_json::from_slice(bytes).map_err(ClientError::broken)?;
-        let replaced: Vec<Record> = replaced.iter().filter_map(|one| one.read().ok()).collect();
-        let mut is_batch = takes_batches && drafts.len() > 1;
-        let mut records = Vec::new();
-        for draft in drafts {
-            let draft = draft.read().map_err(ClientError::broken)?;
-            let record = sign_draft(draft, &key, asked, &replaced)
-                .map_err(|error| unsigned(error.to_string()))?;
-            is_batch &= matches!(record.key, RecordKey::Config(_));
-            records.push(Base64Wire::of(&record).map_err(ClientError::broken)?);
-        }
-        if is_batch {
-            for records in in_batches(records, Base64Wire::size) {
-                self.submit("/v1/records/batch", &BatchRequest { records }).await?;
-            }
-        } else {
-            for record in records {
-                self.submit("/v1/records", &RecordRequest { record }).await?;
-            }
-        }
-        serde_json::from_value(reply).map_err(ClientError::broken)
-    }
-
-    async fn submit(&self, path: &str, signed: &impl Serialize) -> Result<(), ClientError> {
+        path: &str,
+        signed: &(impl Serialize + Sync),
+    ) -> Result<(), ClientError> {
         let body = serde_json::to_vec(signed).map_err(ClientError::broken)?;
         let taken = self.request(Method::POST, path, body.into()).await?;
         taken.into_body().collect().await.map(drop).map_err(ClientError::broken)

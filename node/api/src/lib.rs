@@ -14,7 +14,7 @@ pub mod tls;
 mod types;
 
 pub use base64_wire::{Base64Wire, Base64WireError};
-pub use client::{ApiTransport, Client, ClientError, NetworkAddress};
+pub use client::{ApiTransport, Client, ClientError, NetworkAddress, NetworkAddressError};
 pub use json_lines::json_lines;
 pub use names::Names;
 pub use rollback::RollbackTargets;

@@ -1,7 +1,6 @@
 //! Signing what a node has drafted, with a key that never leaves this process.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
 use wattle_contracts::id::{AppName, Digest};
@@ -10,7 +9,7 @@ use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{AppVersion, CausalContext, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_mesh_core::clock::is_within_a_step;
-use wattle_node_storage::timestamp::rfc3339;
+use wattle_node_local::timestamp::{self, rfc3339};
 
 use crate::from_manifest::is_declared;
 use crate::{AppFiles, Draft, RollbackTargets};
@@ -115,10 +114,9 @@ pub fn sign(
     body: RecordBody,
 ) -> Result<Record> {
     let at = causal_context.at;
-    let follows = causal_context
-        .previous
-        .as_ref()
-        .is_some_and(|(previous, _)| is_within_a_step(previous.at, at) && at.millis > now_millis());
+    let follows = causal_context.previous.as_ref().is_some_and(|(previous, _)| {
+        is_within_a_step(previous.at, at) && at.millis > timestamp::now().0
+    });
     match moment(causal_context) {
         Ok(_) => {}
         Err(error) if !follows => return Err(error),
@@ -134,7 +132,7 @@ pub fn sign(
 
 /// The time of a stamp, if that is about now.
 pub fn moment(causal_context: &CausalContext) -> Result<UnixMillis> {
-    let (now, at) = (now_millis(), causal_context.at.millis);
+    let (now, at) = (timestamp::now().0, causal_context.at.millis);
     let apart = std::time::Duration::from_millis(now.abs_diff(at));
     if apart > NodeCertificate::CLOCK_TOLERANCE {
         let which = if at > now { "ahead of" } else { "behind" };
@@ -144,12 +142,6 @@ pub fn moment(causal_context: &CausalContext) -> Result<UnixMillis> {
         );
     }
     Ok(UnixMillis(at))
-}
-
-/// The time of this machine, in milliseconds since the Unix epoch.
-fn now_millis() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -163,7 +155,7 @@ mod tests {
     use crate::{AppRecordReply, Base64Wire};
 
     fn draft(key: RecordKey, body: RecordBody) -> Draft {
-        let at = Hlc { millis: now_millis(), counter: 0 };
+        let at = Hlc { millis: timestamp::now().0, counter: 0 };
         Draft { key, causal_context: CausalContext { at, previous: None }, body }
     }
 
@@ -241,7 +233,7 @@ mod tests {
     fn a_future_date_is_signed_only_after_a_record_of_the_same_key_and_signer() {
         let [key, other] = [1, 2].map(|seed| SigningKey::from_seed([seed; 32]).unwrap());
         let about = |app: &str| RecordKey::App(app.parse().unwrap());
-        let future = Hlc { millis: now_millis() + 7_200_000, counter: 0 };
+        let future = Hlc { millis: timestamp::now().0 + 7_200_000, counter: 0 };
         let signs = |by: &SigningKey, app: &str, ahead: u64| {
             let last = Record::sign(by, about(app), future, RecordBody::Tombstone).unwrap();
             let at = Hlc { millis: future.millis + ahead, counter: 1 };
@@ -269,7 +261,7 @@ mod tests {
                 RecordBody::Tombstone,
             )
         };
-        let now = now_millis();
+        let now = timestamp::now().0;
         at(now).unwrap();
         at(now - 10 * 60_000).unwrap();
         for (millis, which) in [(now + 3_600_000, "ahead of"), (now - 3_600_000, "behind")] {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use wattle_node_api::{AppInfo, AppsReply, ComponentInfo, Names, Status, TimerInfo};
-use wattle_node_storage::timestamp::rfc3339;
+use wattle_node_local::timestamp::rfc3339;
 
 use super::NodeArgs;
 use super::call_stats::{self, Total};

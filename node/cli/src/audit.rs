@@ -13,8 +13,8 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use wattle_contracts::audit::{Entry, Header};
 use wattle_contracts::id::NodeId;
+use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::audit::{Folder, Found, Report, cross_check};
-use wattle_node_storage::data_dir::DataDir;
 
 use super::output::{print, print_json, rfc3339};
 
@@ -260,7 +260,7 @@ fn moment(text: &str) -> Result<u64, String> {
     let at = match humantime::parse_rfc3339_weak(text) {
         Ok(at) => at,
         Err(_) => {
-            let ago = wattle_node_storage::timestamp::parse_age(text).map_err(|_| {
+            let ago = wattle_node_local::timestamp::parse_age(text).map_err(|_| {
                 "expected a time ago such as 90s, 2h or 7d, or a moment such as \
                  2026-01-31T12:00:00Z"
                     .to_string()

@@ -8,7 +8,7 @@ use clap::Args;
 use futures::StreamExt as _;
 use wattle_node_api::{BackupLine, BackupRequest, Client, ClientError, Progress};
 use wattle_node_daemon::backup::{self, OnDamage};
-use wattle_node_storage::data_dir::DataDir;
+use wattle_node_local::data_dir::DataDir;
 
 use super::output::{print, shown};
 

@@ -7,12 +7,12 @@ use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::call::{OperatorCall, OperatorCallProof};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::key::SigningKey;
-use wattle_mesh_net::WallClock;
 use wattle_node_api::{
     Base64Wire, CallReply, CallRequest, CallWay, CallWayReply, Client, ClientError,
     SignedCallRequest, addressed,
 };
-use wattle_node_storage::data_dir;
+use wattle_node_local::data_dir;
+use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::output::{print, print_json};
@@ -75,13 +75,9 @@ pub(super) async fn sign(
     let unsigned = |error: String| ClientError::Unsigned(error);
     let (contract, function) = addressed(function).map_err(|error| unsigned(error.to_string()))?;
     let asks = OperatorCall { mesh, to, target, contract: &contract, function, arguments };
-    let proof = OperatorCallProof::sign(
-        key,
-        SmallRng::from_os_rng().random(),
-        WallClock::default().now(),
-        &asks,
-    )
-    .map_err(|error| unsigned(error.to_string()))?;
+    let proof =
+        OperatorCallProof::sign(key, SmallRng::from_os_rng().random(), timestamp::now(), &asks)
+            .map_err(|error| unsigned(error.to_string()))?;
     let proof = Base64Wire::of(&proof).map_err(|error| unsigned(error.to_string()))?;
     Ok(Some(SignedCallRequest { to, proof }))
 }

@@ -14,7 +14,7 @@ use wattle_contracts::artifact;
 use wattle_contracts::id::{AppName, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_node_api::{Client, Names, NodesReply, PublishersReply};
-use wattle_node_storage::data_dir;
+use wattle_node_local::data_dir;
 use wattle_project::Project;
 
 pub(super) use self::plan::{CODE, Kind, Plan, manifest_of};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use wattle_contracts::manifest::MAX_TEXT_FILE;
-use wattle_node_storage::input::read_file;
+use wattle_node_local::input::read_file;
 
 use super::output::print;
 

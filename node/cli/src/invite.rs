@@ -15,11 +15,12 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{
     Authority, AuthoritySigner as _, Invitation, InvitationBody, Invited, Token,
 };
-use wattle_mesh_net::{JoinTarget, WallClock};
+use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{Client, NodeInfo, NodesReply};
 use wattle_node_daemon::process::DEFAULT_PORT;
-use wattle_node_storage::data_dir::{self, DataDir};
-use wattle_node_storage::input::credential_argument;
+use wattle_node_local::data_dir::{self, DataDir};
+use wattle_node_local::input::credential_argument;
+use wattle_node_local::timestamp;
 
 use super::node_args::socket_of;
 use super::output::{print, rfc3339};
@@ -80,7 +81,7 @@ impl Invite {
     pub(super) async fn run(self) -> Result<()> {
         let authority = data_dir::read_authority(&self.key)?;
         let key = SigningKey::generate()?;
-        let issued = WallClock::default().now();
+        let issued = timestamp::now();
         let invited = match self.invited {
             As::Node | As::Viewer if !self.apps.is_empty() => {
                 bail!("--app is for operators: --role operator")
@@ -140,7 +141,7 @@ impl Invite {
 /// The token of an invitation for one node, which finds the mesh at one of the addresses in `join`.
 pub(super) fn for_one_node(authority: &Authority, join: Vec<String>) -> Result<String> {
     let key = SigningKey::generate()?;
-    let issued = WallClock::default().now();
+    let issued = timestamp::now();
     let body = InvitationBody {
         mesh: authority.mesh(),
         key: InviteKey::from_bytes(key.public()),

@@ -6,8 +6,8 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use wattle_contracts::id::PublisherKey;
 use wattle_contracts::key::SigningKey;
-use wattle_mesh_net::WallClock;
-use wattle_node_storage::data_dir::{self, DataDir};
+use wattle_node_local::data_dir::{self, DataDir};
+use wattle_node_local::timestamp;
 
 use super::output::{print, rfc3339};
 use crate::user_keys::usual_publisher_key;
@@ -24,7 +24,7 @@ impl Id {
         let data_dir = DataDir::open(&self.data)?;
         let id = data_dir::node_id(&data_dir.node_key()?);
         print(&format!("{id}\n"))?;
-        let (certificate, now) = (data_dir.certificate()?, WallClock::default().now());
+        let (certificate, now) = (data_dir.certificate()?, timestamp::now());
         if let Some(validity) = certificate
             .and_then(|certificate| certificate.validity())
             .filter(|validity| validity.is_late(now))

@@ -51,7 +51,6 @@ mod sim;
 mod status;
 mod store;
 mod survive;
-mod threads;
 mod token;
 mod ui;
 mod units;
@@ -64,8 +63,8 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{FromArgMatches as _, Parser, Subcommand};
+use tokio::runtime::Builder;
 
-use crate::threads::Threads;
 use node_args::NodeArgs;
 use wattle_node_api::Client;
 
@@ -210,14 +209,19 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
         up.complete()?;
     }
     output::start_log(&verb);
-    let threads = Threads::start(matches!(&verb, Verb::Up(up) if up.is_node()))?;
     let done = |outcome: Result<()>| outcome.map(|()| ExitCode::SUCCESS);
-    threads.block_on(async {
+    let verb = match verb {
+        Verb::Up(up) if up.is_node() => return done(up.run_node()),
+        other => other,
+    };
+    let runtime =
+        Builder::new_multi_thread().worker_threads(1).enable_all().thread_name("work").build()?;
+    runtime.block_on(async {
         match verb {
             Verb::New(verb) => done(verb.run()),
             Verb::Build(verb) => done(verb.run()),
             Verb::Import(verb) => done(verb.run()),
-            Verb::Up(verb) => done(verb.run(threads.work()).await),
+            Verb::Up(verb) => done(verb.run().await),
             Verb::Mesh(verb) => done(verb.run().await),
             Verb::Invite(verb) => done(verb.run().await),
             Verb::Revoke(verb) => done(verb.run().await),

@@ -10,10 +10,10 @@ use wattle_contracts::id::{MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_contracts::trust::{AuthoritySigner as _, Delegation, DelegationBody, NodeCertificate};
-use wattle_mesh_net::WallClock;
 use wattle_node_api::signing::moment;
 use wattle_node_api::{CertificateRequest, CertificatesReply, RecordReply};
-use wattle_node_storage::data_dir;
+use wattle_node_local::data_dir;
+use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::operator::{causal_context, put};
@@ -115,7 +115,7 @@ impl Init {
 
 impl Admit {
     fn run(self) -> Result<()> {
-        let (authority, now) = (data_dir::read_authority(&self.key)?, WallClock::default().now());
+        let (authority, now) = (data_dir::read_authority(&self.key)?, timestamp::now());
         let certificate = NodeCertificate::issue(
             &authority,
             self.node,
@@ -169,7 +169,7 @@ impl Renew {
 impl Renewer {
     async fn run(self) -> Result<()> {
         let authority = data_dir::read_authority(&self.key)?;
-        let issued = WallClock::default().now();
+        let issued = timestamp::now();
         let body = DelegationBody {
             mesh: authority.mesh(),
             renewer: self.renewer,

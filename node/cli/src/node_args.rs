@@ -11,7 +11,7 @@ use wattle_contracts::id::{NodeId, OperatorKey};
 use wattle_node_api::{
     ApiError, ApiTransport, Client, ClientError, NetworkAddress, OperatorsReply,
 };
-use wattle_node_storage::data_dir::{self, DataDir, OPERATOR_KEY, SERVICE_DATA, SERVICE_SOCKET};
+use wattle_node_local::data_dir::{self, DataDir, OPERATOR_KEY, SERVICE_DATA, SERVICE_SOCKET};
 
 use super::{output, token};
 use crate::user_keys::UserKeys;
@@ -131,7 +131,7 @@ impl NodeArgs {
 /// machine's service.
 pub(super) fn socket_of(data: &Path) -> PathBuf {
     let own = data.join("api.sock");
-    let is_named = wattle_node_storage::input::variable("WATTLE_DATA").is_some()
+    let is_named = wattle_node_local::input::variable("WATTLE_DATA").is_some()
         || data != DataDir::default_root();
     match is_named || own.exists() || !Path::new(SERVICE_SOCKET).exists() {
         true => own,

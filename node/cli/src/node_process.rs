@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use tokio::process::{Child, Command};
 use wattle_node_api::{Client, NodesReply};
-use wattle_node_storage::data_dir::OPERATOR_KEY;
+use wattle_node_local::data_dir::OPERATOR_KEY;
 
 /// How long a node may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);

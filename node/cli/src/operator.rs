@@ -17,7 +17,7 @@ use wattle_node_api::{
     Base64Wire, CausalContextReply, Client, FingerprintsReply, OperatorInfo, OperatorsReply,
     RecordReply, RecordRequest, signing,
 };
-use wattle_node_storage::data_dir;
+use wattle_node_local::data_dir;
 
 use super::NodeArgs;
 use super::invite::read_token;

@@ -14,7 +14,7 @@ use wattle_node_api::ChangeReply;
 use wattle_node_daemon::NodeLogExport;
 
 use super::Verb;
-pub(super) use wattle_node_storage::timestamp::rfc3339;
+pub(super) use wattle_node_local::timestamp::rfc3339;
 
 /// Log lines go to standard error: what `WATTLE_LOG` names (tracing's filter syntax), else what
 /// matters to the operator of a node; the other verbs answer and are quiet.
@@ -25,7 +25,7 @@ pub(super) fn start_log(verb: &Verb) {
         }
         _ => "error",
     };
-    let filter = wattle_node_storage::input::variable("WATTLE_LOG")
+    let filter = wattle_node_local::input::variable("WATTLE_LOG")
         .and_then(|filter| EnvFilter::try_new(filter.to_str()?).ok())
         .unwrap_or_else(|| EnvFilter::new(default));
     let json = matches!(verb, Verb::Up(up) if up.log_json());
@@ -55,7 +55,16 @@ impl Write for RedactedStderr {
 
 /// Prints an error to standard error, without secrets or control characters.
 pub(super) fn print_error(error: &anyhow::Error) {
-    eprintln!("wattle: {}", for_terminal(&redact(&format!("{error:#}"))));
+    eprintln!("{ERROR_PREFIX}{}", for_terminal(&redact(&format!("{error:#}"))));
+}
+
+/// Marks the first line of an error on standard error.
+const ERROR_PREFIX: &str = "wattle: ";
+
+/// The last error that [`print_error`] wrote among the lines of another `wattle` process.
+pub(super) fn last_printed_error(lines: &[&str]) -> Option<String> {
+    let first = lines.iter().rposition(|line| line.starts_with(ERROR_PREFIX))?;
+    Some(lines.get(first..)?.join("\n").trim_start_matches(ERROR_PREFIX).into())
 }
 
 /// Writes `text` to standard output: unchanged to a pipe or a file, with control characters escaped to a terminal. A

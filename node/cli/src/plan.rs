@@ -19,8 +19,8 @@ use wattle_mesh_core::placement::Candidate;
 use wattle_node_api::{
     AppsReply, Client, HistoryReply, MemberStatus, Names, NodesReply, UpdateState,
 };
+use wattle_node_local::data_dir;
 use wattle_node_providers::backends::{Kind, can_share_data, shared_data_warnings};
-use wattle_node_storage::data_dir;
 use wattle_project::{MANIFEST, Project};
 
 use self::placement::{Action, Step, Unplaced};

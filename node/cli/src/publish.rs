@@ -10,7 +10,7 @@ use clap::Args;
 use wattle_contracts::manifest::{read_limited, too_large};
 use wattle_contracts::message::MAX_BODY;
 use wattle_node_api::{PublishReply, PublishRequest};
-use wattle_node_storage::input::read_file;
+use wattle_node_local::input::read_file;
 
 use super::NodeArgs;
 use super::output::{print, print_json};

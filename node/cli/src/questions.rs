@@ -14,12 +14,12 @@ use tokio::time::timeout;
 use wattle_contracts::call::{OperatorCall, OperatorCallProof};
 use wattle_contracts::id::{ComponentId, ContractId, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
-use wattle_mesh_net::WallClock;
 use wattle_node_api::{
     AnswerLine, Base64Wire, Client, ClientError, MAX_QUESTIONS, Names, NodesReply, QUESTIONS,
     QuestionRequest,
 };
-use wattle_node_storage::data_dir;
+use wattle_node_local::data_dir;
+use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::output::shown;
@@ -161,7 +161,7 @@ pub(super) fn name_unanswered(what: &str, failed: &BTreeMap<NodeId, String>, nam
 }
 
 fn sign(key: &SigningKey, asks: &OperatorCall<'_>) -> Result<Base64Wire, String> {
-    let (nonce, now) = (SmallRng::from_os_rng().random(), WallClock::default().now());
+    let (nonce, now) = (SmallRng::from_os_rng().random(), timestamp::now());
     OperatorCallProof::sign(key, nonce, now, asks)
         .and_then(|proof| Base64Wire::of(&proof))
         .map_err(|error| error.to_string())

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use wattle_node_storage::data_dir::DataDir;
+use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::rotation;
 
 use super::output::print;

@@ -15,13 +15,13 @@ use wattle_contracts::trust::{
     Authority, AuthoritySigner as _, Delegation, DelegationBody, KeyRotationChain, NodeCertificate,
     UnixMillis,
 };
-use wattle_mesh_net::WallClock;
 use wattle_node_api::signing::{moment, sign};
 use wattle_node_api::{
     Base64Wire, CausalContextReply, CertificateRequest, CertificatesReply, Client, OperatorsReply,
     RecordReply, RecordRequest,
 };
-use wattle_node_storage::data_dir;
+use wattle_node_local::data_dir;
+use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::operator::{prints, put};
@@ -198,7 +198,7 @@ async fn resign(
     known: &OperatorsReply,
     certificates: &CertificatesReply,
 ) -> Result<(usize, Vec<String>)> {
-    let (mesh, now) = (new.mesh(), WallClock::default().now());
+    let (mesh, now) = (new.mesh(), timestamp::now());
     let is_new = |chain: &KeyRotationChain| chain.leads_to(mesh) == public(new.key());
     let renewers: BTreeSet<NodeId> =
         known.renewers.iter().filter(|one| !one.revoked).map(|one| one.node).collect();
@@ -228,7 +228,7 @@ async fn resign(
 
 /// Gives each renewer its right by the new key.
 async fn delegate(client: &Client, new: &Authority, known: &OperatorsReply) -> Result<usize> {
-    let issued = WallClock::default().now();
+    let issued = timestamp::now();
     let mut count = 0;
     for renewer in known.renewers.iter().filter(|one| !one.revoked) {
         let body = DelegationBody {

@@ -14,7 +14,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_node_api::{
     COMMAND, ClientError, CommandLine, CommandRequest, CommandStart, MAX_STDIN, RUN,
 };
-use wattle_node_storage::data_dir;
+use wattle_node_local::data_dir;
 
 use super::NodeArgs;
 use super::call::sign;

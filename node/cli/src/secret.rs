@@ -89,7 +89,7 @@ impl Put {
         let about = ConfigKey { component, name };
         let value = match file {
             Some(path) => Zeroizing::new(
-                wattle_node_storage::input::read_file(&path, Secret::MAX_VALUE)
+                wattle_node_local::input::read_file(&path, Secret::MAX_VALUE)
                     .with_context(|| format!("can't read {}", path.display()))?,
             ),
             None => from_input(&about)?,

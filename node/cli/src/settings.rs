@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 pub(crate) use file::{SettingsFile, keeps_off};
 pub(crate) use in_effect::InEffect;
 pub(crate) use remember::{remember, replace, written};
-pub(crate) use wattle_node_storage::input::OFF;
+pub(crate) use wattle_node_local::input::OFF;
 
 /// The file with a node's settings in its data folder.
 pub(crate) const FILE: &str = "wattle.toml";
@@ -117,7 +117,7 @@ impl Settings {
 /// /etc is for the node that is a service of this machine, not for those of its users.
 pub(crate) fn files_of(data: &Path) -> Vec<PathBuf> {
     let own = data.join(FILE);
-    match data == Path::new(wattle_node_storage::data_dir::SERVICE_DATA) {
+    match data == Path::new(wattle_node_local::data_dir::SERVICE_DATA) {
         true => vec![own, Path::new("/etc/wattle").join(FILE)],
         false => vec![own],
     }

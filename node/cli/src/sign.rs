@@ -12,8 +12,8 @@ use tempfile::NamedTempFile;
 use wattle_contracts::artifact::{self, MAX_ARTIFACT};
 use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_contracts::manifest::ModelFolder;
-use wattle_node_storage::data_dir;
-use wattle_node_storage::input::read_file;
+use wattle_node_local::data_dir;
+use wattle_node_local::input::read_file;
 use wattle_project::componentize;
 use wattle_runtime::pack_folder;
 

@@ -8,9 +8,9 @@ use clap::Args;
 use wattle_contracts::credential::Credential;
 use wattle_contracts::id::{MeshId, NodeId, OperatorKey};
 use wattle_contracts::trust::{AccessBody, AccessToken};
-use wattle_mesh_net::WallClock;
-use wattle_node_storage::data_dir::{self, DataDir};
-use wattle_node_storage::input::credential_argument;
+use wattle_node_local::data_dir::{self, DataDir};
+use wattle_node_local::input::credential_argument;
+use wattle_node_local::timestamp;
 
 use super::output::{print, rfc3339};
 use super::units::lifetime;
@@ -48,7 +48,7 @@ impl Token {
     pub(super) fn run(self) -> Result<()> {
         let path = self.operator_key.clone().unwrap_or_else(|| usual_operator_key(&self.data));
         let key = data_dir::read_key(&path).context("whose token is it? Say --operator-key")?;
-        let issued = WallClock::default().now();
+        let issued = timestamp::now();
         let body = AccessBody {
             mesh: self.mesh()?,
             key: OperatorKey::from_bytes(key.public()),

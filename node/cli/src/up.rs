@@ -17,9 +17,8 @@ use clap::builder::OsStringValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, ValueHint};
-use tokio::runtime::Handle;
 use wattle_node_daemon::process;
-use wattle_node_storage::data_dir::{DataDir, SERVICE_DATA};
+use wattle_node_local::data_dir::{DataDir, SERVICE_DATA};
 
 use super::units;
 use crate::settings::{
@@ -128,15 +127,18 @@ impl Up {
         !["detach", "show-settings"].iter().any(|flag| self.flags.contains_key(*flag))
     }
 
-    /// `work` is where requests from outside are served, and what computes for long.
-    pub(super) async fn run(self, work: Handle) -> Result<()> {
+    /// Shows the settings, or starts the node in the background.
+    pub(super) async fn run(self) -> Result<()> {
         let complete = self.complete.context("the settings were not read")?;
         if complete.options.show_settings {
             return show::show(&complete);
         }
-        if complete.options.detach {
-            return detach::run(complete).await;
-        }
+        detach::run(complete).await
+    }
+
+    /// Runs the node in this process until it stops.
+    pub(super) fn run_node(self) -> Result<()> {
+        let complete = self.complete.context("the settings were not read")?;
         if complete.options.new_session {
             // An error means that this process leads a session already.
             let _ = rustix::process::setsid();
@@ -148,7 +150,7 @@ impl Up {
         }
         let options = options.read()?;
         let data = options.data.clone();
-        process::run(work, options, || {
+        process::run(options, &|| {
             if let Err(error) = settings::remember(&data.join(FILE), settings.told(&known)) {
                 let error = format!("{error:#}");
                 tracing::warn!(
@@ -160,7 +162,6 @@ impl Up {
                 tracing::warn!(%error, "`wattle up -d` won't notice edits of the settings");
             }
         })
-        .await
     }
 
     fn data(&self) -> PathBuf {

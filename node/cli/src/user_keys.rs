@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::Authority;
-use wattle_node_storage::data_dir::{self, OPERATOR_KEY};
+use wattle_node_local::data_dir::{self, OPERATOR_KEY};
 
 use sudo::Account;
 

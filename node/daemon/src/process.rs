@@ -3,6 +3,7 @@
 mod credentials;
 mod lifecycle;
 mod systemd;
+mod threads;
 
 pub use credentials::admit;
 pub use lifecycle::run;

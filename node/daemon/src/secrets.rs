@@ -28,7 +28,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, NodeStatus, Records, Reply};
-use wattle_node_storage::timestamp::rfc3339;
+use wattle_node_local::timestamp::rfc3339;
 use wattle_runtime::CallContext;
 use zeroize::Zeroizing;
 

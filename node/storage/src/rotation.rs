@@ -18,8 +18,8 @@ use wattle_contracts::record::{
 use wattle_contracts::trust::{NodeCertificate, NodeKeyRotation};
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_net::WallClock;
+use wattle_node_local::data_dir::{self, DataDir};
 
-use crate::data_dir::{self, DataDir};
 use crate::state::{Database, RecordTable};
 
 /// What became of a node's key.

@@ -14,13 +14,11 @@ mod snapshot;
 
 pub use artifacts::{ArtifactStore, StoreArtifactError};
 pub use copy::{DatabaseSnapshot, check_database_copy};
-pub use damage::{ARTIFACTS, DATABASE, Damage, IsCancelled, KnownDamage, damage_seen, note_damage};
+pub use damage::{ARTIFACTS, DATABASE, IsCancelled, KnownDamage, damage_seen, note_damage};
 pub(crate) use database::catch_damage;
 pub use database::{DamagedPage, Database};
 pub use keyvalue::Access;
-pub use keyvalue::{
-    Departure, Handoff, KeyOf, KeyValueTables, Outside, Row, Sender, StoreAway, StoreSize,
-};
+pub use keyvalue::{Departure, Handoff, KeyOf, KeyValueTables, Outside, Row, Sender, StoreAway};
 pub use messages::MessageTables;
 pub use provider_files::{PLAIN_FILES, ProviderFiles};
 pub use records::RecordTable;

@@ -172,7 +172,7 @@ fn threads(memory: u64) -> usize {
 
 /// What the process that compiles does: reads a component and its adapters from `input` until its end,
 /// and writes their code, or what is wrong with them, to `output`.
-pub fn serve(input: &mut impl Read, output: &mut impl Write) -> Result<(), EngineError> {
+pub fn serve(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), EngineError> {
     let mut memory = [0; 8];
     input.read_exact(&mut memory).map_err(EngineError::Compiler)?;
     let memory = usize::try_from(u64::from_le_bytes(memory)).unwrap_or(usize::MAX);

@@ -5,7 +5,7 @@ use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use serde::Deserialize;
 use wattle_contracts::wire::reasons::Reason;
-use wattle_node_storage::data_dir::{RELEASE, release};
+use wattle_node_local::data_dir::{RELEASE, release};
 
 use super::Client;
 

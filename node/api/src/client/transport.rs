@@ -3,6 +3,7 @@
 use std::io::{Error, ErrorKind};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use wattle_contracts::id::NodeId;
-use wattle_node_storage::data_dir::SERVICE_SOCKET;
+use wattle_node_local::data_dir::SERVICE_SOCKET;
 
 use super::ClientError;
 use crate::tls;
@@ -50,16 +51,25 @@ pub struct NetworkAddress {
     pub node: Option<NodeId>,
 }
 
-impl std::str::FromStr for NetworkAddress {
-    type Err = String;
+/// A text that is not a [`NetworkAddress`].
+#[derive(Debug, thiserror::Error)]
+pub enum NetworkAddressError {
+    /// The scheme, the host or the port is missing or invalid.
+    #[error("`{0}` is no address of a node's API: expected https://HOST:PORT#NODE-ID")]
+    Malformed(String),
+    /// The part after the `#` is not a node id.
+    #[error("{0}")]
+    Node(<NodeId as FromStr>::Err),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || {
-            format!("`{text}` is no address of a node's API: expected https://HOST:PORT#NODE-ID")
-        };
+impl FromStr for NetworkAddress {
+    type Err = NetworkAddressError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let expected = || NetworkAddressError::Malformed(text.into());
         let rest = text.strip_prefix("https://").ok_or_else(expected)?;
         let (rest, node) = match rest.split_once('#') {
-            Some((rest, node)) => (rest, Some(node.parse().map_err(|error| format!("{error}"))?)),
+            Some((rest, node)) => (rest, Some(node.parse().map_err(NetworkAddressError::Node)?)),
             None => (rest, None),
         };
         let authority = rest.strip_suffix('/').unwrap_or(rest);
@@ -184,7 +194,7 @@ mod tests {
             "",
         ] {
             let error = read(bad).unwrap_err();
-            assert!(!error.is_empty(), "{bad}");
+            assert!(!error.to_string().is_empty(), "{bad}");
         }
     }
 }

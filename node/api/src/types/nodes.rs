@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 
@@ -39,8 +38,8 @@ impl NodesReply {
 pub struct RefusalInfo {
     /// The peer.
     pub node: NodeId,
-    /// The address at which it was dialled, if it was.
-    pub address: Option<Multiaddr>,
+    /// The multiaddr at which it was dialled, if it was.
+    pub address: Option<String>,
     /// Whether it is of another mesh.
     pub other_mesh: bool,
     /// The reason that the peer gave.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_node_storage::state::StoreSize;
+use wattle_node_local::store_report::StoreSize;
 
 /// A request for the nodes that take part in copying a store.
 #[derive(Debug, Clone, Serialize, Deserialize)]

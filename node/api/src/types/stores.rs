@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordBody};
-use wattle_node_storage::state::{Damage, StoreSize};
+use wattle_node_local::store_report::{Damage, StoreSize};
 
 use crate::Base64Wire;
 

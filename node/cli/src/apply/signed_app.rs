@@ -13,7 +13,7 @@ use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::from_manifest::is_of_manifest;
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{AppFiles, ApplyReply, ApplyRequest, ArtifactReply, Client};
-use wattle_node_storage::input::read_file;
+use wattle_node_local::input::read_file;
 
 use super::Changes;
 use crate::sign;

@@ -8,7 +8,7 @@ use wattle_contracts::record::HttpRoute;
 use wattle_node_api::{
     AppInfo, ComponentInfo, MemberStatus, NodeInfo, ProviderInfo, Reachability, TimerInfo,
 };
-use wattle_node_storage::timestamp::rfc3339;
+use wattle_node_local::timestamp::rfc3339;
 
 use super::call_table::{CallTable, Traffic};
 use super::reach::Reached;

@@ -17,7 +17,7 @@ use wattle_contracts::artifact;
 use wattle_contracts::id::{MeshId, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_node_api::{AppsReply, MemberStatus};
-use wattle_node_storage::data_dir::write_private;
+use wattle_node_local::data_dir::write_private;
 
 use super::nodes::{DemoNode, Site};
 use super::wire::Cut;

@@ -3,7 +3,7 @@
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use wattle_contracts::redact::{REDACTED, redact};
-use wattle_node_storage::input::may_be_secret;
+use wattle_node_local::input::may_be_secret;
 
 /// The word, and what leads to the same here.
 const ELSEWHERE: &[(&[&str], &str)] = &[

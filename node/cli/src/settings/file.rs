@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow};
 use toml_edit::{Document, Item, Value};
 use wattle_contracts::manifest::{MAX_TEXT_FILE, Text, as_toml, decode};
-use wattle_node_storage::input::read_file;
+use wattle_node_local::input::read_file;
 
 use super::{Kind, OFF, Said, Setting};
 

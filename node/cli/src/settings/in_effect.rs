@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use wattle_node_storage::data_dir::replace_file;
+use wattle_node_local::data_dir::replace_file;
 
 use super::{Said, Setting, Settings};
 

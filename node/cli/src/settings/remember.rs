@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use toml_edit::{Array, DocumentMut, Item, Value};
 use wattle_contracts::manifest::{Text, as_toml, decode};
-use wattle_node_storage::data_dir::replace_file;
+use wattle_node_local::data_dir::replace_file;
 
 use super::file::keeps_off;
 use super::{Kind, OFF, Said, Setting};

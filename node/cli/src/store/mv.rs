@@ -9,7 +9,7 @@ use wattle_node_api::signing::{Asked, sign_draft};
 use wattle_node_api::{
     Base64Wire, Draft, MovePlan, MoveStatus, MoveStore, NodesReply, PlanMove, with_home,
 };
-use wattle_node_storage::data_dir;
+use wattle_node_local::data_dir;
 
 use super::find_node;
 use super::progress::Progress;

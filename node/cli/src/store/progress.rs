@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-use wattle_node_storage::state::StoreSize;
+use wattle_node_local::store_report::StoreSize;
 
 use super::bytes;
 

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use wattle_node_daemon::OtelVariables;
-use wattle_node_storage::data_dir::{DataDir, SERVICE_DATA};
-use wattle_node_storage::input::variable;
+use wattle_node_local::data_dir::{DataDir, SERVICE_DATA};
+use wattle_node_local::input::variable;
 
 use crate::user_keys::config_folder;
 
@@ -115,7 +115,7 @@ impl Background {
                 log.seek(SeekFrom::Start(started.log_start))?;
                 let mut text = String::new();
                 log.read_to_string(&mut text)?;
-                return Ok(Some(last_words(&text)));
+                return Ok(Some(failure_in(&text)));
             }
             Self::Machine => (false, "--unit"),
             Self::User => (true, "--user-unit"),
@@ -128,7 +128,7 @@ impl Background {
             .args([unit, UNIT, "--lines=20", "--output=cat", "--no-pager"])
             .output();
         let lines = lines.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-        Ok(Some(last_words(&lines.unwrap_or_default())))
+        Ok(Some(failure_in(&lines.unwrap_or_default())))
     }
 
     /// Stops what was just started.
@@ -216,14 +216,11 @@ fn start_process(data: &Path) -> Result<Started> {
     Ok(Started { process, log_start })
 }
 
-/// What a node has said before it ended: its error, or else the end of its log.
-fn last_words(log: &str) -> String {
+/// The error with which a node ended, or else the end of its log.
+fn failure_in(log: &str) -> String {
     let lines: Vec<&str> = log.lines().collect();
-    let error = lines.iter().rposition(|line| line.starts_with("wattle: "));
-    match error.and_then(|at| lines.get(at..)) {
-        Some(error) => error.join("\n").trim_start_matches("wattle: ").into(),
-        None => lines.get(lines.len().saturating_sub(5)..).unwrap_or_default().join("\n"),
-    }
+    let tail = || lines.get(lines.len().saturating_sub(5)..).unwrap_or_default().join("\n");
+    crate::output::last_printed_error(&lines).unwrap_or_else(tail)
 }
 
 fn has_user_manager() -> bool {
@@ -294,8 +291,8 @@ mod tests {
 
     #[test]
     fn of_a_node_that_ended_the_error_is_told() {
-        assert_eq!(last_words("INFO a\nwattle: no port\n  free\n"), "no port\n  free");
-        assert_eq!(last_words("1\n2\n3\n4\n5\n6"), "2\n3\n4\n5\n6");
-        assert_eq!(last_words(""), "");
+        assert_eq!(failure_in("INFO a\nwattle: no port\n  free\n"), "no port\n  free");
+        assert_eq!(failure_in("1\n2\n3\n4\n5\n6"), "2\n3\n4\n5\n6");
+        assert_eq!(failure_in(""), "");
     }
 }

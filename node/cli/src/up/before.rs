@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use wattle_node_daemon::OtelVariables;
-use wattle_node_storage::data_dir::CERTIFICATE;
+use wattle_node_local::data_dir::CERTIFICATE;
 
 use super::background::LOG;
 use crate::settings::{self, FILE};

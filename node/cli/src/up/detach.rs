@@ -11,7 +11,7 @@ use wattle_contracts::trust::{Authority, AuthoritySigner as _};
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{Client, NodesReply};
 use wattle_node_daemon::{OtelVariables, process};
-use wattle_node_storage::data_dir::{self, DataDir};
+use wattle_node_local::data_dir::{self, DataDir};
 
 use super::background::{Background, POLL_INTERVAL};
 use super::before::Before;

@@ -73,8 +73,8 @@ fn refusal(refused_by: &[RefusalInfo], invited_to: &[JoinTarget], is_over: bool)
         ));
     }
     let is_strange = |target: &&JoinTarget| {
-        let mut addresses = refused_by.iter().filter_map(|one| one.address.as_ref());
-        addresses.any(|address| target.is_at(address))
+        let mut addresses = refused_by.iter().filter_map(|one| one.address.as_ref()?.parse().ok());
+        addresses.any(|address| target.is_at(&address))
     };
     let strange: Vec<_> = invited_to.iter().filter(is_strange).collect();
     let counts = is_over || strange.len() == invited_to.len();
@@ -148,7 +148,7 @@ mod tests {
     const HERE: &str = "/ip4/192.0.2.1/udp/4747/quic-v1";
 
     fn refused_at(address: Option<&str>, other_mesh: bool, reason: &str) -> RefusalInfo {
-        let address = address.map(|address| address.parse().unwrap());
+        let address = address.map(String::from);
         RefusalInfo {
             node: NodeId::from_bytes([1; 32]),
             address,

@@ -17,7 +17,7 @@ use wattle_node_daemon::{
     CertificateFiles, GatewayOptions, HostName, OtelVariables, OtlpFlags, OtlpTarget, Readers,
     SampledShare, ValueSources,
 };
-use wattle_node_storage::data_dir::DataDir;
+use wattle_node_local::data_dir::DataDir;
 
 use crate::invite::read_token;
 use crate::units::{HOURS, MIB, SECONDS, duration, size};

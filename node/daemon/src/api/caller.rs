@@ -3,7 +3,7 @@
 use http::Method;
 use wattle_contracts::id::{AppName, OperatorKey};
 use wattle_mesh_core::rights::Role;
-use wattle_node_storage::data_dir::SERVICE_DATA;
+use wattle_node_local::data_dir::SERVICE_DATA;
 
 /// Who asks.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
-use wattle_node_storage::data_dir::SERVICE_SOCKET;
+use wattle_node_local::data_dir::SERVICE_SOCKET;
 
 use super::{auth, handlers};
 use crate::calls::Node;

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_node_storage::data_dir::{pairs, read_lines, write_pairs};
+use wattle_node_local::data_dir::{pairs, read_lines, write_pairs};
 
 /// So many are kept; beyond that, those of declared apps only.
 const MAX_REMEMBERED: usize = 10_000;

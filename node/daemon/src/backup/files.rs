@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use wattle_contracts::id::Digest;
-use wattle_node_storage::data_dir::{BACKUP, PROCESSES, make_private_folder, open_private};
+use wattle_node_local::data_dir::{BACKUP, PROCESSES, make_private_folder, open_private};
 
 /// Names in a data folder that belong to a running node, are regenerated, are damaged, or can't be copied consistently.
 const LEFT_OUT: [&str; 6] =

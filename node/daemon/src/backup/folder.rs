@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use wattle_node_storage::data_dir::{BACKUP, make_private_folder};
+use wattle_node_local::data_dir::{BACKUP, make_private_folder};
 
 use super::files::{self, unless_missing};
 use super::kind::Kind;

@@ -6,10 +6,10 @@ use std::path::Path;
 use anyhow::{Result, anyhow, ensure};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::key::SigningKey;
+use wattle_node_local::data_dir::{self, CERTIFICATE, NODE_KEY, PROVIDERS, SQL_CHECKSUMS};
+use wattle_node_local::input::credential_file;
 use wattle_node_providers::blobstore::check_blob;
 use wattle_node_providers::sql::check_sql_copy;
-use wattle_node_storage::data_dir::{self, CERTIFICATE, NODE_KEY, PROVIDERS, SQL_CHECKSUMS};
-use wattle_node_storage::input::credential_file;
 use wattle_node_storage::state::{PLAIN_FILES, check_database_copy};
 
 /// The node's database in a data folder.

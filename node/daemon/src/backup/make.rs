@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_node_api::Progress;
+use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS, SQL_CHECKSUMS};
 use wattle_node_providers::blobstore::check_blob;
 use wattle_node_providers::sql::SqlSnapshot;
-use wattle_node_storage::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS, SQL_CHECKSUMS};
 use wattle_node_storage::state::{BlobSnapshot, Database, DatabaseSnapshot};
 
 use super::OnProgress;

@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{Digest, NodeId};
-use wattle_node_storage::data_dir::{BACKUP, replace_file};
+use wattle_node_local::data_dir::{BACKUP, replace_file};
 
 use super::files::unless_missing;
 

@@ -10,7 +10,7 @@ use wattle_contracts::wire::RELEASE_0_3;
 use wattle_mesh_net::gossip::skip_statement_numbers;
 use wattle_mesh_net::{WallClock, oldest_known_version};
 use wattle_node_api::Progress;
-use wattle_node_storage::data_dir::{self, BACKUP, DataDir, NODE_KEY};
+use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY};
 use wattle_node_storage::state::{Database, MessageTables};
 
 use super::OnProgress;

@@ -15,10 +15,10 @@ use wattle_contracts::provider::{
     KeyValueOperation, KeyValueReply, KeyValueRequest, SqlReply, SqlStatement, SqlValue,
 };
 use wattle_contracts::record::Backend;
+use wattle_node_local::data_dir::{BACKUP, DataDir};
 use wattle_node_providers::backends::{self, Service, Settings};
 use wattle_node_providers::blobstore::Containers;
 use wattle_node_providers::sql::Databases;
-use wattle_node_storage::data_dir::{BACKUP, DataDir};
 use wattle_node_storage::state::{Database, KeyValueTables, ProviderFiles};
 
 use super::folder::Folder;

@@ -122,7 +122,7 @@ impl Node {
         settings.extend(from_node);
         for name in put.keys() {
             let Some(value) = self.secret_of(provider, name).await? else { continue };
-            let value = wattle_node_storage::input::secret_text(&value)
+            let value = wattle_node_local::input::secret_text(&value)
                 .map_err(|why| format!("secret `{provider}/{name}`: {why}"))?;
             settings.insert(name.clone(), value.trim_end_matches(['\r', '\n']).to_owned());
         }

@@ -18,12 +18,12 @@ use wattle_contracts::key::SigningKey;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, Messenger};
+use wattle_node_local::data_dir::{self, DataDir};
 use wattle_node_providers::backends::Backends;
 use wattle_node_providers::backends::processes::{Processes, as_own_users};
 use wattle_node_providers::http::http_client::HttpClient;
 use wattle_node_providers::sql::Transactions;
 use wattle_node_storage::audit::Audit;
-use wattle_node_storage::data_dir::{self, DataDir};
 use wattle_node_storage::state::{
     ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles, RecordTable,
 };

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use wattle_contracts::trust::UnixMillis;
-use wattle_node_storage::timestamp::rfc3339;
+use wattle_node_local::timestamp::rfc3339;
 
 /// Since when, and the latest reason.
 #[derive(Debug, PartialEq, Eq)]

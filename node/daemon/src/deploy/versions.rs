@@ -12,7 +12,7 @@ use wattle_mesh_core::desired_state::artifacts_of;
 use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, NodeView, WallClock};
-use wattle_node_storage::timestamp::rfc3339;
+use wattle_node_local::timestamp::rfc3339;
 
 use super::apply::ApplyError;
 use super::artifact_fetch::{ArtifactFetchError, FailedSources, fetch};

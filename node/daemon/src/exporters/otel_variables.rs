@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use wattle_node_storage::data_dir::replace_file;
+use wattle_node_local::data_dir::replace_file;
 
 /// The variables by name, without empty ones. It is not `Debug`, since headers hold tokens.
 #[derive(Clone, Default, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use http::uri::{PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
-use wattle_node_storage::input::OFF;
+use wattle_node_local::input::OFF;
 
 pub use self::resolve::OtlpFlags;
 use crate::telemetry::Sampling;
@@ -152,7 +152,7 @@ impl OtlpHeaders {
             Self::File(file) => file,
             Self::Fixed(headers) => return Ok(headers.clone()),
         };
-        let text = wattle_node_storage::input::credential_file(file)
+        let text = wattle_node_local::input::credential_file(file)
             .with_context(|| format!("can't read --otlp-headers {}", file.display()))?;
         let lines = text.lines().map(str::trim);
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));

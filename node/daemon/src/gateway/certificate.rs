@@ -10,9 +10,9 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, InconsistentKeys};
-use wattle_node_storage::input::pem::{self, PemError};
-use wattle_node_storage::input::read_file;
-use wattle_node_storage::timestamp;
+use wattle_node_local::input::pem::{self, PemError};
+use wattle_node_local::input::read_file;
+use wattle_node_local::timestamp;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 

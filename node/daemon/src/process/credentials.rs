@@ -10,8 +10,8 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{Admin, OperatorsOnlyPolicy, RecordBody, RecordKey};
 use wattle_contracts::trust::{InvitationBody, Invited, NodeCertificate, Token, UnixMillis};
 use wattle_mesh_net::{Mesh, WallClock};
-use wattle_node_storage::data_dir::{self, DataDir};
-use wattle_node_storage::timestamp::rfc3339;
+use wattle_node_local::data_dir::{self, DataDir};
+use wattle_node_local::timestamp::rfc3339;
 
 use super::lifecycle::UpOptions;
 
@@ -67,7 +67,7 @@ pub(super) fn load_credentials(
         options.join.extend(token.join.iter().filter_map(|address| address.parse().ok()));
         by_invitation(data_dir, &token, key, now)?.into()
     } else if let Some(path) = &options.certificate {
-        let text = wattle_node_storage::input::credential_file(path)
+        let text = wattle_node_local::input::credential_file(path)
             .with_context(|| format!("can't read the certificate {}", path.display()))?;
         let certificate = data_dir::certificate_in(&text)
             .with_context(|| format!("can't use the certificate {}", path.display()))?;

@@ -24,12 +24,13 @@ use wattle_mesh_net::{
     About, HostDirectory, JoinTarget, Loaded, Mesh, MeshConfig, MeshError, RecordStore, StoreError,
     WallClock,
 };
+use wattle_node_local::data_dir::{self, DataDir, DataDirLock, Release};
 use wattle_node_storage::audit::{self, Audit, Folder};
-use wattle_node_storage::data_dir::{self, DataDir, DataDirLock, Release};
 use wattle_node_storage::state::RecordTable;
 
 use super::credentials::{self, NodeCredentials};
 use super::systemd;
+use super::threads::Threads;
 use crate::api;
 use crate::apps::ValueSources;
 use crate::calls::{Node, NodeService, NodeSettings, brokers, check_backends, messenger};
@@ -99,8 +100,15 @@ pub struct UpOptions {
     pub outbox: OutboxConfig,
 }
 
-/// Runs a node until it is told to stop. `work` has the threads for what takes long; `ready` is called when the node is.
-pub async fn run(work: Handle, options: UpOptions, ready: impl FnOnce()) -> Result<()> {
+/// Runs a node on threads of its own, and blocks until it has stopped. Calls `ready` once the node serves.
+// Neither generic nor `async`: the body of such a function, and every task that it spawns, is compiled in the caller's crate.
+pub fn run(options: UpOptions, ready: &dyn Fn()) -> Result<()> {
+    let threads = Threads::start()?;
+    threads.block_on(serve(threads.work(), options, ready))
+}
+
+/// `work` has the threads for requests from outside and for long computations.
+async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()> {
     // Handlers first: a signal during a slow start must stop the node as well.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;

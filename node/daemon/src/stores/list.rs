@@ -3,8 +3,9 @@
 use anyhow::Result;
 use wattle_contracts::id::ComponentId;
 use wattle_node_api::{StoreInfo, StoreState};
+use wattle_node_local::store_report::{Damage, StoreSize};
 use wattle_node_providers::backends::count_entries;
-use wattle_node_storage::state::{Damage, DamagedPage, Handoff, StoreSize, note_damage};
+use wattle_node_storage::state::{DamagedPage, Handoff, note_damage};
 
 use crate::apps::home_in;
 use crate::calls::Node;

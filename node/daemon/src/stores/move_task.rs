@@ -11,7 +11,8 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{Record, Version};
 use wattle_mesh_net::PutError;
 use wattle_node_api::{Base64Wire, MoveStatus};
-use wattle_node_storage::state::{Departure, KeyOf, Row, StoreSize};
+use wattle_node_local::store_report::StoreSize;
+use wattle_node_storage::state::{Departure, KeyOf, Row};
 
 use super::move_recovery;
 use super::move_steps::{End, Event, Mover, Step};

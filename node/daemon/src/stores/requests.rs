@@ -15,7 +15,8 @@ use wattle_mesh_net::NodeView;
 use wattle_node_api::{
     Base64Wire, DeleteStore, HOME_IS_GONE, MovePlan, MoveStatus, MoveStore, with_home,
 };
-use wattle_node_storage::state::{Handoff, StoreSize};
+use wattle_node_local::store_report::StoreSize;
+use wattle_node_storage::state::Handoff;
 
 use super::move_steps::Mover;
 use super::move_task::Move;

@@ -16,8 +16,9 @@ use wattle_contracts::record::Record;
 use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_net::{BodyStream, Reply};
+use wattle_node_local::store_report::StoreSize;
 use wattle_node_providers::keyvalue::{self, KeyPage};
-use wattle_node_storage::state::{Handoff, Row, Sender, StoreSize};
+use wattle_node_storage::state::{Handoff, Row, Sender};
 use wattle_runtime::CallContext;
 
 use crate::apps::home_in;

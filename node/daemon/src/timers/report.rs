@@ -6,7 +6,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{TimerRun, TimerRuns};
 use wattle_mesh_core::timers::{Firing, Output, TimerId, is_from_wrong_clock};
 use wattle_mesh_net::{Records, WallClock};
-use wattle_node_storage::timestamp::rfc3339;
+use wattle_node_local::timestamp::rfc3339;
 
 /// The last run of a timer, on whichever node that was.
 pub(crate) struct LastRun {

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Result, bail};
-use wattle_node_storage::state::{Damage, IsCancelled};
+use wattle_node_local::store_report::Damage;
+use wattle_node_storage::state::IsCancelled;
 
 /// One kind of folder in a store.
 struct Format {

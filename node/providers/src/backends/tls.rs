@@ -6,7 +6,7 @@ use rustls::client::WantsClientCert;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
-use wattle_node_storage::input::pem::{self, PemError};
+use wattle_node_local::input::pem::{self, PemError};
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::X509Version;
 

@@ -23,7 +23,7 @@ use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio::runtime::Handle;
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
 use wattle_contracts::record::Backend;
-use wattle_node_storage::data_dir::make_private_folder;
+use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_storage::state::Reserve;
 use wattle_runtime::BlobData;
 

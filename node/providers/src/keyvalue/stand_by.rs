@@ -12,7 +12,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_net::WallClock;
-use wattle_node_storage::timestamp::rfc3339;
+use wattle_node_local::timestamp::rfc3339;
 
 use super::{KeyPage, Store};
 use crate::backends::{Service, Setting, Settings};
@@ -105,7 +105,7 @@ pub(crate) fn open<S: Server>(
 }
 
 fn read_age(text: &str) -> Result<Duration, InvalidValue> {
-    wattle_node_storage::timestamp::parse_age(text).map_err(InvalidValue::malformed)
+    wattle_node_local::timestamp::parse_age(text).map_err(InvalidValue::malformed)
 }
 
 /// A store on two servers.

@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::audit::{Head, Header};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::{Signature, SigningKey};
-
-use crate::data_dir;
+use wattle_node_local::data_dir;
 
 /// The folder of a log.
 #[derive(Debug, Clone)]

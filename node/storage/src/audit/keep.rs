@@ -11,9 +11,9 @@ use wattle_contracts::audit::{AuditEvent, Chain, Head, Header};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::UnixMillis;
+use wattle_node_local::data_dir;
 
 use super::files::{Folder, SignedHead};
-use crate::data_dir;
 
 /// A file that is longer is followed by another one.
 const MAX_FILE_BYTES: u64 = 4 << 20;

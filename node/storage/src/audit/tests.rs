@@ -181,7 +181,7 @@ fn what_one_log_has_seen_of_another_is_held_against_it() {
     let (mine, theirs) = (folder.path().join("mine"), folder.path().join("theirs"));
     written(&theirs, 4);
     let seen = report(&theirs).last;
-    let node = crate::data_dir::node_id(&key(1));
+    let node = wattle_node_local::data_dir::node_id(&key(1));
     let witness = |head: Head| {
         let folder = Folder::new(mine.clone());
         let audit = Audit::open(folder, key(2), WallClock::default(), u64::MAX).unwrap();

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use wattle_contracts::artifact::{self, ArtifactError, MAX_ARTIFACT};
 use wattle_contracts::id::{Digest, PublisherKey};
+use wattle_node_local::data_dir;
+use wattle_node_local::store_report::Damage;
 use wattle_runtime::open_plain;
 
-use super::{ARTIFACTS, Damage};
-use crate::data_dir;
+use super::ARTIFACTS;
 
 /// How the name of the note ends that an artifact was set aside. Its time is that of the file.
 const SET_ASIDE: &str = ".set-aside";

@@ -10,9 +10,9 @@ use redb::{
     Key, ReadTransaction, ReadableTable as _, ReadableTableMetadata as _, TableDefinition,
     TableHandle as _, Value,
 };
+use wattle_node_local::data_dir;
 
 use super::{Database, catch_damage, keyvalue, messages};
-use crate::data_dir;
 
 /// About so many bytes are written by one transaction.
 const BYTES_PER_TRANSACTION: usize = 32 << 20;

@@ -1,13 +1,12 @@
 //! The findings of an integrity check, for every kind of store.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, OwnedMutexGuard};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::wire::reasons::Reason;
+use wattle_node_local::store_report::Damage;
 
 /// The names under which a node's own data is reported and repaired, beside the stores of apps.
 pub(crate) const RECORDS: &str = "wattle/records";
@@ -22,44 +21,6 @@ static DAMAGE_SEEN: Notify = Notify::const_new();
 
 /// Polled during a check or a repair; `true` cancels it.
 pub type IsCancelled = Arc<dyn Fn() -> bool + Send + Sync>;
-
-/// Damage in one store.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Damage {
-    /// `APP/STORE`, or one of the names of the node's own data.
-    pub store: String,
-    /// A description of the damage, for the operator.
-    pub problem: String,
-    /// The operator's next step.
-    pub remedy: String,
-    /// Whether a repair gives up data.
-    pub is_lossy: bool,
-}
-
-impl Damage {
-    /// Damage that has destroyed data.
-    pub fn lost(store: &str, problem: impl Into<String>) -> Self {
-        let remedy = format!(
-            "restore a backup (wattle restore), or go on without the damaged data: wattle store repair {store}"
-        );
-        Self { store: store.into(), problem: problem.into(), remedy, is_lossy: true }
-    }
-
-    /// Damage that a repair undoes completely.
-    pub fn repairable(store: &str, problem: impl Into<String>) -> Self {
-        let remedy =
-            format!("no data is lost: run wattle store repair {store}, and check the disk");
-        Self { store: store.into(), problem: problem.into(), remedy, is_lossy: false }
-    }
-}
-
-impl fmt::Display for Damage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` is damaged: {}; {}", self.store, self.problem, self.remedy)
-    }
-}
-
-impl std::error::Error for Damage {}
 
 /// Reports that a read has found damage.
 pub fn note_damage() {

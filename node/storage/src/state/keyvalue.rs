@@ -29,7 +29,7 @@ pub use self::guard::KeyOf;
 pub use self::handoff::{Access, Handoff, Sender, StoreAway};
 pub use self::outside::Outside;
 pub(super) use self::spacer::{SPACER_MARK, is_spacer, store_of};
-pub use self::transfer::{Row, StoreSize};
+pub use self::transfer::Row;
 
 /// (provider, bucket, key) to value. Ordered, so that listing a bucket is a range.
 pub(super) const VALUES: TableDefinition<'_, (&str, &str, &str), &[u8]> =

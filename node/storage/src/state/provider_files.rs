@@ -6,8 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use wattle_contracts::id::ComponentId;
+use wattle_node_local::store_report::StoreSize;
 
-use super::{StoreSize, StoreWrite};
+use super::StoreWrite;
 
 /// The file that tells of the folder it is in: each file there is whole, and never changed once it has its name. Such
 /// folders are copied as they are.

@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use tempfile::{Builder, TempPath};
-
-use crate::data_dir::make_private_folder;
+use wattle_node_local::data_dir::make_private_folder;
 
 /// The snapshots in progress. Backends know only their own folder, so the lock belongs to the process.
 static SNAPSHOTS: RwLock<Vec<Arc<Originals>>> = RwLock::new(Vec::new());

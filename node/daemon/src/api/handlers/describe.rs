@@ -42,6 +42,7 @@ pub(super) fn nodes(node: &Node) -> Option<NodesReply> {
 
 fn describe_refusal(refusal: Refusal) -> RefusalInfo {
     let Refusal { peer, address, knows_mesh, reason } = refusal;
+    let address = address.map(|address| address.to_string());
     RefusalInfo { node: peer, address, other_mesh: !knows_mesh, reason }
 }
 

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
-use wattle_node_storage::input::OFF;
+use wattle_node_local::input::OFF;
 
 use super::tls::TlsFiles;
 use super::{Destination, OtlpHeaders, OtlpSettings, OtlpTarget, OtlpUrl};

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::{ClientConfig, RootCertStore};
+use wattle_node_local::input::credential_file;
+use wattle_node_local::input::pem::{self, PemError};
 use wattle_node_providers::backends::authorities;
-use wattle_node_storage::input::credential_file;
-use wattle_node_storage::input::pem::{self, PemError};
 
 use super::resolve::Variable;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use wattle_contracts::id::AppName;
 use wattle_node_api::Findings;
+use wattle_node_local::data_dir::{self, DataDir};
 use wattle_node_providers::backends::check_files;
-use wattle_node_storage::data_dir::{self, DataDir};
 use wattle_node_storage::state::{
     ARTIFACTS, ArtifactStore, DATABASE, Database, IsCancelled, ProviderFiles,
 };

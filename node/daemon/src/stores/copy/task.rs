@@ -7,7 +7,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use wattle_contracts::id::ComponentId;
 use wattle_node_api::CopyStatus;
-use wattle_node_storage::state::{Departure, KeyOf, StoreSize};
+use wattle_node_local::store_report::StoreSize;
+use wattle_node_storage::state::{Departure, KeyOf};
 
 use super::batches::Batches;
 use super::steps::{Copier, End, Event, Step};

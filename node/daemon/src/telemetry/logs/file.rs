@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use wattle_node_api::LogLine;
-use wattle_node_storage::data_dir::make_private_folder;
+use wattle_node_local::data_dir::make_private_folder;
 
 use super::Kept;
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use wattle_contracts::id::{ComponentId, Digest};
-use wattle_node_storage::data_dir::replace_file;
+use wattle_node_local::data_dir::replace_file;
 
 use super::{Program, as_own_users};
 

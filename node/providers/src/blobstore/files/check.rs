@@ -5,7 +5,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use wattle_node_storage::state::{Damage, IsCancelled, PLAIN_FILES};
+use wattle_node_local::store_report::Damage;
+use wattle_node_storage::state::{IsCancelled, PLAIN_FILES};
 
 use super::checksums::{Hasher, Object};
 use super::container::{open_object, shards};

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use wattle_contracts::id::Digest;
-use wattle_node_storage::data_dir::make_private_folder;
+use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_storage::state::{PLAIN_FILES, StoreWrite, note_damage};
 
 use super::checksums::{Object, damaged};

@@ -5,7 +5,8 @@ use std::os::unix::fs::FileExt as _;
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use wattle_node_storage::state::{Damage, IsCancelled, PLAIN_FILES};
+use wattle_node_local::store_report::Damage;
+use wattle_node_storage::state::{IsCancelled, PLAIN_FILES};
 
 use super::header::Header;
 use super::*;

@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use tempfile::{Builder, TempDir, TempPath};
-use wattle_node_storage::data_dir::make_private_folder;
+use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_storage::state::StoreWrite;
 
 use super::checksums::Hasher;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use rusqlite::{Connection, Error, ErrorCode, ffi};
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
-use wattle_node_storage::data_dir::{SQL_CHECKSUMS, make_private_folder};
-use wattle_node_storage::state::{Damage, IsCancelled, note_damage};
+use wattle_node_local::data_dir::{SQL_CHECKSUMS, make_private_folder};
+use wattle_node_local::store_report::Damage;
+use wattle_node_storage::state::{IsCancelled, note_damage};
 
 use super::checksums::PageChecksums;
 use super::{FILE, vfs};

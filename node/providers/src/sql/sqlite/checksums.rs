@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use wattle_node_storage::data_dir::{SQL_CHECKSUMS, open_private};
+use wattle_node_local::data_dir::{SQL_CHECKSUMS, open_private};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::log::{self, FRAME_BYTES, FRAME_HEADER_BYTES, LOG_HEADER_BYTES};

@@ -12,7 +12,7 @@ use rusqlite::hooks::{AuthAction, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, InterruptHandle};
 use wattle_contracts::provider::{SqlRows, SqlStatement};
-use wattle_node_storage::data_dir::{make_private_folder, open_private};
+use wattle_node_local::data_dir::{make_private_folder, open_private};
 use wattle_node_storage::state::Reserve;
 
 use super::foreign_keys::ForeignKeys;

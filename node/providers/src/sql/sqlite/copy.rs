@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
-use wattle_node_storage::data_dir::open_private;
+use wattle_node_local::data_dir::open_private;
 
 use super::check::{damaged, is_damage};
 

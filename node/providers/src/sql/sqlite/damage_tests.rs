@@ -5,7 +5,7 @@ use std::fs::File;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use rusqlite::Connection;
-use wattle_node_storage::data_dir::SQL_CHECKSUMS;
+use wattle_node_local::data_dir::SQL_CHECKSUMS;
 use wattle_node_storage::state::IsCancelled;
 
 use super::log::{FRAME_BYTES, LOG_HEADER_BYTES};

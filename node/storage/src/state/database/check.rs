@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use redb::{ReadableDatabase as _, TableHandle as _};
+use wattle_node_local::store_report::Damage;
 
 use super::Database;
 use super::losses::{LOSSES, Losses};
@@ -14,7 +15,7 @@ use super::pages::PageRef;
 use super::rebuild::damaged_copy;
 use super::walk::{CATALOG, Fault, SYSTEM, Walk};
 use crate::state::damage::{DATABASE, MESSAGES, RECORDS};
-use crate::state::{Damage, keyvalue};
+use crate::state::keyvalue;
 
 /// The result of reading every page of a database.
 pub struct Inspection {

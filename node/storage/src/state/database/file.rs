@@ -9,13 +9,13 @@ use redb::{
     DatabaseError, ReadableDatabase as _, StorageError, TableError, TransactionError,
     WriteTransaction,
 };
+use wattle_node_local::data_dir;
 
 use super::check::is_startup_data_damaged;
 use super::losses::Losses;
 use super::rebuild::Rebuilt;
 use super::verified::{VerifiedFile, catch_damage};
 use super::walk;
-use crate::data_dir;
 use crate::state::checking::Checking;
 
 /// From this size on, every commit saves the allocator state, so that a start after a crash does not wait for a check of

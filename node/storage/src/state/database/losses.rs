@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use redb::{ReadTransaction, TableDefinition, TableError, TableHandle as _, WriteTransaction};
 use serde::{Deserialize, Serialize};
+use wattle_node_local::store_report::Damage;
 
 use super::walk::{CATALOG, Fault, SYSTEM};
 use crate::state::damage::{DATABASE, MESSAGES, RECORDS};
-use crate::state::{Damage, keyvalue, records};
+use crate::state::{keyvalue, records};
 
 /// [`Losses`] as JSON, under the key "".
 pub(super) const LOSSES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("losses");

@@ -34,7 +34,7 @@ impl Rebuilt {
         let (tables, is_outdated) = newest_tables(&mut walk)?;
         // A fixed name, so that the leftover of a crash is replaced.
         let new = TempPath::try_from_path(path.with_file_name(".tmp-rebuilt"))?;
-        crate::data_dir::open_private(&new)?.set_len(0)?;
+        wattle_node_local::data_dir::open_private(&new)?.set_len(0)?;
         let needed = fs::metadata(path)?.blocks() * 512;
         let disk = rustix::fs::statvfs(path)?;
         ensure!(

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use redb::{ReadableTable as _, WriteTransaction};
+use wattle_node_local::store_report::StoreSize;
 
 use super::guard::HANDOFFS;
 use super::handoff::{Handoff, HandoffError, Sender};
-use super::transfer::{Row, StoreSize};
+use super::transfer::Row;
 use super::{KeyValueTables, VALUES, spacer};
 
 impl KeyValueTables {

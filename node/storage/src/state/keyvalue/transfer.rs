@@ -3,6 +3,7 @@
 use anyhow::Result;
 use redb::{ReadableTable, WriteTransaction};
 use serde::{Deserialize, Serialize};
+use wattle_node_local::store_report::StoreSize;
 
 use super::guard::KeyOf;
 use super::{KeyValueTables, VALUES, WritableValues, spacer};
@@ -41,15 +42,6 @@ impl Row {
         let value = self.value.as_ref().map_or(0, Vec::len);
         self.bucket.len() + self.key.len() + value + ROW_BYTES
     }
-}
-
-/// How much a store holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct StoreSize {
-    /// The number of keys in all buckets.
-    pub entries: u64,
-    /// Keys and values.
-    pub bytes: u64,
 }
 
 impl KeyValueTables {

@@ -1,4 +1,4 @@
-//! Which threads do what.
+//! The threads of a node.
 //!
 //! The mesh, its calls and the API share **one** thread: a short call comes in, runs and is
 //! answered without waking another, which costs more than the call itself (docs/decisions/0007).
@@ -11,10 +11,10 @@ use std::thread::{self, JoinHandle};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::CancellationToken;
 
-/// The threads of a process.
-pub(crate) struct Threads {
-    /// None where the process is not a node. It ends first.
-    network: Option<NetworkThread>,
+/// The two runtimes of a node.
+pub(super) struct Threads {
+    /// Dropped first.
+    network: NetworkThread,
     work: Runtime,
 }
 
@@ -27,25 +27,20 @@ struct NetworkThread {
 }
 
 impl Threads {
-    /// Those of a node, or of a command that asks one.
-    pub(crate) fn start(node: bool) -> io::Result<Self> {
-        let mut work = Builder::new_multi_thread();
-        if !node {
-            work.worker_threads(1);
-        }
+    pub(super) fn start() -> io::Result<Self> {
         Ok(Self {
-            network: node.then(NetworkThread::start).transpose()?,
-            work: work.enable_all().thread_name("work").build()?,
+            network: NetworkThread::start()?,
+            work: Builder::new_multi_thread().enable_all().thread_name("work").build()?,
         })
     }
 
-    /// Runs `main` on this thread. What it spawns goes to the thread of the mesh, if there is one.
-    pub(crate) fn block_on<F: Future>(&self, main: F) -> F::Output {
-        self.network.as_ref().map_or(self.work.handle(), |network| &network.handle).block_on(main)
+    /// Runs `main` on this thread. What it spawns goes to the thread of the mesh.
+    pub(super) fn block_on<F: Future>(&self, main: F) -> F::Output {
+        self.network.handle.block_on(main)
     }
 
-    /// Where work goes that takes long.
-    pub(crate) fn work(&self) -> Handle {
+    /// The runtime for long computations.
+    pub(super) fn work(&self) -> Handle {
         self.work.handle().clone()
     }
 }
@@ -80,7 +75,7 @@ mod tests {
 
     #[test]
     fn what_a_node_spawns_runs_on_the_thread_of_the_mesh_and_ends_with_it() {
-        let (threads, held) = (Threads::start(true).unwrap(), Arc::new(()));
+        let (threads, held) = (Threads::start().unwrap(), Arc::new(()));
         let holder = Arc::clone(&held);
         let name = threads.block_on(async {
             tokio::spawn(async move { (std::future::pending::<()>().await, holder) });

@@ -1,11 +1,18 @@
-//! Moments as operators read them.
+//! The current time, and timestamps as operators read them.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use wattle_contracts::quantity::{self, QuantityError};
+use wattle_contracts::trust::UnixMillis;
 
 /// The first second of the year 10000, in milliseconds since the Unix epoch: RFC 3339 ends before it.
 const END: u64 = 253_402_300_800_000;
+
+/// Reads this machine's clock.
+pub fn now() -> UnixMillis {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    UnixMillis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
 
 /// A moment in milliseconds since the Unix epoch, in UTC, as RFC 3339 has it.
 pub fn rfc3339(millis: u64) -> String {

@@ -85,12 +85,12 @@ impl DataDir {
     }
 
     /// The key that the node is to have, made now if there is none.
-    pub(crate) fn next_node_key(&self) -> Result<SigningKey> {
+    pub fn next_node_key(&self) -> Result<SigningKey> {
         key_or_new(&self.root.join(NEXT_NODE_KEY))
     }
 
     /// Puts the next key in the place of the node's key.
-    pub(crate) fn take_next_node_key(&self) -> Result<()> {
+    pub fn take_next_node_key(&self) -> Result<()> {
         let (from, to) = (self.root.join(NEXT_NODE_KEY), self.root.join(NODE_KEY));
         fs::rename(&from, &to).and_then(|()| File::open(&self.root)?.sync_all()).with_context(
             || format!("can't put {} in the place of {}", from.display(), to.display()),
@@ -98,7 +98,7 @@ impl DataDir {
     }
 
     /// Keeps what only the key can open or check that the node had so far, in a folder of its own.
-    pub(crate) fn put_former_aside(&self, former: NodeId) -> Result<()> {
+    pub fn put_former_aside(&self, former: NodeId) -> Result<()> {
         let folder = self.root.join(FORMER).join(former.to_string());
         make_private_folder(&folder)
             .with_context(|| format!("can't make the folder {}", folder.display()))?;
