@@ -1,6 +1,6 @@
 //! The life of one call that its link says may be made again.
 //!
-//! A call is made once; this is for the functions that a link marks `idempotent`, for which
+//! A call is made once, and [`retry`] only finds a node that begins it. This is for the functions that a link marks `idempotent`, for which
 //! a repetition does no harm:
 //!
 //! - **Retry.** An attempt that failed for want of a node that answers (not because the callee
@@ -24,6 +24,7 @@
 //! Bounds: [`MAX_ATTEMPTS`] attempts of one call, [`MAX_BUDGETS`] budgets.
 
 mod budget;
+pub mod retry;
 #[cfg(test)]
 mod tests;
 
@@ -34,6 +35,7 @@ use std::time::Duration;
 use rand::Rng;
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
+use wattle_contracts::record::LinkOptions;
 
 use super::time::Time;
 
@@ -45,6 +47,11 @@ pub const FIRST_BACKOFF: Duration = Duration::from_millis(20);
 
 /// No wait is longer.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Whether a link with `options` allows calls of `function` to be made more than once.
+pub fn may_repeat(options: &LinkOptions, function: &str) -> bool {
+    options.idempotent.iter().any(|covered| covered == function)
+}
 
 /// What to do next about a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,6 +14,7 @@ pub mod authorization;
 pub mod cells;
 pub mod clock;
 pub mod desired_state;
+pub mod drain;
 pub mod fault_tolerance;
 pub mod gossip;
 pub mod grants;

@@ -15,6 +15,7 @@ mod liveness;
 mod statements;
 #[cfg(test)]
 mod tests;
+mod view;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Where one call goes, when several nodes could answer it.
 //!
-//! What a link asks for comes before all of it: [`draw_link`] and [`CallTarget`]. Then this node
+//! What a link asks for comes before all of it: [`NodeSelector`] applies it. Then this node
 //! first: a target that runs here is called here, and the router is not asked. It is asked to choose
 //! among the others, in this order:
 //!
@@ -25,15 +25,19 @@
 //! Bound: [`MAX_PEERS`] nodes are remembered, and only those with a call under way or a fault.
 
 mod candidates;
+#[cfg(test)]
+pub(crate) mod fixture;
 mod link;
 mod provider;
 pub mod relay;
 pub mod replay_cache;
 pub mod replay_window;
+mod selector;
 
 pub use candidates::{CallTarget, KnownNode, LabelsMissing};
 pub use link::{Share, carries, draw_link, provides};
 pub use provider::{LocalNode, ProviderCall, RemoteNode, ServingNode};
+pub use selector::{MeshView, NodeSelector};
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -13,6 +13,7 @@ mod statements;
 mod stop;
 mod view;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -63,7 +64,7 @@ pub(super) enum Command {
     /// Pass on what this node says of itself.
     Publish(Box<PublishedStatement>),
     /// Accept and make no more connections, and return the links of all open ones.
-    Drain(oneshot::Sender<Vec<Arc<Link>>>),
+    Drain(oneshot::Sender<BTreeMap<ConnectionId, Arc<Link>>>),
     /// Close everything, and say when it is done.
     Stop(oneshot::Sender<()>),
 }
@@ -154,7 +155,7 @@ impl Driver {
                         self.swarm.behaviour_mut().rate_limiter.close();
                         self.leaving = true;
                         self.machine.stop_dialling();
-                        let links = self.connections.values().filter_map(|one| one.link.clone());
+                        let links = self.connections.iter().filter_map(|(id, one)| Some((*id, one.link.clone()?)));
                         let _ = answer.send(links.collect());
                     }
                     Some(Command::Stop(done)) => {

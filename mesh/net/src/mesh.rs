@@ -15,12 +15,14 @@ use wattle_contracts::record::{CausalContext, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::clock::WrongClock;
+use wattle_mesh_core::drain::{Drain, DrainStep};
 use wattle_mesh_core::replicator::Host as _;
 use wattle_mesh_core::rights::Rights;
+use wattle_mesh_core::routing::relay::from_relay;
+use wattle_mesh_core::time::Time;
 
 use super::artifact::{self, Artifact};
 use super::body::BodyStream;
-use super::calls::Link;
 use super::config::{MeshConfig, Timing};
 use super::driver::{self, Command};
 use super::error::{FetchError, MeshError, PutError, SayError};
@@ -30,18 +32,10 @@ use super::metrics::{Metrics, MetricsSnapshot};
 use super::peers::{PeerRoute, Peers};
 use super::records::{Put, Records};
 use super::refusals::{Refusal, Refusals};
-use super::relay::{self, Relays};
+use super::relay::Relays;
 use super::service::{RecordStore, Reply, Service};
 use super::statement::{About, AboutStatement, Load, Runs, Topic};
 use super::view::View;
-
-/// Between two looks whether the calls under way are done.
-const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The least and the most time that a node which leaves waits for calls that were sent before their caller
-/// had read the drain message.
-const DRAIN_CROSSING_TIME: (Duration, Duration) =
-    (Duration::from_millis(250), Duration::from_secs(2));
 
 /// How long a dial may take, for an artifact.
 const DIAL_FOR_ARTIFACT: Duration = Duration::from_secs(5);
@@ -182,7 +176,7 @@ impl Mesh {
                 let payload = payload(true).map_err(unwritable)?;
                 self.inner.relays.prove(&mut header, &payload).map_err(unwritable)?;
                 let outcome = link.call(header, payload, body).await;
-                return outcome.map_err(|error| relay::from_relay(error, to));
+                return outcome.map_err(|error| from_relay(error, to));
             }
         };
         link.call(header, payload, body).await
@@ -358,29 +352,18 @@ impl Mesh {
     /// Leaves on purpose: asks for no new calls, waits at most `drain` for those under way, says
     /// goodbye and closes.
     pub async fn leave(&self, drain: Duration) {
-        let trips = self.view().nodes.values().filter_map(|node| node.rtt).max();
-        let crossing = trips
-            .unwrap_or_default()
-            .saturating_mul(2)
-            .clamp(DRAIN_CROSSING_TIME.0, DRAIN_CROSSING_TIME.1);
+        let mut machine = Drain::new(self.view().nodes.values().filter_map(|node| node.rtt));
+        let begun = Instant::now();
         let idle = async {
-            let (mut asked, mut until) = (Vec::<Arc<Link>>::new(), Instant::now());
             loop {
-                // There may be several to one peer, and some that have only just come up.
                 let (answer, links) = oneshot::channel();
                 let _ = self.inner.commands.send(Command::Drain(answer)).await;
-                for link in links.await.unwrap_or_default() {
-                    if !asked.iter().any(|known| Arc::ptr_eq(known, &link)) {
-                        link.drain();
-                        asked.push(link);
-                        until = Instant::now() + crossing;
-                    }
-                }
-                let is_busy = |link: &Arc<Link>| link.is_open() && !link.is_idle();
-                if Instant::now() >= until && !asked.iter().any(is_busy) {
-                    return;
-                }
-                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+                let links = links.await.unwrap_or_default();
+                let busy = links.iter().map(|(id, link)| (*id, link.is_open() && !link.is_idle()));
+                let step = machine.next(Time::since_start(begun.elapsed()), busy);
+                let DrainStep::Wait { ask, until } = step else { return };
+                ask.iter().filter_map(|id| links.get(id)).for_each(|link| link.drain());
+                tokio::time::sleep(until.elapsed().saturating_sub(begun.elapsed())).await;
             }
         };
         if tokio::time::timeout(drain, idle).await.is_err() {

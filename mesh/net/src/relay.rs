@@ -14,7 +14,6 @@ use wattle_contracts::call::{CallError, CallHeader, CallProof, ErrorKind, Relay,
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::wire::WireError;
-use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::routing::relay::{Refusal, RelayGuard, check_next};
 use wattle_mesh_core::routing::replay_window::Taken;
 
@@ -145,16 +144,7 @@ impl Relays {
 
     fn refuse(&self, refusal: Refusal, to: NodeId) -> CallError {
         self.metrics.relays_refused.one();
-        let (kind, reason) = (refusal.kind(), Reason::NotRelayed(to).with(refusal));
-        CallError::new(kind, format!("node {}{reason}", self.node.short()))
-    }
-}
-
-/// Marks the error of a relayed call to `to` as unprocessed if the relay did not forward the call.
-pub(super) fn from_relay(error: CallError, to: NodeId) -> CallError {
-    match Reason::NotRelayed(to).matches(&error.message) {
-        true => CallError::unprocessed(error.kind, error.message),
-        false => error,
+        refusal.error(self.node, to)
     }
 }
 

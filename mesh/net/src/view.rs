@@ -8,7 +8,7 @@ use libp2p::Multiaddr;
 use wattle_contracts::audit::Head;
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::Declaration;
-use wattle_mesh_core::routing::{Candidate, KnownNode};
+use wattle_mesh_core::routing::{Candidate, KnownNode, MeshView};
 
 use super::statement::{About, Load, Runs};
 pub use wattle_mesh_core::membership::NodeStatus;
@@ -37,8 +37,8 @@ impl KnownNode for &NodeView {
         NodeView::is_reachable(self)
     }
 
-    fn is_alive(&self) -> bool {
-        self.status == NodeStatus::Alive
+    fn status(&self) -> NodeStatus {
+        self.status
     }
 
     fn labels(&self) -> &Labels {
@@ -49,6 +49,10 @@ impl KnownNode for &NodeView {
         self.runs.components.get(target)
     }
 
+    fn fails(&self, target: &ComponentId) -> Option<&Declaration> {
+        self.runs.failing.get(target).map(|failure| &failure.declaration)
+    }
+
     fn candidate(&self, target: &ComponentId) -> Candidate {
         Candidate {
             node: self.id,
@@ -56,6 +60,16 @@ impl KnownNode for &NodeView {
             detour: self.via.is_some(),
             busy: self.load.of(target).calls.into(),
         }
+    }
+}
+
+impl MeshView for View {
+    fn known_nodes(&self) -> impl Iterator<Item = impl KnownNode> {
+        self.nodes.values()
+    }
+
+    fn known_node(&self, id: NodeId) -> Option<impl KnownNode> {
+        self.node(id)
     }
 }
 

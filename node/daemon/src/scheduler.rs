@@ -193,7 +193,7 @@ impl Share {
         load: &LoadReporter,
     ) -> BTreeMap<ComponentId, Assignment> {
         let view = mesh.view();
-        node.departures().update(&view);
+        node.update_departures(&view);
         node.end_abandoned_transactions(&view);
         let mut declared: BTreeMap<ComponentId, Declaration> = BTreeMap::new();
         let mut current: BTreeMap<ComponentId, bool> = BTreeMap::new();

@@ -12,7 +12,14 @@ use super::Granted;
 use crate::desired_state::{DesiredState, Target};
 use crate::placement::{self, Candidate};
 use crate::routing;
+use crate::statement::About;
 use crate::time::Time;
+
+/// The time that a new link, or the statement that a node runs a component, may take to reach the callee's node.
+const PROPAGATION_TIME: Duration = Duration::from_secs(2);
+
+/// The same for a node that has just started, and hears of all others at once.
+const PROPAGATION_TIME_AT_START: Duration = Duration::from_secs(10);
 
 /// The time for which a node may still call for a component that it no longer runs, so that calls in progress can finish.
 const CALLER_GRACE_TIME: Duration = Duration::from_secs(60);
@@ -66,6 +73,27 @@ pub fn check_gateway(desired: &DesiredState, route: &CallRoute) -> Result<(), De
         return Ok(());
     }
     Err(Denial::new(Rule::Route, format!("no [[http]] route leads to `{}`", route.target)))
+}
+
+/// Checks that another node, `origin`, has an HTTP gateway. `about` is its statement, if it is known. The summary of another
+/// cell does not tell, so a node that is known `from_summary` passes.
+pub fn check_gateway_node(
+    origin: NodeId,
+    about: Option<&About>,
+    from_summary: bool,
+) -> Result<(), Denial> {
+    if from_summary || about.is_some_and(|about| about.http.is_some()) {
+        return Ok(());
+    }
+    Err(Denial::new(Rule::Route, format!("node {} has no HTTP gateway", origin.short())))
+}
+
+/// The time for which a denied call with `time_left` waits to be granted, if it does. The caller's node may have learned of a
+/// link, or started a component, just before the callee's node does.
+pub fn propagation_wait(denial: &Denial, now: Time, time_left: Duration) -> Option<Duration> {
+    let is_starting = now.elapsed() < PROPAGATION_TIME_AT_START;
+    let wait = if is_starting { PROPAGATION_TIME_AT_START } else { PROPAGATION_TIME };
+    (denial.rule != Rule::Operator).then(|| wait.min(time_left))
 }
 
 fn is_incoming(contract: &ContractId) -> bool {

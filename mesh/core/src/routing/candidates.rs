@@ -14,6 +14,7 @@ use wattle_contracts::record::{Declaration, LinkOptions, ProviderSpec};
 
 use super::Candidate;
 use super::link::{carries, narrow, prefer, provides};
+use crate::membership::NodeStatus;
 
 /// What this node knows of another one.
 pub trait KnownNode {
@@ -23,14 +24,22 @@ pub trait KnownNode {
     /// Whether calls can be sent to it: directly, or through another node.
     fn is_reachable(&self) -> bool;
 
+    /// Its status, as far as this node can tell.
+    fn status(&self) -> NodeStatus;
+
     /// Whether it answers, as far as this node can tell.
-    fn is_alive(&self) -> bool;
+    fn is_alive(&self) -> bool {
+        self.status() == NodeStatus::Alive
+    }
 
     /// Its labels.
     fn labels(&self) -> &Labels;
 
     /// By which declaration it says that it serves `target`.
     fn serves(&self, target: &ComponentId) -> Option<&Declaration>;
+
+    /// The declaration of `target` that it reports it can't run.
+    fn fails(&self, target: &ComponentId) -> Option<&Declaration>;
 
     /// What the router compares, for a call of `target`.
     fn candidate(&self, target: &ComponentId) -> Candidate;

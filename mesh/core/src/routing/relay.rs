@@ -7,8 +7,9 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::call::{ErrorKind, Relay};
+use wattle_contracts::call::{CallError, ErrorKind, Relay};
 use wattle_contracts::id::NodeId;
+use wattle_contracts::wire::reasons::Reason;
 
 /// How many calls of others a node passes on at once.
 pub const MAX_RELAYED_CALLS: usize = 4096;
@@ -31,7 +32,22 @@ pub enum Refusal {
     NoWay,
 }
 
+/// Marks the error of a relayed call to `to` as unprocessed if the relay did not forward the call.
+pub fn from_relay(error: CallError, to: NodeId) -> CallError {
+    if Reason::NotRelayed(to).matches(&error.message) {
+        CallError::unprocessed(error.kind, error.message)
+    } else {
+        error
+    }
+}
+
 impl Refusal {
+    /// The error with which the node `relay` refuses a call to `to`.
+    pub fn error(self, relay: NodeId, to: NodeId) -> CallError {
+        let (kind, reason) = (self.kind(), Reason::NotRelayed(to).with(self));
+        CallError::new(kind, format!("node {}{reason}", relay.short()))
+    }
+
     /// The error that the caller gets.
     pub fn kind(self) -> ErrorKind {
         match self {

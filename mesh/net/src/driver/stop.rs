@@ -8,13 +8,11 @@ use tokio::time::Instant;
 use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
+use wattle_mesh_core::drain::GOODBYE_TIMEOUT;
 use wattle_mesh_core::time::Time;
 
 use super::Driver;
 use crate::statement::Topic;
-
-/// How long the last words to the peers may take.
-const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait for a connection that has just come up, or is about to, to be one on which
 /// goodbye can be said.

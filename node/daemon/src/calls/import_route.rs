@@ -14,6 +14,7 @@ use wattle_contracts::id::{ComponentId, ContractId, NodeId};
 use wattle_contracts::record::AccessRequest;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::invoke::may_repeat;
 use wattle_mesh_core::links::Target as Link;
 use wattle_mesh_core::routing::Candidate;
 use wattle_mesh_net::View;
@@ -22,7 +23,6 @@ use wattle_runtime::{Actor, CallContext, Destination, ImportRoute, Remote};
 
 use super::inference::{LinkedModels, NoModels};
 use super::node::Node;
-use super::repeated_calls::repeats;
 use super::retry::RetryableCall;
 
 /// An imported function. Holds everything weakly: the node holds the components, and one component
@@ -78,7 +78,7 @@ impl LinkedImport {
         };
         Arc::new(Elsewhere {
             node: Weak::clone(&self.node),
-            repeats: repeats(&link.options, &self.function),
+            repeats: may_repeat(&link.options, &self.function),
             written: written.clone(),
             link: link.clone(),
             route: Arc::new(route),
@@ -198,14 +198,14 @@ struct Serving {
 impl Elsewhere {
     fn choose(&self, node: &Node) -> Result<NodeId, CallError> {
         let (view, desired) = (node.view()?, node.desired());
+        let (selector, target) = (node.selector(&desired, &view), &self.route.target);
         let mut serving = self.serving.lock().unwrap_or_else(PoisonError::into_inner);
         let candidates = match &*serving {
             Some(known) if is(&known.view, &view) && is(&known.desired, &desired) => {
                 Arc::clone(&known.candidates)
             }
             _ => {
-                let target = &self.route.target;
-                let found = node.candidates(&desired, &view, target, &self.link.options, &[])?;
+                let found = selector.candidates(target, &self.link.options, &[])?;
                 let candidates: Arc<[Candidate]> = found.into();
                 *serving = Some(Serving {
                     view: Arc::downgrade(&view),
@@ -216,7 +216,7 @@ impl Elsewhere {
             }
         };
         drop(serving);
-        node.pick(&desired, &view, &self.route.target, &self.link.options, &candidates)
+        selector.or_wake(node.pick(&candidates), target, &self.link.options)
     }
 }
 

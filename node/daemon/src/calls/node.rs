@@ -35,7 +35,6 @@ use super::call_executor::CallExecutor;
 use super::grants::Grants;
 use super::node_selection::Routes;
 use super::repeated_calls::Repeats;
-use super::retry::Departures;
 use crate::apps::{
     Compiling, NodeValues, Replicas, Running, Secrets, StoreHomes, StoreSessions, Updates,
     ValueSources,
@@ -80,7 +79,6 @@ pub(crate) struct Node {
     secrets: Secrets,
     values: Arc<NodeValues>,
     repeats: Repeats,
-    departures: Departures,
     homes: StoreHomes,
     store_sessions: Arc<StoreSessions>,
     grants: Grants,
@@ -191,7 +189,6 @@ impl Node {
             secrets: Secrets::new(keys),
             values: Arc::new(NodeValues::new(values)),
             repeats: Repeats::new(),
-            departures: Departures::default(),
             homes: StoreHomes::open(data_dir.homes()),
             store_sessions: Arc::default(),
             grants: Grants::new(remote_operators),
@@ -394,10 +391,6 @@ impl Node {
 
     pub(crate) fn repeats(&self) -> &Repeats {
         &self.repeats
-    }
-
-    pub(crate) fn departures(&self) -> &Departures {
-        &self.departures
     }
 
     pub(crate) fn grants(&self) -> &Grants {

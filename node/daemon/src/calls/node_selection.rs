@@ -1,5 +1,4 @@
-//! From a name to a node: which nodes could answer a call, which of them gets it, and what the
-//! caller is told when none can.
+//! Sends calls to the nodes that [`NodeSelector`] and the router choose.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,9 +10,10 @@ use wattle_contracts::call::{CallError, CallHeader, CallRoute, Encoding, ErrorKi
 use wattle_contracts::id::{ComponentId, ContractId, Labels, NodeId};
 use wattle_contracts::record::LinkOptions;
 use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::invoke::retry::{Departures, classify_failure};
 use wattle_mesh_core::placement::{self, Candidate as Home};
-use wattle_mesh_core::routing::{Candidate, LabelsMissing, Router};
+use wattle_mesh_core::routing::{Candidate, NodeSelector, Router};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{BodyStream, Mesh, Reply, View};
 use wattle_node_api::HOME_IS_GONE;
@@ -33,12 +33,13 @@ pub(super) struct Routes {
     pub(super) state: Mutex<(Router, SmallRng)>,
     /// The calls that went along them.
     pub(super) counts: PeerCallCounts,
+    pub(super) departures: Mutex<Departures>,
 }
 
 impl Routes {
     pub(super) fn new() -> Self {
         let state = Mutex::new((Router::new(), SmallRng::from_os_rng()));
-        Self { state, counts: PeerCallCounts::default() }
+        Self { state, counts: PeerCallCounts::default(), departures: Mutex::default() }
     }
 }
 
@@ -155,19 +156,13 @@ impl Node {
     ) -> Result<Reply, CallError> {
         let mut under_way = UnderWay::begin(self, to);
         let outcome = call.await;
-        if let Err(error) = &outcome
-            && (Reason::NotRunning { target: &route.target, node: to }).matches(&error.message)
-        {
-            // The node answered: that is no fault for its breaker.
-            under_way.outcome = Ok(());
-            return Err(CallError::unprocessed(error.kind, error.message.clone()));
-        }
-        under_way.outcome = match &outcome {
-            // A host outside of the mesh has failed, and the node has done its work.
-            Err(error) if failure_of_host(error, route).is_some() => Ok(()),
-            outcome => outcome.as_ref().map(drop).map_err(|error| error.kind),
-        };
-        outcome.map_err(|error| name_target(error, &route.target, to))
+        under_way.outcome = Ok(());
+        outcome.map_err(|error| {
+            let is_host_failure = |error: &CallError| failure_of_host(error, route).is_some();
+            let (error, outcome) = classify_failure(error, &route.target, to, is_host_failure);
+            under_way.outcome = outcome;
+            error
+        })
     }
 
     /// Notes that these nodes have let others answer first.
@@ -185,51 +180,24 @@ impl Node {
         tried: &[NodeId],
     ) -> Result<NodeId, CallError> {
         let (desired, view) = (self.desired(), self.view()?);
-        let candidates = self.candidates(&desired, &view, target, options, tried)?;
-        match self.pick(&desired, &view, target, options, &candidates) {
-            // It was to wake the target, and did not.
-            Ok(to) if tried.contains(&to) => Err(nowhere(target, &desired, &view)),
-            picked => picked,
-        }
+        self.selector(&desired, &view).choose(target, options, tried, |found| self.pick(found))
     }
 
-    /// The nodes among which a call of `target` along a link with `options` may choose, but for
-    /// those in `tried`.
-    pub(super) fn candidates(
+    /// The routing decisions of this node for `desired` and `view`.
+    pub(super) fn selector<'a>(
         &self,
-        desired: &DesiredState,
-        view: &View,
-        target: &ComponentId,
-        options: &LinkOptions,
-        tried: &[NodeId],
-    ) -> Result<Vec<Candidate>, CallError> {
-        let called = desired.call_target(target)?;
-        let current = desired.preferred_declaration(target);
-        let found = called.candidates(current, options, tried, view.others());
-        found.map_err(|LabelsMissing| {
-            CallError::new(ErrorKind::Unreachable, unwanted(target, options))
-        })
+        desired: &'a DesiredState,
+        view: &'a View,
+    ) -> NodeSelector<'a, View> {
+        NodeSelector { me: self.id(), desired, view }
     }
 
-    /// The best of `candidates`, which were found in `desired` and `view`; without any, the node that starts `target` for a
-    /// call.
-    pub(super) fn pick(
-        &self,
-        desired: &DesiredState,
-        view: &View,
-        target: &ComponentId,
-        options: &LinkOptions,
-        candidates: &[Candidate],
-    ) -> Result<NodeId, CallError> {
+    /// The best of `candidates`.
+    pub(super) fn pick(&self, candidates: &[Candidate]) -> Option<NodeId> {
         let now = self.now();
-        let picked = {
-            let mut state = self.routes().state.lock().unwrap_or_else(PoisonError::into_inner);
-            let (router, random) = &mut *state;
-            router.pick(now, candidates, random)
-        };
-        picked
-            .or_else(|| self.wakes(desired, view, target, options))
-            .ok_or_else(|| nowhere(target, desired, view))
+        let mut state = self.routes().state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (router, random) = &mut *state;
+        router.pick(now, candidates, random)
     }
 
     /// What this node knows of the others now.
@@ -268,68 +236,4 @@ pub(crate) fn homes(view: &View) -> Vec<Home<'_>> {
 /// The answer of a node that does not run the target (any more).
 pub(super) fn not_running(target: &ComponentId, node: NodeId) -> String {
     Reason::NotRunning { target, node }.to_string()
-}
-
-/// Why no node is called although one could be, for the caller.
-pub(super) fn unwanted(target: &ComponentId, options: &LinkOptions) -> String {
-    let labels: Vec<String> =
-        options.require.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    format!(
-        "`{target}` runs on no node that can be reached from here now and carries {}, which the \
-         link requires",
-        labels.join(", ")
-    )
-}
-
-/// No node can be called.
-fn nowhere(target: &ComponentId, desired: &DesiredState, view: &View) -> CallError {
-    CallError::unprocessed(ErrorKind::Unreachable, explain(target, desired, view))
-}
-
-/// Why nobody can be called, for an operator.
-fn explain(target: &ComponentId, desired: &DesiredState, view: &View) -> String {
-    let called = desired.call_target(target);
-    let away: Vec<String> = view
-        .others()
-        .filter(|node| called.as_ref().is_ok_and(|called| called.is_served_by(node)))
-        .map(|node| format!("{} ({})", node.id.short(), node.status.name()))
-        .collect();
-    if !away.is_empty() {
-        return format!(
-            "`{target}` is on {}, which can't be reached from here now",
-            away.join(", ")
-        );
-    }
-    let placed = match desired.target(target) {
-        Ok(Target::Component(spec)) => {
-            let placement = placement::place(target, spec, &homes(view));
-            match placement.reason {
-                Some(shortfall) => shortfall.to_string(),
-                None => "it is being started".into(),
-            }
-        }
-        Ok(Target::Provider(spec)) => match spec.node {
-            Some(home) => format!("its home {} is not known here", home.short()),
-            None => "no node that is known carries its labels".into(),
-        },
-        Err(error) => error.message,
-    };
-    format!("`{target}` runs on no node that is known here: {placed}")
-}
-
-/// Says which target and node an error of the way there was about; an error of the callee itself
-/// speaks for itself.
-fn name_target(error: CallError, target: &ComponentId, node: NodeId) -> CallError {
-    match error.kind {
-        ErrorKind::Unreachable | ErrorKind::Overloaded | ErrorKind::Deadline
-            if !Reason::NamesTarget(target).matches(&error.message) =>
-        {
-            let message = format!("`{target}` on {}: {}", node.short(), error.message);
-            match error.is_unprocessed() {
-                true => CallError::unprocessed(error.kind, message),
-                false => CallError::new(error.kind, message),
-            }
-        }
-        _ => error,
-    }
 }

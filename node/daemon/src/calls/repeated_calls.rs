@@ -13,17 +13,13 @@ use rand::rngs::SmallRng;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::LinkOptions;
 use wattle_mesh_core::invoke::{Budget, Budgets, Call, Step, Verdict};
-use wattle_mesh_net::{NodeStatus, Reply, View};
+use wattle_mesh_core::routing::MeshView as _;
+use wattle_mesh_net::{Reply, View};
 
 use super::node::Node;
-
-/// Whether a link allows calls of `function` to be made more than once.
-pub(super) fn repeats(options: &LinkOptions, function: &str) -> bool {
-    options.idempotent.iter().any(|covered| covered == function)
-}
 
 /// What repeated calls share.
 pub(crate) struct Repeats {
@@ -108,7 +104,7 @@ impl Node {
                         Some(ended) = under_way.next() => ended,
                         () = tokio::time::sleep_until(until) => continue,
                         view = changed(&mut view) => {
-                            call.check_silence(self.now(), |node| is_silent(&view, *node));
+                            call.check_silence(self.now(), |node| view.is_silent(*node));
                             continue;
                         }
                     };
@@ -146,9 +142,4 @@ async fn changed(view: &mut Option<watch::Receiver<Arc<View>>>) -> Arc<View> {
         return Arc::clone(&view.borrow_and_update());
     }
     std::future::pending().await
-}
-
-/// Whether a node that was called does not answer by itself any more.
-fn is_silent(view: &View, node: NodeId) -> bool {
-    view.node(node).is_none_or(|node| node.status != NodeStatus::Alive)
 }

@@ -1,79 +1,25 @@
-//! Retries of unprocessed calls: their target is being started, moves to another node, or its node
-//! restarts. Until their deadline they wait for it, or go to another node that runs it.
+//! Drives the [retries](wattle_mesh_core::invoke::retry) of unprocessed calls.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::LinkOptions;
-use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::routing;
-use wattle_mesh_net::{BodyStream, NodeStatus, NodeView, Reply, View};
+use wattle_mesh_core::invoke::retry::{
+    Departures, Retry, RetryContext, RetryStep, WaitTimer, may_retry,
+};
+use wattle_mesh_core::time::Time;
+use wattle_mesh_net::{BodyStream, Reply, View};
 use wattle_node_providers::http::http_message::{self, OlderRequest};
 use wattle_runtime::MovingDeadline;
 
 use super::node::Node;
 use super::replay_buffer::ReplayBuffer;
-use crate::apps::home_in;
 use crate::telemetry::end_span;
-
-/// Calls wait so long for a node that has become unreachable: a restart takes seconds. After that, calls
-/// of what runs only there fail at once until the node is back.
-const MAX_RESTART_TIME: Duration = Duration::from_secs(10);
-
-/// The longest wait between two attempts: a component that starts on this node itself is not in its view at
-/// once.
-const MAX_WAIT: Duration = Duration::from_millis(50);
-
-/// Calls still wait so long for other nodes once this one stops, which is more than a restart takes. Where a whole site is
-/// stopped, those that have left before don't come back, and each stop would take as long as it may.
-const MAX_WAIT_AT_STOP: Duration = Duration::from_secs(3);
-
-/// The nodes that can't be called, each with the time at which that began.
-#[derive(Default)]
-pub(crate) struct Departures(Mutex<BTreeMap<NodeId, Instant>>);
-
-impl Departures {
-    /// Updates the list from the current view.
-    pub(crate) fn update(&self, view: &View) {
-        let mut since = self.locked();
-        since.retain(|node, _| view.nodes.contains_key(node));
-        for node in view.nodes.values() {
-            if is_there(node) {
-                since.remove(&node.id);
-            } else {
-                since.entry(node.id).or_insert_with(Instant::now);
-            }
-        }
-    }
-
-    /// Whether `node` can be called, or is probably restarting.
-    fn may_answer(&self, node: &NodeView) -> bool {
-        let recent =
-            || self.locked().get(&node.id).is_none_or(|since| since.elapsed() < MAX_RESTART_TIME);
-        is_there(node) || recent()
-    }
-
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn is_there(node: &NodeView) -> bool {
-    node.status == NodeStatus::Alive && (node.is_self || node.is_reachable())
-}
-
-/// Whether a call that failed with `error` can be retried: no node has processed it, because none could be
-/// reached that runs its target.
-fn may_retry(error: &CallError) -> bool {
-    error.is_unprocessed() && error.kind == ErrorKind::Unreachable
-}
 
 fn too_late() -> CallError {
     CallError::new(ErrorKind::Deadline, "no answer in time; the callee may still have run")
@@ -171,73 +117,60 @@ impl Node {
         match outcome {
             // In a box of its own: it is rare, and every call's future would else have room for it.
             Err(error) if may_retry(&error) => {
-                Box::pin(self.retry_unprocessed(options, call, asked, error)).await
+                Box::pin(self.retry_unprocessed(options, call, Retry::new(error, asked))).await
             }
             outcome => outcome,
         }
     }
 
-    /// Retries a call that failed with `error`, on `asked` if a node was called at all, until a node
-    /// processes it, its deadline passes, or no node can be expected to run its target.
+    /// Retries a call until a node processes it, its deadline passes, or no node can be expected to run its target.
     async fn retry_unprocessed(
         &self,
         options: &LinkOptions,
         call: RetryableCall,
-        asked: Option<NodeId>,
-        mut error: CallError,
+        mut retry: Retry,
     ) -> Result<Reply, CallError> {
-        let target = &call.header.route.target;
-        let mut news = ViewChanges::of(self)?;
-        let _waiting = self.wait_for_replica(&self.desired(), target);
-        let mut tried: Vec<NodeId> = asked.into_iter().collect();
+        let mut changes = ViewChanges::of(self)?;
+        let _waiting = self.wait_for_replica(&self.desired(), &call.header.route.target);
         loop {
-            if !call.body.as_ref().is_none_or(ReplayBuffer::is_whole) {
-                return Err(error);
-            }
-            let to = match self.choose_next(target, options, &tried) {
-                Ok(to) => to,
-                // Every node that runs it was tried.
-                Err(_) => {
-                    if !self.may_become_available(target) || !news.next(call.deadline()).await {
-                        return Err(error);
-                    }
-                    tried.clear();
-                    if self.running().actor(target).is_some()
-                        && self.answers_along(&self.desired(), target, options)
-                    {
-                        let (header, body) = (call.header(), call.body());
-                        return self.serve_component(header, call.payload, body).await;
-                    }
-                    match self.choose_next(target, options, &[]) {
-                        Ok(to) => to,
-                        Err(why) if may_retry(&why) => {
-                            error = why;
-                            continue;
-                        }
-                        Err(why) => return Err(why),
+            match self.next_retry_step(&mut retry, options, &call)? {
+                RetryStep::Attempt(to) => match self.attempt(to, &call).await {
+                    Ok(reply) => return Ok(reply),
+                    Err(error) => retry.handle_failure(to, error),
+                },
+                RetryStep::ServeLocally => {
+                    let (header, body) = (call.header(), call.body());
+                    return self.serve_component(header, call.payload, body).await;
+                }
+                RetryStep::Wait(until) => {
+                    if !changes.wait_until(until).await {
+                        return Err(retry.into_error());
                     }
                 }
-            };
-            match self.attempt(to, &call).await {
-                Err(why) if may_retry(&why) => error = why,
-                outcome => return outcome,
+                RetryStep::GiveUp => return Err(retry.into_error()),
             }
-            tried.push(to);
         }
     }
 
-    /// Chooses the node for the next attempt: this one, if a store that is called has moved here.
-    fn choose_next(
+    fn next_retry_step(
         &self,
-        target: &ComponentId,
+        retry: &mut Retry,
         options: &LinkOptions,
-        tried: &[NodeId],
-    ) -> Result<NodeId, CallError> {
-        let is_here = home_in(&self.fresh_desired_state(), target) == Some(self.id());
-        match is_here && !tried.contains(&self.id()) {
-            true => Ok(self.id()),
-            false => self.choose(target, options, tried),
-        }
+        call: &RetryableCall,
+    ) -> Result<RetryStep, CallError> {
+        let (desired, view) = (self.fresh_desired_state(), self.view()?);
+        let target = &call.header.route.target;
+        let context = RetryContext {
+            selector: self.selector(&desired, &view),
+            target,
+            options,
+            deadline: self.time_at(call.deadline()),
+            is_replayable: call.body.as_ref().is_none_or(ReplayBuffer::is_whole),
+            runs_here: self.running().actor(target).is_some(),
+            is_stopping: self.stopping().is_cancelled(),
+            departures: &self.departures(),
+        };
+        Ok(retry.next(self.now(), &context, |candidates| self.pick(candidates)))
     }
 
     /// Chooses the node to call, and waits for one until `deadline` if there is none yet.
@@ -266,77 +199,49 @@ impl Node {
         }
     }
 
-    /// Whether a node can be expected to run `target` soon: one may be starting it, or is restarting.
     fn may_become_available(&self, target: &ComponentId) -> bool {
         let (desired, Ok(view)) = (self.desired(), self.view()) else { return false };
-        let may_answer = |node: &&NodeView| self.departures().may_answer(node);
-        let mut nodes = view.nodes.values().filter(may_answer);
-        match desired.target(target) {
-            Ok(Target::Component(spec)) => {
-                // A new version that fails gives way to the previous one.
-                let current = desired.declaration(target).filter(|_| !desired.is_on_trial(target));
-                let fails = |node: &NodeView| {
-                    let failure = node.runs.failing.get(target);
-                    failure.is_some_and(|failure| Some(failure.declaration) == current)
-                };
-                spec.replicas > 0
-                    && nodes
-                        .any(|node| routing::carries(&node.about.labels, &spec.on) && !fails(node))
-            }
-            Ok(Target::Provider(spec)) => {
-                nodes.any(|node| routing::provides(spec, node.id, &node.about.labels))
-            }
-            Err(_) => false,
-        }
+        self.departures().may_become_available(self.now(), &self.selector(&desired, &view), target)
+    }
+
+    /// Records the time at which the nodes of `view` became unreachable.
+    pub(crate) fn update_departures(&self, view: &View) {
+        self.departures().update(self.now(), self.id(), view);
+    }
+
+    fn departures(&self) -> MutexGuard<'_, Departures> {
+        self.routes().departures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn time_at(&self, instant: Instant) -> Time {
+        Time::since_start(instant.saturating_duration_since(self.started()))
     }
 }
 
 /// Changes of the view, which may let a waiting call proceed.
-pub(super) struct ViewChanges {
+pub(super) struct ViewChanges<'a> {
+    node: &'a Node,
     view: watch::Receiver<Arc<View>>,
-    /// Whether this node stops, and until when there is a wait then.
-    stopping: CancellationToken,
-    stop_wait: Option<Instant>,
+    timer: WaitTimer,
 }
 
-impl ViewChanges {
-    pub(super) fn of(node: &Node) -> Result<Self, CallError> {
-        let view = node.mesh_started()?.watch_view();
-        Ok(Self { view, stopping: node.stopping().clone(), stop_wait: None })
+impl<'a> ViewChanges<'a> {
+    pub(super) fn of(node: &'a Node) -> Result<Self, CallError> {
+        Ok(Self { node, view: node.mesh_started()?.watch_view(), timer: WaitTimer::default() })
     }
 
-    /// Waits for the next one, at most [`MAX_WAIT`]; false at the deadline.
+    /// Waits a moment for the next change. Returns false at the deadline.
     pub(super) async fn next(&mut self, deadline: Instant) -> bool {
-        if self.stopping.is_cancelled() {
-            self.stop_wait.get_or_insert_with(|| Instant::now() + MAX_WAIT_AT_STOP);
-        }
-        let deadline = self.stop_wait.map_or(deadline, |until| until.min(deadline));
-        let until = (Instant::now() + MAX_WAIT).min(deadline);
-        tokio::select! {
-            changed = self.view.changed() => if changed.is_err() { return false },
-            () = tokio::time::sleep_until(until) => {}
-        }
-        Instant::now() < deadline
+        let (node, is_stopping) = (self.node, self.node.stopping().is_cancelled());
+        let until = self.timer.begin(node.now(), node.time_at(deadline), is_stopping);
+        self.wait_until(until).await && !self.timer.has_expired(node.now())
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_node_that_stops_waits_for_a_restart_of_others_and_not_for_those_that_have_left() {
-        let (_view, view) = watch::channel(Arc::default());
-        let stopping = CancellationToken::new();
-        let mut changes = ViewChanges { view, stopping: stopping.clone(), stop_wait: None };
-        let (begun, deadline) = (Instant::now(), Instant::now() + MAX_RESTART_TIME);
-        while begun.elapsed() < Duration::from_secs(1) {
-            assert!(changes.next(deadline).await);
+    /// Waits for the next change, or `until` then. Returns false if the mesh has stopped.
+    async fn wait_until(&mut self, until: Time) -> bool {
+        tokio::select! {
+            changed = self.view.changed() => changed.is_ok(),
+            () = tokio::time::sleep_until(self.node.started() + until.elapsed()) => true,
         }
-        stopping.cancel();
-        let stopped = Instant::now();
-        while changes.next(deadline).await {}
-        let took = stopped.elapsed();
-        assert!((MAX_WAIT_AT_STOP..=MAX_WAIT_AT_STOP + MAX_WAIT).contains(&took), "{took:?}");
     }
 }

@@ -6,17 +6,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{ComponentSpec, LinkOptions};
+use wattle_contracts::id::ComponentId;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::placement;
-use wattle_mesh_core::routing::carries;
-use wattle_mesh_net::View;
 use wattle_node_api::Status;
 use wattle_runtime::Actor;
 
 use super::node::Node;
-use super::node_selection::homes;
 use super::retry::ViewChanges;
 use crate::apps::{Backlog, WaitingCall};
 
@@ -27,25 +22,6 @@ const MAX_BACKLOG_WAIT: Duration = Duration::from_secs(30);
 const BACKLOG_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Node {
-    /// The other node that starts `target` when it is called, if no node runs it and that is as it should be.
-    pub(super) fn wakes(
-        &self,
-        desired: &DesiredState,
-        view: &View,
-        target: &ComponentId,
-        options: &LinkOptions,
-    ) -> Option<NodeId> {
-        let spec = sleeper(desired, target)?;
-        let called = desired.call_target(target).ok()?;
-        if view.alive().any(|node| called.is_served_by(&node)) {
-            return None;
-        }
-        let node = view.node(first(target, spec, view)?)?;
-        let may =
-            !node.is_self && node.is_reachable() && carries(&node.about.labels, &options.require);
-        may.then_some(node.id)
-    }
-
     /// `target`, which does not run here, once it does, if this node is the one that starts it when it is called.
     pub(super) async fn wake_here(
         &self,
@@ -53,9 +29,7 @@ impl Node {
         deadline: Instant,
     ) -> Option<Arc<Actor>> {
         let desired = self.fresh_desired_state();
-        let spec = sleeper(&desired, target)?;
-        let view = self.view().ok()?;
-        if first(target, spec, &view) != Some(self.id()) {
+        if self.selector(&desired, &*self.view().ok()?).waker(target) != Some(self.id()) {
             return None;
         }
         let _waiting = self.wait_for_replica(&desired, target);
@@ -79,7 +53,11 @@ impl Node {
         desired: &DesiredState,
         target: &ComponentId,
     ) -> Option<WaitingCall> {
-        sleeper(desired, target).filter(|_| self.running().actor(target).is_none())?;
+        let may_sleep =
+            matches!(desired.target(target), Ok(Target::Component(spec)) if spec.may_sleep());
+        if !may_sleep || self.running().actor(target).is_some() {
+            return None;
+        }
         let waiting = self.replicas().wait_for(target);
         self.wake_scheduler();
         Some(waiting)
@@ -109,17 +87,4 @@ pub(super) async fn in_turn<F: Future>(
         Poll::Ready(outcome) => outcome,
         Poll::Pending => call.await,
     }
-}
-
-/// The declaration of `target`, if that may run nowhere.
-fn sleeper<'a>(desired: &'a DesiredState, target: &ComponentId) -> Option<&'a ComponentSpec> {
-    match desired.target(target) {
-        Ok(Target::Component(spec)) if spec.may_sleep() => Some(spec),
-        _ => None,
-    }
-}
-
-/// The first node to run it.
-fn first(target: &ComponentId, spec: &ComponentSpec, view: &View) -> Option<NodeId> {
-    placement::place(target, &spec.with_replicas(1), &homes(view)).nodes.first().copied()
 }

@@ -17,6 +17,7 @@ use wattle_contracts::id::{Labels, NodeId, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{NodeCertificate, Token};
 use wattle_contracts::wire;
+use wattle_mesh_core::drain::local_work_timeout;
 use wattle_mesh_core::names;
 use wattle_mesh_core::outbox::Config as OutboxConfig;
 use wattle_mesh_core::records::Write;
@@ -255,7 +256,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
     };
     let finish = async { tokio::join!(requests, messenger.stopped(), timers) };
     // The whole stop ends with the drain: service managers kill what takes longer.
-    let (begun, drain) = (Instant::now(), options.drain * 9 / 10);
+    let (begun, drain) = (Instant::now(), local_work_timeout(options.drain));
     let rest = || options.drain.saturating_sub(begun.elapsed());
     tokio::select! {
         done = tokio::time::timeout(drain, finish) => {

@@ -171,3 +171,24 @@ fn a_node_may_call_for_a_component_for_a_minute_after_it_last_ran_it() {
     assert!(allows(60, false));
     assert!(!allows(61, false));
 }
+
+#[test]
+fn a_denied_call_waits_for_records_unless_it_is_an_operators() {
+    let seconds = Duration::from_secs;
+    let wait = |rule, uptime, left| {
+        propagation_wait(&Denial::new(rule, ""), Time::since_start(seconds(uptime)), seconds(left))
+    };
+    assert_eq!(wait(Rule::Contract, 9, 30), Some(PROPAGATION_TIME_AT_START));
+    assert_eq!(wait(Rule::Contract, 10, 30), Some(PROPAGATION_TIME));
+    assert_eq!(wait(Rule::Contract, 10, 1), Some(seconds(1)));
+    assert_eq!(wait(Rule::Operator, 10, 30), None);
+}
+
+#[test]
+fn a_gateway_call_comes_from_a_node_with_a_gateway_or_from_another_cell() {
+    let (node, plain) = (NodeId::from_bytes([1; 32]), About::default());
+    let gateway = About { http: Some("127.0.0.1:80".into()), ..About::default() };
+    let passes = |about, from_summary| check_gateway_node(node, about, from_summary).is_ok();
+    assert!(passes(Some(&gateway), false) && passes(None, true));
+    assert!(!passes(Some(&plain), false) && !passes(None, false));
+}

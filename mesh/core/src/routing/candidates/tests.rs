@@ -1,79 +1,8 @@
 use proptest::prelude::*;
-use wattle_contracts::record::{Hlc, ProviderKind};
+use wattle_contracts::record::ProviderKind;
 
 use super::*;
-
-/// A node as it might be known.
-#[derive(Debug, Clone)]
-struct Known {
-    id: NodeId,
-    is_reachable: bool,
-    is_alive: bool,
-    labels: Labels,
-    serves: Option<Declaration>,
-}
-
-impl KnownNode for &Known {
-    fn id(&self) -> NodeId {
-        self.id
-    }
-
-    fn is_reachable(&self) -> bool {
-        self.is_reachable
-    }
-
-    fn is_alive(&self) -> bool {
-        self.is_alive
-    }
-
-    fn labels(&self) -> &Labels {
-        &self.labels
-    }
-
-    fn serves(&self, _: &ComponentId) -> Option<&Declaration> {
-        self.serves.as_ref()
-    }
-
-    fn candidate(&self, _: &ComponentId) -> Candidate {
-        Candidate { node: self.id, rtt: None, detour: false, busy: 0 }
-    }
-}
-
-const CURRENT: Declaration = declaration(1);
-
-const fn declaration(config: u64) -> Declaration {
-    Declaration { app: Hlc { millis: 0, counter: 0 }, config }
-}
-
-fn node(number: u8) -> NodeId {
-    NodeId::from_bytes([number; 32])
-}
-
-fn labels() -> impl Strategy<Value = Labels> {
-    proptest::collection::btree_map("[ab]", "[xy]", 0..3)
-}
-
-fn options() -> impl Strategy<Value = LinkOptions> {
-    let wanted = (labels(), labels());
-    wanted.prop_map(|(require, prefer)| LinkOptions { require, prefer, ..LinkOptions::default() })
-}
-
-/// Most nodes can be called, so that several are often left to choose among.
-fn nodes() -> impl Strategy<Value = Vec<Known>> {
-    let often = || prop::bool::weighted(0.8);
-    let serves = prop::option::weighted(0.8, (0..2u64).prop_map(declaration));
-    let known = (often(), often(), labels(), serves);
-    proptest::collection::vec(known, 0..8).prop_map(|nodes| {
-        let known = |(number, (is_reachable, is_alive, labels, serves))| Known {
-            id: node(number),
-            is_reachable,
-            is_alive,
-            labels,
-            serves,
-        };
-        (0..).zip(nodes).map(known).collect()
-    })
-}
+use crate::routing::fixture::{CURRENT, Known, labels, node, nodes, options};
 
 fn component() -> ComponentId {
     "shop/pricing".parse().unwrap()
@@ -160,6 +89,7 @@ fn a_provider_is_served_by_its_home_or_by_all_that_carry_its_labels() {
         is_alive: true,
         labels: in_zone(zone),
         serves: None,
+        fails: None,
     };
     let nodes = [(0, "a"), (1, "a"), (2, "b")].map(known);
     let id = component();

@@ -27,13 +27,6 @@ use crate::calls::node_selection::homes;
 use crate::calls::provider_calls::Provided;
 use crate::calls::questions::is_question;
 
-/// How long a new link, or the news of what runs where, may take from the node that goes by it to
-/// this one.
-const PROPAGATION_TIME: Duration = Duration::from_secs(2);
-
-/// The same for a node that has just started, and hears of all others at once.
-const PROPAGATION_TIME_AT_START: Duration = Duration::from_secs(10);
-
 /// How long a decision is gone by before it is asked again who runs what.
 const DECISION_LIFETIME: Duration = Duration::from_secs(1);
 
@@ -69,7 +62,7 @@ struct Decision {
 impl Node {
     /// Lets a call in that `from` has passed on, or says which rule is missing. Its caller's node
     /// may have heard of a link, or begun to run a component, just before this one heard of it: so
-    /// what is missing is waited for, [`PROPAGATION_TIME`] at most.
+    /// what is missing is [waited for](ingress::propagation_wait).
     pub(crate) async fn admit(
         &self,
         from: NodeId,
@@ -93,16 +86,11 @@ impl Node {
         let (Err(denial), Some(mesh)) = (&outcome, self.mesh()) else {
             return outcome.map_err(|denial| self.denied_route(End::In, &route, &denial));
         };
-        if denial.rule == Rule::Operator {
+        let Some(wait) = ingress::propagation_wait(denial, self.now(), header.time_left) else {
             return Err(self.denied_route(End::In, &route, denial));
-        }
-        let asked = Instant::now();
-        let patience = if self.uptime() < PROPAGATION_TIME_AT_START {
-            PROPAGATION_TIME_AT_START
-        } else {
-            PROPAGATION_TIME
         };
-        let until = asked + patience.min(header.time_left);
+        let asked = Instant::now();
+        let until = asked + wait;
         let (mut records, mut view) = (mesh.watch_records(), mesh.watch_view());
         loop {
             self.refresh_desired_state(mesh);
@@ -221,15 +209,12 @@ impl Node {
     /// Whether `origin` has an HTTP server. What is known of a node of another cell does not say.
     fn check_gateway(&self, origin: NodeId) -> Result<(), Denial> {
         let view = self.view().map_err(|error| Denial::new(Rule::Route, error.message))?;
-        let serves =
-            view.node(origin).is_some_and(|node| node.from_summary || node.about.http.is_some());
-        match serves || origin == self.id() {
-            true => Ok(()),
-            false => {
-                let what = format!("node {} has no HTTP gateway", origin.short());
-                Err(Denial::new(Rule::Route, what))
-            }
+        if origin == self.id() {
+            return Ok(());
         }
+        let node = view.node(origin);
+        let from_summary = node.is_some_and(|node| node.from_summary);
+        ingress::check_gateway_node(origin, node.map(|node| &node.about), from_summary)
     }
 
     /// Whether operators may call this node's components who are not at its own socket.
