@@ -133,6 +133,6 @@ pub(crate) fn provided(spec: ProviderSpec) -> DesiredState {
 
 fn desired(app: App) -> DesiredState {
     let (signer, key) = (SigningKey::from_seed([1; 32]).unwrap(), RecordKey::App(app.name.clone()));
-    let record = Record::sign(&signer, key, CURRENT.app, RecordBody::App(Box::new(app)));
+    let record = Record::sign(&signer, key, CURRENT.app, RecordBody::of_app(app));
     DesiredState::new([&record.unwrap()])
 }
