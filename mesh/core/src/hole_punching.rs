@@ -16,8 +16,6 @@
 
 mod initiator;
 mod rendezvous;
-#[cfg(test)]
-mod tests;
 
 pub use initiator::{Action, Config, Initiator, MAX_DIRECT_ADDRESSES};
 pub use rendezvous::{MAX_ASKS, Rendezvous, RendezvousAction};

@@ -246,6 +246,3 @@ fn key_of(app: &App, link: &LinkSpec) -> LinkKey {
         name: link.name.clone(),
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -24,8 +24,6 @@ pub mod own_key;
 pub mod probe;
 pub mod reach;
 pub mod sequence;
-#[cfg(test)]
-mod tests;
 
 pub use node::Node;
 

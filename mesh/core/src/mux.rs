@@ -31,8 +31,6 @@ mod outcome;
 mod queue;
 mod receive;
 mod table;
-#[cfg(test)]
-mod tests;
 
 pub use event::Event;
 pub use outcome::{Closed, Lost, OpenError, ReplyError, Sent, Violation};

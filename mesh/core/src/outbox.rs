@@ -376,6 +376,7 @@ impl Outbox {
 
     /// Whether it holds nothing.
     pub fn is_empty(&self) -> bool {
+        debug_assert!(!self.messages.is_empty() || self.space == Space::default());
         self.messages.is_empty()
     }
 
@@ -402,6 +403,3 @@ fn backoff(failures: u32, first: Duration, most: Duration, random: &mut impl Rng
     let wait = doubled.min(most);
     wait.div_f64(2.0).saturating_add(wait.div_f64(2.0).mul_f64(random.random()))
 }
-
-#[cfg(test)]
-mod tests;

@@ -21,8 +21,6 @@ mod connection;
 mod dial_slots;
 mod peer_exchange;
 mod target;
-#[cfg(test)]
-mod tests;
 
 pub use connection::{Connection, by_preference, superfluous, which_stays};
 pub use peer_exchange::{MAX_HINTS, PeerExchange, PeerExchangeRound, hints_for};

@@ -13,9 +13,6 @@
 //! Bounds: [`MAX_AT_ONCE`] certificates at a time, and as many remembered as were given in
 //! [`RETRY_INTERVAL`].
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -14,8 +14,6 @@
 //! Bounds: [`MAX_MESSAGES`] and [`MAX_PUTS`] wait for a write, [`MAX_POSTPONED_PUTS`] for a disk that has failed.
 
 mod error;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

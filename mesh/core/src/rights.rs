@@ -23,8 +23,6 @@ mod error;
 mod grace;
 mod node_key_rotation;
 mod role;
-#[cfg(test)]
-mod tests;
 
 use authority::RotatedKey;
 pub use certificates::certificate_hlc;

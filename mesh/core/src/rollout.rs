@@ -15,13 +15,9 @@
 
 mod advance;
 mod begin;
-#[cfg(test)]
-mod guard_tests;
 mod in_force;
 mod outcome;
 mod probe;
-#[cfg(test)]
-mod tests;
 mod trial;
 
 use std::collections::BTreeMap;

@@ -169,6 +169,3 @@ fn within(range: &ReplicaRange, number: u32) -> u32 {
     // Not `clamp`, which panics where a record has them the wrong way round.
     number.max(range.min).min(range.max)
 }
-
-#[cfg(test)]
-mod tests;

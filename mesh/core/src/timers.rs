@@ -24,8 +24,6 @@
 mod members;
 mod output;
 mod runs;
-#[cfg(test)]
-mod tests;
 mod timer;
 
 use std::collections::{BTreeMap, BTreeSet};

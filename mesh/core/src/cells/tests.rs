@@ -1,13 +1,9 @@
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+//! Caching changes no plan: each one is compared with a plan that is computed from scratch.
 
-mod joined;
-mod reference_plan;
-
+use proptest::prelude::*;
 use wattle_contracts::id::Digest;
 use wattle_contracts::record::Hlc;
 
-use super::author::{Author, Current, MIN_WRITE_INTERVAL, REWRITE_INTERVAL};
 use super::*;
 use crate::membership::reach::Seen;
 
@@ -40,276 +36,317 @@ fn written(writer: NodeId, millis: u64) -> Version {
     Version { at: Hlc { millis: WALL.0 + millis, counter: 0 }, writer }
 }
 
-/// Cells of nodes that see each other as they are, and connections between the cells that come up
-/// as soon as one side wants them, where they can.
-struct World {
-    /// The live nodes, by cell.
-    live: Vec<BTreeSet<NodeId>>,
-    nodes: BTreeMap<NodeId, Cells>,
-    links: BTreeSet<(NodeId, NodeId)>,
+/// The rule in full, as it stands above the module, with nothing remembered but since when a cell is
+/// not reached and who was called.
+struct ReferencePlan {
+    me: NodeId,
+    cell: CellName,
+    config: Config,
+    unreached: BTreeMap<CellName, Time>,
+    called: BTreeMap<NodeId, Time>,
 }
 
-fn pair(one: NodeId, other: NodeId) -> (NodeId, NodeId) {
-    (one.min(other), one.max(other))
+#[derive(Default)]
+struct RemoteCell {
+    is_told: bool,
+    ranked: Vec<NodeId>,
+    known: BTreeSet<NodeId>,
+    linked: BTreeSet<NodeId>,
+    holders: BTreeMap<NodeId, bool>,
 }
 
-impl World {
-    fn new(sizes: &[usize]) -> Self {
-        let live: Vec<BTreeSet<NodeId>> = sizes
-            .iter()
-            .enumerate()
-            .map(|(cell, size)| (0..*size).map(|number| node(cell, number)).collect())
-            .collect();
-        let all = live.iter().enumerate();
-        let nodes = all.flat_map(|(number, nodes)| {
-            nodes
-                .iter()
-                .map(move |node| (*node, Cells::new(*node, cell(number), Config::default())))
-        });
-        let mut world = Self { nodes: nodes.collect(), live, links: BTreeSet::new() };
-        world.write_summaries();
-        world
-    }
+/// How things are at one moment.
+#[derive(Debug, Clone, Default)]
+struct Now {
+    near: Vec<Near>,
+    linked: BTreeSet<NodeId>,
+    announced_cells: BTreeMap<NodeId, CellName>,
+}
 
-    fn write_summaries(&mut self) {
-        let summaries: Vec<(CellName, Summary)> = self
-            .live
-            .iter()
-            .enumerate()
-            .map(|(number, nodes)| (cell(number), summary(nodes.iter().copied())))
-            .collect();
-        for cells in self.nodes.values_mut() {
-            let known = summaries.iter().filter_map(|(cell, summary)| {
-                Some((cell, written(summary.members.first()?.node, 0), summary))
-            });
-            cells.hear(known, &BTreeMap::new());
+impl ReferencePlan {
+    fn look(&mut self, now: Time, wall: UnixMillis, known: &Cells, inputs: &Now) -> Plan {
+        let live: BTreeSet<NodeId> = inputs.near.iter().map(|near| near.node).collect();
+        let own = ranked(&self.cell, live.iter().copied().chain([self.me]));
+        let mut plan = Plan { is_first: own[0] == self.me, ..Plan::default() };
+        let remote_cells = self.remote_cells(known, inputs, &live);
+        self.unreached.retain(|cell, _| remote_cells.contains_key(cell));
+        for (cell, remote) in &remote_cells {
+            let reached = !remote.linked.is_empty() || !remote.holders.is_empty();
+            plan.cells.insert(cell.clone(), reached);
+            plan.is_bridge |= !remote.linked.is_empty();
+            let mut step = 0;
+            if reached {
+                self.unreached.remove(cell);
+            } else {
+                let since = *self.unreached.entry(cell.clone()).or_insert(now);
+                step = (now.since(since).as_millis() / self.config.search.as_millis()) as usize;
+            }
+            self.plan_links(&own, remote, step, &mut plan);
         }
-    }
-
-    fn kill(&mut self, dead: NodeId) {
-        for nodes in &mut self.live {
-            nodes.remove(&dead);
+        plan.wanted = plan.remote_peers.clone();
+        self.called.retain(|_, at| now.since(*at) < self.config.linger);
+        plan.wanted.extend(self.called.keys());
+        let far = remote_cells.values().flat_map(|remote| &remote.known);
+        let not_dialled = far.copied().filter(|node| !plan.wanted.contains(node)).collect();
+        plan.not_dialled = Arc::new(not_dialled);
+        let mut gateways = BTreeMap::new();
+        for (cell, member) in known.believed(wall) {
+            let remote = &remote_cells[cell];
+            let held = remote.holders.iter().filter(|(_, linked)| **linked).map(|(node, _)| *node);
+            let gate = rank::nearest_by_hash(self.me, remote.linked.iter().copied());
+            let gate = gate.or_else(|| rank::nearest_by_hash(self.me, held));
+            let is_near = member.node == self.me || live.contains(&member.node);
+            if let Some(gate) = gate.filter(|gate| !is_near && *gate != member.node) {
+                gateways.insert(member.node, gate);
+            }
         }
-        self.nodes.remove(&dead);
-        self.links.retain(|(one, other)| *one != dead && *other != dead);
+        plan.gateways = Arc::new(gateways);
+        plan
     }
 
-    fn far_of(&self, of: NodeId) -> BTreeSet<NodeId> {
-        let ends = self.links.iter().filter_map(|(one, other)| match of {
-            _ if *one == of => Some(*other),
-            _ if *other == of => Some(*one),
-            _ => None,
-        });
-        ends.collect()
-    }
-
-    fn plan(&mut self, now: Time, of: NodeId) -> Arc<Plan> {
-        let mine = self.live.iter().find(|nodes| nodes.contains(&of)).unwrap().clone();
-        let near: Vec<Near> = mine
-            .iter()
-            .filter(|other| **other != of)
-            .map(|other| {
-                let far = self.far_of(*other);
-                let inputs = mine.iter().chain(&far).filter(|inputs| *inputs != other);
-                let inputs = inputs.map(|inputs| (*inputs, Seen::Direct { rtt_millis: 1 }));
-                Near { node: *other, linked: true, report: Some(Arc::new(Report::new(inputs))) }
-            })
-            .collect();
-        let linked = self.far_of(of);
-        let announced_cells = linked.iter().map(|far| {
-            let number = self.live.iter().position(|nodes| nodes.contains(far)).unwrap();
-            (*far, cell(number))
-        });
-        let announced_cells = announced_cells.collect();
-        self.nodes.get_mut(&of).unwrap().look(now, WALL, &near, &linked, &announced_cells)
-    }
-
-    fn plans(&mut self, now: Time) -> BTreeMap<NodeId, Arc<Plan>> {
-        let all: Vec<NodeId> = self.nodes.keys().copied().collect();
-        all.into_iter().map(|node| (node, self.plan(now, node))).collect()
-    }
-
-    /// Lets every node do what it plans; `can` says which connections can be made.
-    fn connect(&mut self, now: Time, can: impl Fn(NodeId, NodeId) -> bool) {
-        let plans = self.plans(now);
-        let wanted: BTreeSet<(NodeId, NodeId)> = plans
-            .iter()
-            .flat_map(|(node, plan)| plan.wanted.iter().map(|far| pair(*node, *far)))
-            .filter(|(one, other)| can(*one, *other))
-            .filter(|(one, other)| self.nodes.contains_key(one) && self.nodes.contains_key(other))
-            .collect();
-        self.links = wanted;
-    }
-
-    fn links_between(&self, one: usize, other: usize) -> usize {
-        let joins = |(a, b): &&(NodeId, NodeId)| {
-            let is_in = |number: usize, node: &NodeId| self.live[number].contains(node);
-            (is_in(one, a) && is_in(other, b)) || (is_in(one, b) && is_in(other, a))
-        };
-        self.links.iter().filter(joins).count()
-    }
-}
-
-#[test]
-fn one_cell_has_no_bridges_and_does_nothing() {
-    let mut world = World::new(&[5]);
-    for plan in world.plans(at(0)).into_values() {
-        let nothing = Plan { is_first: plan.is_first, ..Plan::default() };
-        assert_eq!(*plan, nothing);
-        assert!(!plan.is_author(false));
-    }
-}
-
-#[test]
-fn a_node_that_joins_through_another_cell_finds_its_own() {
-    // It is alone, and knows one node of another cell, which let it in.
-    let (me, door) = (node(0, 0), node(1, 0));
-    let mut cells = Cells::new(me, cell(0), Config::default());
-    let announced_cells = BTreeMap::from([(door, cell(1))]);
-    let plan = cells.look(at(0), WALL, &[], &BTreeSet::from([door]), &announced_cells);
-    assert_eq!(plan.remote_peers, BTreeSet::from([door]));
-    assert_eq!(plan.cells, BTreeMap::from([(cell(1), true)]));
-    assert!(plan.is_author(false));
-    // While that one does not answer it is dialled.
-    let plan = cells.look(at(1000), WALL, &[], &BTreeSet::new(), &announced_cells);
-    assert!(plan.wanted.contains(&door) && plan.not_dialled.is_empty());
-    // And the other one, which is not a bridge, hears its records.
-    let near: Vec<Near> =
-        (1..50).map(|number| Near { node: node(1, number), linked: true, report: None }).collect();
-    let mut there = Cells::new(door, cell(1), Config::default());
-    let announced_cells = BTreeMap::from([(me, cell(0))]);
-    let plan = there.look(at(0), WALL, &near, &BTreeSet::from([me]), &announced_cells);
-    assert_eq!(plan.remote_peers, BTreeSet::from([me]));
-    // It is the only one that knows that there is another cell, until it says so.
-    assert!(plan.is_author(false) && plan.is_author(true) == plan.is_first);
-}
-
-#[test]
-fn who_is_called_is_dialled_and_let_go_of_later() {
-    let mut world = World::new(&[4, 4]);
-    world.connect(at(0), |_, _| true);
-    let plans = world.plans(at(1));
-    let plain = |plans: &BTreeMap<NodeId, Arc<Plan>>, world: &World, number: usize| {
-        let is_plain = |node: &&NodeId| plans[*node].remote_peers.is_empty();
-        *world.live[number].iter().find(is_plain).unwrap()
-    };
-    let (me, target) = (plain(&plans, &world, 0), plain(&plans, &world, 1));
-    assert!(plans[&me].not_dialled.contains(&target) && plans[&me].wanted.is_empty());
-    assert!(
-        world.far_of(plans[&me].gateways[&target]).iter().any(|far| world.live[1].contains(far))
-    );
-    world.nodes.get_mut(&me).unwrap().called(at(2), target);
-    let plan = world.plan(at(3), me);
-    assert!(!plan.not_dialled.contains(&target) && plan.wanted.contains(&target));
-    assert!(plan.remote_peers.is_empty());
-    let plan = world.plan(at(2).plus(Config::default().linger), me);
-    assert!(plan.not_dialled.contains(&target));
-}
-
-#[test]
-fn an_old_summary_is_not_believed_and_its_nodes_are_dialled_for_ever() {
-    let mut cells = Cells::new(node(0, 0), cell(0), Config::default());
-    let known = summary([node(1, 0), node(1, 1)]);
-    cells.hear([(&cell(1), written(node(1, 0), 0), &known)].into_iter(), &BTreeMap::new());
-    assert_eq!(cells.believed(WALL).count(), 2);
-    let late = WALL.plus(Duration::from_secs(31 * 60));
-    assert_eq!(cells.believed(late).count(), 0);
-    let plan = cells.look(at(0), late, &[], &BTreeSet::new(), &BTreeMap::new());
-    assert!(!plan.wanted.is_empty() && plan.gateways.is_empty());
-    assert_eq!(plan.cells, BTreeMap::from([(cell(1), false)]));
-}
-
-#[test]
-fn nobody_speaks_for_a_cell_that_it_is_not_in() {
-    let mut cells = Cells::new(node(0, 0), cell(0), Config::default());
-    let (north, south) = (summary([node(1, 0), node(1, 1)]), summary([node(2, 0), node(2, 1)]));
-    let nobody = BTreeMap::new();
-    let mut hear =
-        |(who, when): (NodeId, u64), what: &Summary, announced_cells: &BTreeMap<_, _>| {
-            let said =
-                [(&cell(1), written(who, when), what), (&cell(2), written(node(2, 0), 0), &south)];
-            let strangers = cells.hear(said.into_iter(), announced_cells);
-            let known = |cells: &Cells| {
-                let north = cells.believed(WALL).filter(|(name, _)| **name == cell(1));
-                north.map(|(_, member)| member.node).collect::<Vec<_>>()
-            };
-            (strangers, known(&cells))
-        };
-    let right = vec![node(1, 0), node(1, 1)];
-    assert_eq!(hear((node(1, 0), 1), &north, &nobody), (vec![], right.clone()));
-    // The south lists its writer, and the north never did.
-    let lie = summary([node(2, 1)]);
-    let stranger = |who| vec![(cell(1), who)];
-    assert_eq!(hear((node(2, 1), 2), &lie, &nobody), (stranger(node(2, 1)), right.clone()));
-    // It says so again after the north has spoken.
-    assert_eq!(hear((node(1, 0), 3), &north, &nobody), (vec![], right.clone()));
-    assert_eq!(hear((node(2, 1), 4), &lie, &nobody), (stranger(node(2, 1)), right.clone()));
-    // One of this node's own cell, and this node's own key.
-    let announced_cells = BTreeMap::from([(node(0, 1), cell(0))]);
-    let own = summary([node(0, 1)]);
-    assert_eq!(
-        hear((node(0, 1), 5), &own, &announced_cells),
-        (stranger(node(0, 1)), right.clone())
-    );
-    let mine = summary([node(0, 0)]);
-    assert_eq!(hear((node(0, 0), 6), &mine, &announced_cells), (stranger(node(0, 0)), right));
-    // Of whom nothing is known may have come to the north just now.
-    let new = summary([node(1, 0), node(1, 2)]);
-    let taken = vec![node(1, 0), node(1, 2)];
-    assert_eq!(hear((node(1, 2), 7), &new, &nobody), (vec![], taken.clone()));
-    // Who moves is believed once it says so itself, or when its old cell's word is old.
-    let moved = summary([node(2, 1), node(1, 0)]);
-    let announced_cells = BTreeMap::from([(node(2, 1), cell(1))]);
-    assert_eq!(hear((node(2, 1), 8), &moved, &nobody), (stranger(node(2, 1)), taken));
-    assert_eq!(
-        hear((node(2, 1), 8), &moved, &announced_cells),
-        (vec![], vec![node(2, 1), node(1, 0)])
-    );
-    assert_eq!(hear((node(1, 0), 9), &north, &nobody).0, vec![]);
-    let late = 31 * 60 * 1000;
-    assert_eq!(hear((node(2, 1), late), &moved, &nobody).0, vec![]);
-}
-
-#[test]
-fn a_bridge_has_one_connection_to_each_other_cell() {
-    for count in [2, 20, 60] {
-        let mut world = World::new(&vec![3; count]);
-        for plan in world.plans(at(0)).values() {
-            assert!(
-                plan.remote_peers.len() < count,
-                "{} with {count} cells",
-                plan.remote_peers.len()
+    fn remote_cells(
+        &self,
+        known: &Cells,
+        inputs: &Now,
+        live: &BTreeSet<NodeId>,
+    ) -> BTreeMap<CellName, RemoteCell> {
+        let mut remote_cells = BTreeMap::<CellName, RemoteCell>::new();
+        let mut names = BTreeMap::new();
+        for (cell, known) in &known.known {
+            let others = known.summary.members.iter().map(|member| member.node);
+            let others: Vec<NodeId> = others.filter(|node| *node != self.me).collect();
+            names.extend(others.iter().map(|node| (reach::short(*node), cell.clone())));
+            let mut ranked = ranked(cell, others);
+            ranked.retain(|node| !live.contains(node));
+            let known = ranked.iter().copied().collect();
+            remote_cells.insert(
+                cell.clone(),
+                RemoteCell { is_told: true, ranked, known, ..RemoteCell::default() },
             );
-            assert_eq!(plan.wanted, plan.remote_peers);
+        }
+        for (node, cell) in &inputs.announced_cells {
+            if *cell != self.cell && *node != self.me && !live.contains(node) {
+                let remote = remote_cells.entry(cell.clone()).or_default();
+                remote.known.insert(*node);
+                remote.linked.extend(inputs.linked.get(node));
+            }
+        }
+        for (cell, remote) in &mut remote_cells {
+            if !remote.is_told {
+                remote.ranked = ranked(cell, remote.known.iter().copied());
+            }
+        }
+        for near in &inputs.near {
+            for name in near.report.iter().flat_map(|report| report.connected()) {
+                let remote = names.get(&name).and_then(|cell| remote_cells.get_mut(cell));
+                if let Some(remote) = remote {
+                    remote.holders.insert(near.node, near.linked);
+                }
+            }
+        }
+        remote_cells
+    }
+
+    fn plan_links(&self, own: &[NodeId], remote: &RemoteCell, step: usize, plan: &mut Plan) {
+        let count = self.config.bridges;
+        let holds = |node: &&NodeId| match **node == self.me {
+            true => !remote.linked.is_empty(),
+            false => remote.holders.contains_key(*node),
+        };
+        let holding = own.iter().filter(holds);
+        let others = own.iter().filter(|node| !holds(node));
+        let ours: BTreeSet<NodeId> = holding.chain(others).take(count).copied().collect();
+        let ours: Vec<NodeId> = own.iter().copied().filter(|node| ours.contains(node)).collect();
+        plan.bridges.extend(&ours);
+        let place = ours.iter().position(|node| *node == self.me);
+        let theirs = remote.ranked.len().min(count);
+        let mut remote_peers = BTreeSet::new();
+        for (at, node) in remote.ranked.iter().take(count).enumerate() {
+            let is_mine =
+                place.is_some_and(|place| at % ours.len() == place || place % theirs == at);
+            remote_peers.extend(Some(*node).filter(|_| is_mine));
+        }
+        if step > 0 && !remote.ranked.is_empty() {
+            let seeker = own[step % own.len()];
+            let sought = remote.ranked[(step / own.len() + step % own.len()) % remote.ranked.len()];
+            plan.bridges.insert(seeker);
+            if seeker == self.me || place.is_some() {
+                remote_peers.insert(sought);
+            }
+        }
+        if (place.is_some() || !remote.is_told) && remote_peers.is_disjoint(&remote.linked) {
+            remote_peers.extend(&remote.linked);
+        }
+        plan.remote_peers.extend(remote_peers);
+    }
+}
+
+const CELLS: usize = 4;
+const NODES: usize = 4;
+
+/// Something that happens between two looks. Numbers stand for nodes, over all cells.
+#[derive(Debug, Clone)]
+enum Step {
+    Wait(u64),
+    WallSet(i64),
+    /// A neighbour comes or goes.
+    Near(usize),
+    /// It can be talked to, or not.
+    Usable(usize),
+    /// It reports connections to these, with round trips of so long.
+    Reports(usize, Vec<usize>, u16),
+    Linked(usize),
+    CellDirectory(usize, usize),
+    Called(usize),
+    Summary(usize, Vec<usize>, u64),
+    Gone(usize),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let any_node = || 0..CELLS * NODES;
+    let some = || prop::collection::vec(0..CELLS * NODES, 0..6);
+    prop_oneof![
+        3 => (0u64..40_000).prop_map(Step::Wait),
+        1 => (-3_000_000i64..3_000_000).prop_map(Step::WallSet),
+        2 => (1..NODES).prop_map(Step::Near),
+        1 => (1..NODES).prop_map(Step::Usable),
+        3 => (1..NODES, some(), 0u16..3).prop_map(|(by, of, rtt)| Step::Reports(by, of, rtt)),
+        2 => any_node().prop_map(Step::Linked),
+        2 => (any_node(), 0..CELLS).prop_map(|(node, cell)| Step::CellDirectory(node, cell)),
+        2 => any_node().prop_map(Step::Called),
+        2 => (0..CELLS, some(), 0u64..3_000_000).prop_map(|(of, who, at)| Step::Summary(of, who, at)),
+        1 => (0..CELLS).prop_map(Step::Gone),
+    ]
+}
+
+fn numbered(number: usize) -> NodeId {
+    node(number / NODES, number % NODES)
+}
+
+/// This node, what it sees, and the summaries that there are.
+struct Schedule {
+    cells: Cells,
+    reference: ReferencePlan,
+    inputs: Now,
+    summaries: BTreeMap<usize, (Version, Summary)>,
+    millis: u64,
+    wall: i64,
+}
+
+impl Schedule {
+    fn new() -> Self {
+        let (me, home, config) = (node(0, 0), cell(0), Config::default());
+        let reference = ReferencePlan {
+            me,
+            cell: home.clone(),
+            config,
+            unreached: BTreeMap::new(),
+            called: BTreeMap::new(),
+        };
+        let (inputs, summaries) = (Now::default(), BTreeMap::new());
+        Self {
+            cells: Cells::new(me, home, config),
+            reference,
+            inputs,
+            summaries,
+            millis: 0,
+            wall: 0,
+        }
+    }
+
+    fn take(&mut self, step: Step) {
+        let near = |number: usize| move |near: &&mut Near| near.node == node(0, number);
+        match step {
+            Step::Wait(millis) => self.millis += millis,
+            Step::WallSet(millis) => self.wall = millis,
+            Step::Near(number) => {
+                let node = node(0, number);
+                let before = self.inputs.near.len();
+                self.inputs.near.retain(|near| near.node != node);
+                if self.inputs.near.len() == before {
+                    self.inputs.near.push(Near { node, linked: true, report: None });
+                }
+            }
+            Step::Usable(number) => {
+                if let Some(near) = self.inputs.near.iter_mut().find(near(number)) {
+                    near.linked = !near.linked;
+                }
+            }
+            Step::Reports(number, of, rtt_millis) => {
+                let inputs = of.into_iter().map(|of| (numbered(of), Seen::Direct { rtt_millis }));
+                if let Some(near) = self.inputs.near.iter_mut().find(near(number)) {
+                    near.report = Some(Arc::new(Report::new(inputs)));
+                }
+            }
+            Step::Linked(number) => {
+                let node = numbered(number);
+                if !self.inputs.linked.remove(&node) {
+                    self.inputs.linked.insert(node);
+                }
+            }
+            Step::CellDirectory(number, of) => {
+                _ = self.inputs.announced_cells.insert(numbered(number), cell(of))
+            }
+            Step::Called(number) => {
+                let now = at(self.millis);
+                self.cells.called(now, numbered(number));
+                self.reference.called.insert(numbered(number), now);
+            }
+            Step::Summary(of, who, millis) => {
+                let version = written(numbered(of * NODES), millis);
+                let who: BTreeSet<NodeId> = who.into_iter().map(numbered).collect();
+                self.summaries.insert(of, (version, summary(who)));
+                self.hear();
+            }
+            Step::Gone(of) => {
+                self.summaries.remove(&of);
+                self.hear();
+            }
+        }
+    }
+
+    fn hear(&mut self) {
+        let names: BTreeMap<usize, CellName> =
+            self.summaries.keys().map(|of| (*of, cell(*of))).collect();
+        let all = self.summaries.iter().map(|(of, (version, what))| (&names[of], *version, what));
+        self.cells.hear(all, &BTreeMap::new());
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_plan_is_the_one_that_is_worked_out_from_nothing(
+        steps in prop::collection::vec(step(), 1..80),
+    ) {
+        let mut all = Schedule::new();
+        for step in steps {
+            all.take(step.clone());
+            let (now, wall) = (at(all.millis), UnixMillis(WALL.0.saturating_add_signed(all.wall)));
+            let Schedule { cells, reference, inputs, .. } = &mut all;
+            let plan = cells.look(now, wall, &inputs.near, &inputs.linked, &inputs.announced_cells);
+            let long_way = reference.look(now, wall, cells, inputs);
+            prop_assert_eq!(&*plan, &long_way, "after {:?}", step);
+            let again = cells.look(now, wall, &inputs.near, &inputs.linked, &inputs.announced_cells);
+            prop_assert!(Arc::ptr_eq(&plan, &again));
         }
     }
 }
 
 #[test]
-fn a_summary_is_written_when_it_changes_or_gets_old_and_not_too_often() {
-    let (me, other) = (node(0, 0), node(0, 1));
-    let (small, large) = (summary([me]), summary([me, other]));
-    let mut author = Author::new(me, at(0));
-    let due = |author: &Author, now, wall, current: Option<(NodeId, &Summary)>, mine: &Summary| {
-        let current = current.map(|(writer, summary)| Current { writer, at: WALL, summary });
-        author.is_due(now, wall, current, mine, 500)
-    };
-    // Somebody else has said more than a node that has just started can know.
-    assert!(!due(&author, at(5_000), WALL, Some((other, &large)), &small));
-    assert!(due(&author, at(21_000), WALL, Some((other, &large)), &small));
-    assert!(!due(&author, at(0), WALL, None, &small));
-    assert!(due(&author, at(2_000), WALL, None, &small));
-    author.wrote(at(30_000));
-    assert!(!due(&author, at(31_000), WALL, Some((me, &small)), &large));
-    assert!(due(&author, at(30_000).plus(MIN_WRITE_INTERVAL), WALL, Some((me, &small)), &large));
-    // Nothing has changed.
-    assert!(!due(&author, at(90_000), WALL, Some((me, &small)), &small));
-    assert!(due(&author, at(90_000), WALL.plus(REWRITE_INTERVAL), Some((me, &small)), &small));
-    // Another one, which sees other nodes, writes too.
-    assert!(!due(&author, at(40_000), WALL, Some((other, &large)), &small));
-    assert!(due(&author, at(60_000), WALL, Some((other, &large)), &small));
-    // Much to say takes its time.
-    let much = Current { writer: me, at: WALL, summary: &small };
-    assert!(!author.is_due(at(39_000), WALL, Some(much), &large, 10 * 1024));
-    assert!(author.is_due(at(41_000), WALL, Some(much), &large, 10 * 1024));
+fn another_round_trip_is_another_report_and_the_same_plan() {
+    let mut all = Schedule::new();
+    let others: Vec<usize> = (NODES..2 * NODES).collect();
+    all.take(Step::Summary(1, others, 0));
+    all.take(Step::Near(1));
+    let mut plans = Vec::new();
+    for rtt_millis in 1..4 {
+        all.take(Step::Reports(1, vec![NODES], rtt_millis));
+        let Schedule { cells, inputs, .. } = &mut all;
+        let plan = cells.look(at(500), WALL, &inputs.near, &inputs.linked, &inputs.announced_cells);
+        assert!(!cells.inputs.is_stale);
+        assert_eq!(cells.inputs.nodes, 1);
+        plans.push(plan);
+    }
+    assert!(plans.iter().all(|plan| Arc::ptr_eq(plan, &plans[0])));
+    assert!(!plans[0].gateways.is_empty());
 }

@@ -151,3 +151,41 @@ impl fmt::Display for Full {
 }
 
 impl std::error::Error for Full {}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::outbox::{OutboxTime, Settled};
+
+    proptest! {
+        #[test]
+        fn the_counted_space_is_that_of_the_messages_that_are_held(
+            steps in proptest::collection::vec((0..5_u8, 1..16_usize, 0..2000_usize), 0..80),
+        ) {
+            const GROUPS: [&str; 4] = ["a/one", "a/two", "b/one", "c/one"];
+            let config = Config { max_messages: 20, max_bytes: 20_000, ..Config::default() };
+            let mut outbox = Outbox::new(config, 1, [], []);
+            for (step, choice, size) in steps {
+                if step == 0 {
+                    let group = GROUPS[choice % 4].parse().unwrap();
+                    for sequence in outbox.drop_waiting(&group) {
+                        outbox.settled(&group, sequence, Settled::Handled);
+                    }
+                } else {
+                    let chosen = (0..4).filter(|bit| (choice >> bit) & 1 == 1).map(|bit| GROUPS[bit]);
+                    let groups = chosen.map(|group| group.parse().unwrap()).collect();
+                    if let Ok(sequence) = outbox.publish(OutboxTime(0), &"a".parse().unwrap(), size, &groups) {
+                        outbox.written(sequence, true);
+                    }
+                }
+                let mut expected = Space::default();
+                outbox.messages.values().for_each(|held| expected.add(held.size, &held.groups));
+                prop_assert_eq!(&outbox.space, &expected);
+                let bytes: u64 = outbox.messages.values().map(|held| held.size).sum();
+                prop_assert!(outbox.messages.len() <= 20 && bytes <= 20_000);
+            }
+        }
+    }
+}

@@ -84,39 +84,3 @@ impl ProbeRequest {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use wattle_contracts::record::HttpRoute;
-
-    use super::super::tests::app;
-    use super::*;
-
-    #[test]
-    fn a_component_is_probed_by_a_request_if_a_route_leads_to_it() {
-        let web: LocalName = "web".parse().unwrap();
-        let mut shop = app(2, 1);
-        let policy = UpdatePolicy { probe: Some("/health".into()), ..UpdatePolicy::default() };
-        assert_eq!(StartupProbe::of(&shop, &policy, &web), StartupProbe::Instantiate);
-        let (host, path) = (Some("*.example".into()), "/".into());
-        shop.http = vec![HttpRoute { host, path, component: web.clone() }];
-        let StartupProbe::Request(request) = StartupProbe::of(&shop, &policy, &web) else {
-            panic!("no request")
-        };
-        assert_eq!(request.uri(), "http://probe.example/health");
-    }
-
-    #[test]
-    fn what_the_component_did_wrong_is_told_and_what_it_did_not_is_no_failure() {
-        let request = ProbeRequest { host: "h".into(), path: "/health".into() };
-        assert_eq!(request.judge(Ok(302_u16)), Ok(()));
-        let why = request.judge(Ok(503_u16)).unwrap_err().to_string();
-        assert_eq!(why, "the request for /health was answered with 503");
-        let trapped = || CallError::new(ErrorKind::Trapped, "unreachable");
-        let why = request.judge::<u16>(Err(trapped())).unwrap_err().to_string();
-        assert_eq!(why, "the request for /health has failed: trapped: unreachable");
-        assert!(StartupProbe::judge_instance(Err(trapped())).is_err());
-        let busy = CallError::new(ErrorKind::Overloaded, "no instance is free");
-        assert_eq!(StartupProbe::judge_instance(Err(busy)), Ok(()));
-    }
-}

@@ -1,8 +1,14 @@
+//! Dialling, backoff and peer exchange.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
 use proptest::prelude::*;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-
-use super::*;
+use wattle_contracts::id::NodeId;
+use wattle_mesh_core::redial::*;
+use wattle_mesh_core::time::Time;
 
 const ME: NodeId = NodeId::from_bytes([5; 32]);
 

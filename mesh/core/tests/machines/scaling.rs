@@ -1,12 +1,16 @@
+//! Replica counts that follow the load.
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use wattle_contracts::id::{Labels, PublisherKey};
-use wattle_contracts::record::{FromNode, LimitSpec};
-
-use super::*;
+use wattle_contracts::id::{ComponentId, Digest, Labels, NodeId, PublisherKey};
+use wattle_contracts::record::{App, ComponentSpec, FromNode, LimitSpec, ReplicaRange};
+use wattle_mesh_core::placement::Candidate;
+use wattle_mesh_core::scaling::*;
+use wattle_mesh_core::time::Time;
 
 /// Much shorter than usual: the runs have seconds.
 const COOLDOWN: Duration = Duration::from_secs(20);

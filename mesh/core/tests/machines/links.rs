@@ -1,8 +1,11 @@
-use proptest::prelude::*;
-use wattle_contracts::id::NodeId;
-use wattle_contracts::record::Hlc;
+//! The choice of a link for a call.
 
-use super::*;
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+use wattle_contracts::id::{ComponentId, ContractId, NodeId};
+use wattle_contracts::record::{App, Hlc, Link, LinkKey, LinkOptions, LinkSpec, Version};
+use wattle_mesh_core::links::*;
 
 fn id(text: &str) -> ComponentId {
     text.parse().unwrap()

@@ -1,7 +1,13 @@
-use proptest::prelude::*;
-use wattle_contracts::id::MeshId;
+//! The renewal of node certificates.
 
-use super::*;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use proptest::prelude::*;
+use wattle_contracts::id::{MeshId, NodeId};
+use wattle_contracts::trust::{DelegationBody, UnixMillis, ValidityPeriod};
+use wattle_mesh_core::renewal::*;
+use wattle_mesh_core::rights::GRACE_PERIOD;
 
 const START: UnixMillis = UnixMillis(1_800_000_000_000);
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,12 +1,16 @@
 //! Nodes with timers in virtual time, whose network is cut and heals, and which crash and come back.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
 use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use wattle_contracts::id::LocalName;
-use wattle_contracts::record::TimerSpec;
-
-use super::*;
+use wattle_contracts::id::{LocalName, NodeId};
+use wattle_contracts::record::{App, TimerRun, TimerRuns, TimerSpec};
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::time::Time;
+use wattle_mesh_core::timers::*;
 
 const TICK: u64 = 500;
 /// Both timers are due so often, in milliseconds.
@@ -326,7 +330,15 @@ fn a_run_that_was_interrupted_holds_up_nobody() {
     let (mut timers, mut out) = (Timers::new(id(1)), Vec::new());
     timers.handle_apps([(&app(), UnixMillis(BEGINNING))], &mut out);
     let at = UnixMillis(BEGINNING + EVERY);
-    let run = begin(id(1), at, at, &BTreeMap::new());
+    let run = TimerRun {
+        planned: at,
+        first: at,
+        count: 1,
+        began: at,
+        ended: None,
+        interrupted: false,
+        failure: None,
+    };
     let name: LocalName = "each-side".parse().unwrap();
     let report = TimerRuns { app: "shop".parse().unwrap(), timers: [(name.clone(), run)].into() };
     // This node wrote that in an earlier life.

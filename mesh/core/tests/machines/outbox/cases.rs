@@ -239,7 +239,7 @@ fn what_is_parked_is_taken_up_once() {
     assert_eq!(sending(&actions).sequences, [first + 2]);
     answered(&mut outbox, 11, sending(&actions), DeliveryReply { handled: 1, stopped: None });
     outbox.settled(&group(), first + 2, Settled::Handled);
-    assert!(outbox.is_empty() && outbox.space == Space::default());
+    assert!(outbox.is_empty());
 }
 
 #[test]

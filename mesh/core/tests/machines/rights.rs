@@ -1,18 +1,26 @@
+//! The rights of operators and members.
+
 mod authority;
 mod grace;
 mod invitations;
 mod node_key_rotation;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use wattle_contracts::id::Labels;
+use wattle_contracts::id::{
+    AppName, AuthorityKey, Fingerprint, InviteKey, Labels, MeshId, NodeId, OperatorKey,
+};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    Accepted, Admin, App, Hlc, Link, LinkOptions, Operator, OperatorsOnlyPolicy, Revocation,
+    Accepted, Admin, App, Hlc, Link, LinkOptions, MembershipRecord, Operator, OperatorsOnlyPolicy,
+    Record, RecordBody, RecordKey, Revocation, Revoked,
 };
-use wattle_contracts::trust::{DelegationBody, Invitation, InvitationBody, Invited};
-
-use super::*;
+use wattle_contracts::trust::{
+    Delegation, DelegationBody, Invitation, InvitationBody, Invited, KeyRotationChain,
+    NodeCertificate, UnixMillis,
+};
+use wattle_mesh_core::rights::*;
 
 const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 const HOUR: Duration = Duration::from_secs(3600);

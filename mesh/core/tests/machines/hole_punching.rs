@@ -1,3 +1,5 @@
+//! Hole punching between nodes behind NAT.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -6,9 +8,8 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use wattle_contracts::control::HolePunch;
 use wattle_contracts::id::NodeId;
-
-use super::*;
-use crate::time::Time;
+use wattle_mesh_core::hole_punching::*;
+use wattle_mesh_core::time::Time;
 
 /// The one in between.
 const P: u8 = 9;

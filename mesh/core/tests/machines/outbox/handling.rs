@@ -5,7 +5,9 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::message::{Delivery, DeliveryStop};
 
 use super::*;
-use crate::outbox::handling::DELIVERY_TIME_SLICE;
+
+/// Time after which a delivery begins no further message.
+const DELIVERY_TIME_SLICE: Duration = Duration::from_secs(5);
 
 const READY: Conditions = Conditions { is_awaited: true, is_available: true };
 

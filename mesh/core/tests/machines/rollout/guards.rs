@@ -8,8 +8,10 @@ use wattle_contracts::record::{
     UpdatePolicy,
 };
 
-use super::tests::{app, id, spec};
 use super::*;
+
+/// Interval at which an update that is under way is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const WALL: u64 = 1_000_000;
 
@@ -37,6 +39,7 @@ fn shop(version: u64, to: &str) -> App {
 
 /// One node, and the mesh as it sees it.
 struct Node {
+    id: NodeId,
     rollouts: Rollouts,
     /// The nodes of each component, by number; nodes 0 and 1 for one that is not listed.
     placed: BTreeMap<LocalName, Vec<usize>>,
@@ -48,6 +51,7 @@ struct Node {
 impl Node {
     fn new(number: usize) -> Self {
         Self {
+            id: id(number),
             rollouts: Rollouts::new(id(number)),
             placed: BTreeMap::new(),
             health: Health::Starting,
@@ -90,7 +94,7 @@ impl Node {
         rollouts.handle_timeout(now, wall, [app], &mesh, &mut out);
         for output in out {
             if let Output::Write(report) = output {
-                rollouts.handle_verdicts(rollouts.me, report.clone());
+                rollouts.handle_verdicts(self.id, report.clone());
                 self.written = report;
             }
         }
@@ -113,12 +117,12 @@ impl Node {
     }
 
     fn hear(&mut self, other: &Self) {
-        self.rollouts.handle_verdicts(other.rollouts.me, other.written.clone());
+        self.rollouts.handle_verdicts(other.id, other.written.clone());
     }
 
     fn restart(&mut self) {
-        self.rollouts = Rollouts::new(self.rollouts.me);
-        self.rollouts.handle_verdicts(self.rollouts.me, self.written.clone());
+        self.rollouts = Rollouts::new(self.id);
+        self.rollouts.handle_verdicts(self.id, self.written.clone());
     }
 }
 

@@ -379,7 +379,7 @@ fn schedule(seed: u64, receivers: usize) -> u64 {
     let taken = world.outbox.take_parked(&group());
     assert_eq!(parked, taken.iter().copied().collect());
     world.outbox.dropped(&group(), &taken, true);
-    assert!(world.outbox.is_empty() && world.outbox.space == Default::default());
+    assert!(world.outbox.is_empty());
     world.doubles
 }
 
@@ -393,7 +393,7 @@ fn schedules(name: &str, receivers: usize) {
         doubles += run.unwrap_or_else(|_| {
             panic!(
                 "schedule {seed} failed; repeat it alone with WATTLE_SEED={seed} \
-                 WATTLE_SCHEDULES=1 cargo test --workspace --lib -- {name}"
+                 WATTLE_SCHEDULES=1 cargo test --workspace --test machines -- {name}"
             )
         });
     }

@@ -1,28 +1,34 @@
 //! Nodes that update an app in virtual time, whose network is cut and heals, and which crash and come back.
 
-use std::collections::BTreeSet;
+mod guards;
+mod probe;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use wattle_contracts::id::{Digest, Labels, PublisherKey};
+use wattle_contracts::id::{ComponentId, Digest, Labels, LocalName, NodeId, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    Hlc, LimitSpec, Record, RecordBody, RecordKey, UpdateFailure, UpdatePolicy,
+    App, ComponentSpec, Hlc, LimitSpec, Record, RecordBody, RecordKey, UpdateFailure, UpdatePolicy,
+    UpdateVerdicts,
 };
-
-use super::*;
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::rollout::*;
+use wattle_mesh_core::time::Time;
 
 const TICK: u64 = 100;
 /// When the world begins, in milliseconds since the Unix epoch.
 const BEGINNING: u64 = 1_000_000_000;
 const DEADLINE: u64 = 60_000;
 
-pub(super) fn id(number: usize) -> NodeId {
+fn id(number: usize) -> NodeId {
     NodeId::from_bytes([u8::try_from(number).unwrap(); 32])
 }
 
-pub(super) fn spec(version: u64, replicas: usize) -> ComponentSpec {
+fn spec(version: u64, replicas: usize) -> ComponentSpec {
     ComponentSpec {
         digest: Digest::of(&version.to_le_bytes()),
         publisher: PublisherKey::from_bytes([0; 32]),
@@ -41,7 +47,7 @@ pub(super) fn spec(version: u64, replicas: usize) -> ComponentSpec {
 }
 
 /// An app whose only component has this version.
-pub(super) fn app(version: u64, replicas: usize) -> App {
+fn app(version: u64, replicas: usize) -> App {
     let mut app = App::new("shop".parse().unwrap());
     app.components.insert("web".parse().unwrap(), spec(version, replicas));
     app

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use wattle_contracts::call::{Encoding, Source, TraceContext};
-
-use super::*;
+use wattle_contracts::call::{
+    CallError, CallHeader, CallRoute, Encoding, ErrorKind, Source, TraceContext,
+};
+use wattle_contracts::wire::{Frame, FrameHead, Side};
+use wattle_mesh_core::mux::*;
 
 fn header() -> Box<CallHeader> {
     Box::new(CallHeader {

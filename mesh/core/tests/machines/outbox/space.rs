@@ -1,6 +1,5 @@
 //! Apps' shares of the outbox, and dropping messages that wait.
 
-use proptest::prelude::*;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use wattle_contracts::message::DeliveryStop;
@@ -16,14 +15,6 @@ fn publish(outbox: &mut Outbox, size: usize, groups: &[&str]) -> Result<u64, Ful
 
 fn fill(outbox: &mut Outbox, size: usize, groups: &[&str]) -> usize {
     std::iter::from_fn(|| publish(outbox, size, groups).ok()).count()
-}
-
-fn drop_waiting(outbox: &mut Outbox, group: &Group) -> usize {
-    let sequences = outbox.drop_waiting(group);
-    for sequence in &sequences {
-        outbox.settled(group, *sequence, Settled::Handled);
-    }
-    sequences.len()
 }
 
 #[test]
@@ -76,29 +67,5 @@ fn a_message_that_is_dropped_in_flight_is_neither_sent_again_nor_settled_twice()
         let next = publish(&mut outbox, 10, &["shop/ledger"]).unwrap();
         let sent = deliveries(&mut outbox, 120_000).remove(0);
         assert_eq!((sent.sequences, sent.floor), (vec![next], next));
-    }
-}
-
-proptest! {
-    #[test]
-    fn the_counted_space_is_that_of_the_messages_that_are_held(
-        steps in proptest::collection::vec((0..5_u8, 1..16_usize, 0..2000_usize), 0..80),
-    ) {
-        const GROUPS: [&str; 4] = ["a/one", "a/two", "b/one", "c/one"];
-        let config = Config { max_messages: 20, max_bytes: 20_000, ..config() };
-        let mut outbox = Outbox::new(config, 1, [], []);
-        for (step, choice, size) in steps {
-            if step == 0 {
-                drop_waiting(&mut outbox, &GROUPS[choice % 4].parse().unwrap());
-            } else {
-                let chosen = (0..4).filter(|bit| (choice >> bit) & 1 == 1).map(|bit| GROUPS[bit]);
-                _ = publish(&mut outbox, size, &chosen.collect::<Vec<_>>());
-            }
-            let mut expected = Space::default();
-            outbox.messages.values().for_each(|held| expected.add(held.size, &held.groups));
-            prop_assert_eq!(&outbox.space, &expected);
-            let bytes: u64 = outbox.messages.values().map(|held| held.size).sum();
-            prop_assert!(outbox.messages.len() <= 20 && bytes <= 20_000);
-        }
     }
 }

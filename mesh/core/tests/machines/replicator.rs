@@ -1,12 +1,22 @@
-use std::collections::BTreeMap;
+//! The order of writes, acknowledgements and replication.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use proptest::prelude::*;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use wattle_contracts::record::{App, Hlc, Open, Version};
-
-use super::*;
-use crate::records::{Limits, Stored};
+use wattle_contracts::control::RecordMessage;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{App, Hlc, Open, Record, RecordBody, RecordKey, Version};
+use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire;
+use wattle_mesh_core::records;
+use wattle_mesh_core::records::{Limits, Records, Stored, Write};
+use wattle_mesh_core::replicator::*;
+use wattle_mesh_core::time::Time;
 
 const WALL: UnixMillis = UnixMillis(1_800_000_000_000);
 

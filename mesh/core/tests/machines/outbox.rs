@@ -6,8 +6,13 @@ mod schedules;
 mod space;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use super::*;
+use wattle_contracts::id::{NodeId, Subject};
+use wattle_contracts::message::{DeliveryReply, Group};
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::outbox::*;
+use wattle_mesh_core::time::Time;
 
 const PUBLISHER: NodeId = NodeId::from_bytes([1; 32]);
 const RECEIVERS: [NodeId; 2] = [NodeId::from_bytes([2; 32]), NodeId::from_bytes([3; 32])];

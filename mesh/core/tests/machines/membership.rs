@@ -1,7 +1,16 @@
-use proptest::prelude::*;
-use wattle_contracts::key::SigningKey;
+//! The status of nodes, from the evidence about them.
 
-use super::*;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use proptest::prelude::*;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::signed_statement::SignedStatement;
+use wattle_mesh_core::membership::probe::Probed;
+use wattle_mesh_core::membership::reach::Report;
+use wattle_mesh_core::membership::*;
+use wattle_mesh_core::time::Time;
 
 const ME: NodeId = NodeId::from_bytes([5; 32]);
 
