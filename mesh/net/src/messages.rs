@@ -14,7 +14,6 @@ mod send;
 mod store;
 mod traces;
 
-use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
@@ -27,12 +26,10 @@ use tokio::sync::Notify;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
 use wattle_contracts::message::{Group, MAX_BODY, MessageId};
-use wattle_contracts::record::{Record, UpdateVerdicts};
 use wattle_mesh_core::outbox::{
     AgeClock, CONTRACT, Config, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, MessageOrigin, Outbox,
     OutboxTime, ParkedMessage, Settled, Subscriptions, call_header,
 };
-use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_core::time::Time;
 
 pub use self::counts::MessageCounts;
@@ -128,7 +125,7 @@ impl Messenger {
         }
         let contract = CONTRACT.parse().map_err(|error| StoreError(format!("{error}")))?;
         let records = mesh.records();
-        let subscriptions = Arc::new(subscriptions(&records));
+        let subscriptions = Arc::new(Subscriptions::declared(|| records.iter()));
         let inner = Inner {
             mesh,
             store,
@@ -308,7 +305,7 @@ impl Messenger {
                 return Arc::clone(&known.1);
             }
         }
-        let made = Arc::new(subscriptions(&current));
+        let made = Arc::new(Subscriptions::declared(|| current.iter()));
         let mut known = self.inner.subscriptions.write().unwrap_or_else(PoisonError::into_inner);
         *known = (Arc::downgrade(&current), Arc::clone(&made));
         made
@@ -354,22 +351,4 @@ fn check_size(body: &[u8]) -> Result<(), PublishError> {
         true => Err(PublishError::TooLarge { size: body.len() }),
         false => Ok(()),
     }
-}
-
-/// The subscriptions of the declared apps, or of their previous versions after a rollback.
-fn subscriptions(records: &Records) -> Subscriptions {
-    let verdicts: LazyCell<Vec<_>, _> =
-        LazyCell::new(|| records.iter().filter_map(UpdateVerdicts::of).collect());
-    Subscriptions::new(records.iter().filter_map(Record::app).map(|app| {
-        let Some(update) = app.update.as_deref() else { return app };
-        let previous = &*update.previous;
-        let is_same = app.subscriptions == previous.subscriptions
-            && app.bridges == previous.bridges
-            && app.providers == previous.providers;
-        let is_rolled_back = || {
-            let verdicts = verdicts.iter().filter_map(|report| report.apps.get(&app.name));
-            matches!(Outcome::of(update, verdicts), Outcome::WentBack(_))
-        };
-        if !is_same && is_rolled_back() { previous } else { app }
-    }))
 }

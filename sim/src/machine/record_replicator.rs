@@ -56,8 +56,13 @@ impl Machine {
         let records = records.map(|record| &**record);
         let desired = DesiredState::with_updates(records, |app| self.in_force(app));
         self.desired = desired.after(&self.desired, now);
-        self.subscriptions = Subscriptions::new(self.desired.apps());
+        self.refresh_subscriptions();
         self.declare_timers();
+    }
+
+    fn refresh_subscriptions(&mut self) {
+        let records = || self.records().into_iter().flat_map(Records::iter).map(|record| &**record);
+        self.subscriptions = Subscriptions::declared(records);
     }
 
     /// Hands the state machine the summaries of the cells.
@@ -212,6 +217,7 @@ impl Machine {
             self.changed = true;
         }
         if !reports.is_empty() {
+            self.refresh_subscriptions();
             self.read_verdicts(&reports, cx);
             self.read_timer_runs(reports, cx);
         }

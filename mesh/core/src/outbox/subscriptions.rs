@@ -1,10 +1,13 @@
 //! Who subscribes to what, by the apps that are declared.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{ComponentId, Subject, SubjectPattern};
 use wattle_contracts::message::Group;
-use wattle_contracts::record::{App, BridgeDirection, BridgeSpec};
+use wattle_contracts::record::{App, BridgeDirection, BridgeSpec, Record, UpdateVerdicts};
+
+use crate::rollout::Outcome;
 
 /// The subscriptions of all declared apps. They stand in the records, so a message is kept for a
 /// subscriber whose nodes can't be reached.
@@ -55,6 +58,24 @@ pub enum MessageOrigin {
 }
 
 impl Subscriptions {
+    /// The subscriptions of the apps that `records` declare, or of their previous versions after a rollback.
+    pub fn declared<'a, I: Iterator<Item = &'a Record>>(records: impl Fn() -> I) -> Self {
+        let verdicts: LazyCell<Vec<_>, _> =
+            LazyCell::new(|| records().filter_map(UpdateVerdicts::of).collect());
+        Self::new(records().filter_map(Record::app).map(|app| {
+            let Some(update) = app.update.as_deref() else { return app };
+            let previous = &*update.previous;
+            let is_same = app.subscriptions == previous.subscriptions
+                && app.bridges == previous.bridges
+                && app.providers == previous.providers;
+            let is_rolled_back = || {
+                let verdicts = verdicts.iter().filter_map(|report| report.apps.get(&app.name));
+                matches!(Outcome::of(update, verdicts), Outcome::WentBack(_))
+            };
+            if !is_same && is_rolled_back() { previous } else { app }
+        }))
+    }
+
     /// The subscriptions of `apps`.
     pub fn new<'a>(apps: impl IntoIterator<Item = &'a App>) -> Self {
         let mut all = Self::default();
@@ -174,10 +195,46 @@ impl Subscriptions {
 
 #[cfg(test)]
 mod tests {
-    use wattle_contracts::id::Labels;
-    use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec, SubscriptionSpec};
+    use wattle_contracts::id::{Labels, NodeId};
+    use wattle_contracts::key::SigningKey;
+    use wattle_contracts::record::{
+        Backend, Hlc, ProviderKind, ProviderSpec, RecordBody, RecordKey, SubscriptionSpec, Update,
+        UpdateFailure, UpdatePolicy, UpdateVerdict,
+    };
+    use wattle_contracts::trust::UnixMillis;
 
     use super::*;
+
+    #[test]
+    fn the_declared_version_subscribes_until_it_is_rolled_back() {
+        let subscribing = |subject: &str| {
+            let mut app = App::new("shop".parse().unwrap());
+            app.subscriptions.push(SubscriptionSpec {
+                component: "ledger".parse().unwrap(),
+                subjects: vec![subject.parse().unwrap()],
+                group: "ledger".parse().unwrap(),
+                provider: None,
+            });
+            app
+        };
+        let (signer, at) = (SigningKey::from_seed([1; 32]).unwrap(), Hlc { millis: 1, counter: 0 });
+        let node = NodeId::from_bytes(signer.public());
+        let sign = |(key, body)| Record::sign(&signer, key, at, body).unwrap();
+        let policy = UpdatePolicy::default();
+        let update = Update::new("2".into(), subscribing("old"), at, policy, UnixMillis(2));
+        let app = App { update: Some(Box::new(update)), ..subscribing("new") };
+        let failure = Some(UpdateFailure::new(UnixMillis(1), node, "trapped"));
+        let verdict = UpdateVerdict { failure, ..UpdateVerdict::new("2".into()) };
+        let verdicts = UpdateVerdicts { apps: [(app.name.clone(), verdict)].into() };
+        let declared = (RecordKey::App(app.name.clone()), RecordBody::of_app(app));
+        let records = [declared, verdicts.to_record(node)].map(sign);
+        let groups = |records: &[Record]| {
+            let all = Subscriptions::declared(|| records.iter());
+            ["old", "new"].map(|subject| all.of(&subject.parse().unwrap()).len())
+        };
+        assert_eq!(groups(&records[..1]), [0, 1]);
+        assert_eq!(groups(&records), [1, 0]);
+    }
 
     #[test]
     fn each_group_is_found_once() {
