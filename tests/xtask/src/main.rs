@@ -8,6 +8,8 @@ mod conda_package;
 mod deny;
 mod fuzz;
 mod guests;
+#[cfg(test)]
+mod layers;
 mod models;
 mod package;
 mod packages;

@@ -1,0 +1,73 @@
+//! Tests the dependencies between the crates against `docs/architecture.md`.
+
+use std::fs;
+
+use crate::paths;
+
+/// Each crate's folder and package, with the crates that its arrows lead to. It may use everything below those too.
+const LAYERS: &[(&str, &str, &[&str])] = &[
+    ("contracts", "wattle-contracts", &[]),
+    ("mesh/core", "wattle-mesh-core", &["contracts"]),
+    ("mesh/net", "wattle-mesh-net", &["mesh/core"]),
+    ("runtime", "wattle-runtime", &["contracts"]),
+    ("sim", "wattle-sim", &["mesh/net", "runtime"]),
+    ("node/local", "wattle-node-local", &["contracts"]),
+    ("node/api", "wattle-node-api", &["mesh/core", "node/local"]),
+    ("node/storage", "wattle-node-storage", &["mesh/net", "runtime", "node/local"]),
+    ("node/provider-sdk", "wattle-provider", &[]),
+    ("node/providers", "wattle-node-providers", &["node/storage", "node/provider-sdk"]),
+    ("node/daemon", "wattle-node-daemon", &["node/providers", "node/api"]),
+    ("node/project", "wattle-project", &["contracts"]),
+    ("node/cli", "wattle-node", &["node/daemon", "node/project", "sim"]),
+];
+
+/// Large libraries, each with the lowest crate that uses it. Only that crate and those above it may.
+const LIBRARIES: &[(&str, &str)] =
+    &[("libp2p", "mesh/net"), ("wasmtime", "runtime"), ("redb", "node/storage")];
+
+/// The command line's files that use `node/storage`: they read the audit log, or lock the folder of a stopped node.
+const OFFLINE_COMMANDS: [&str; 3] = ["audit.rs", "rotate_key.rs", "store/check.rs"];
+
+/// Whether the crate in `folder` is `other`, or above it.
+fn reaches(folder: &str, other: &str) -> bool {
+    let (_, _, below) = LAYERS.iter().find(|(known, ..)| *known == folder).unwrap();
+    folder == other || below.iter().any(|next| reaches(next, other))
+}
+
+/// The names in the `[dependencies]` of the crate in `folder`.
+fn dependencies(folder: &str) -> Vec<String> {
+    let manifest = fs::read_to_string(paths::root().join(folder).join("Cargo.toml")).unwrap();
+    let table = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+    let lines = table.take_while(|line| !line.starts_with('['));
+    lines.filter_map(|line| line.split(['.', ' ']).next()).map(String::from).collect()
+}
+
+#[test]
+fn a_crate_depends_only_on_those_below_it() {
+    for (folder, ..) in LAYERS {
+        let dependencies = dependencies(folder);
+        assert!(!dependencies.is_empty(), "{folder} has no dependencies");
+        for name in dependencies {
+            let crates = LAYERS.iter().map(|(folder, package, _)| (*package, *folder));
+            let home = crates.chain(LIBRARIES.iter().copied()).find(|(known, _)| *known == name);
+            let is_allowed =
+                home.map_or(!name.starts_with("wattle-"), |(_, home)| reaches(folder, home));
+            assert!(is_allowed, "{folder} depends on {name}");
+        }
+    }
+}
+
+#[test]
+fn the_command_line_uses_storage_only_in_commands_that_need_no_node() {
+    let source = paths::root().join("node/cli/src");
+    let (mut pending, mut found) = (vec![source.clone()], Vec::new());
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            pending.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if fs::read_to_string(&path).is_ok_and(|text| text.contains("wattle_node_storage")) {
+            found.push(path.strip_prefix(&source).unwrap().display().to_string());
+        }
+    }
+    found.retain(|file| !OFFLINE_COMMANDS.contains(&file.as_str()));
+    assert!(found.is_empty(), "{found:?}");
+}
