@@ -16,14 +16,15 @@ use wattle_tests::{TestMesh, TestNode, paths};
 /// How long a tool chain may take that begins with nothing, and a node that compiles a language's whole engine.
 const PATIENCE: Duration = Duration::from_secs(900);
 
-/// What must be set for the languages whose components have an engine in them: a node needs minutes of processor time
-/// to compile one.
+/// Enables all templates of the languages whose components contain an engine or a large runtime. Each takes about a minute of
+/// processor time to build and compile, so only one per language runs by default.
 const WITH_ENGINES: &str = "WATTLE_TEST_ENGINES";
 
 /// Makes, builds, signs and applies a project, on a node of its own.
 async fn applied(template: &str, language: &str) -> (TestNode, TestMesh) {
     let mesh = TestMesh::new().await;
-    let node = mesh.node("a").http().start().await;
+    // A node compiles at a low priority, which takes minutes for an engine on a busy machine.
+    let node = mesh.node("a").http().args(["--compile-time", "600"]).start().await;
     let project = mesh.folder().join("hello");
     let project = project.to_str().unwrap();
     run(&["new", "--template", template, "--language", language, project]).await;
@@ -112,6 +113,8 @@ async fn ask(node: &TestNode, name: &str) -> String {
 async fn run(args: &[&str]) -> String {
     let mut wattle = Command::new(paths::wattle());
     wattle.args(args).env("PATH", path());
+    // Cargo keeps the compiled dependencies of projects in Rust for the next run.
+    wattle.env("CARGO_BUILD_BUILD_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).join("projects"));
     to_its_end(wattle).await
 }
 
@@ -131,6 +134,7 @@ async fn to_its_end(mut command: Command) -> String {
 fn path() -> std::ffi::OsString {
     let tools = paths::tools().into_iter();
     let programs = tools.flat_map(|folder| [folder.join("go/bin"), folder.join("ziglang")]);
+    let programs = programs.chain([paths::in_repository("target/tools/node/bin")]);
     let usual = env::var_os("PATH").unwrap_or_default();
     let places: Vec<PathBuf> = programs.chain(env::split_paths(&usual)).collect();
     env::join_paths(places).unwrap()
@@ -156,6 +160,20 @@ async fn a_new_service_in_rust_is_built_and_served() {
 async fn a_new_service_in_go_is_built_and_served() {
     if has("a_new_service_in_go_is_built_and_served", &["go"]) {
         is_served("go").await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_service_in_javascript_is_built_and_served() {
+    if has("a_new_service_in_javascript_is_built_and_served", &["npm"]) {
+        is_served("javascript").await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_service_in_python_is_built_and_served() {
+    if has("a_new_service_in_python_is_built_and_served", &["python3"]) {
+        is_served("python").await;
     }
 }
 

@@ -37,6 +37,22 @@ pub(crate) fn cargo_for_tests() -> Command {
     cargo
 }
 
+/// Wraps `command` in `nice`, so that it leaves the processor to the tests that have deadlines.
+pub(crate) fn at_low_priority(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "10"]).arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => nice.env(name, value),
+            None => nice.env_remove(name),
+        };
+    }
+    if let Some(folder) = command.get_current_dir() {
+        nice.current_dir(folder);
+    }
+    nice
+}
+
 /// Shows the command, runs it, and fails when it fails.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let shown = show(command);
@@ -119,6 +135,14 @@ fn show(command: &Command) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_at_low_priority_keeps_its_arguments_environment_and_folder() {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "echo $SET ${HOME-unset} $(pwd)"]);
+        shell.env("SET", "yes").env_remove("HOME").current_dir("/");
+        assert_eq!(ask(&mut at_low_priority(&shell)).unwrap(), "yes unset /");
+    }
 
     #[test]
     fn what_hangs_is_ended() {

@@ -8,9 +8,9 @@ use anyhow::Result;
 use crate::command;
 use crate::paths;
 
-/// Installs the program `name` of the package with the same name into `target/tools/NAME/bin`, unless it is there.
+/// Installs the program `name` of `package`, as in `nodejs=22`, into `target/tools/NAME/bin`, unless it is there.
 /// Returns its path.
-pub(crate) fn install(name: &str, version: &str) -> Result<PathBuf> {
+pub(crate) fn install(name: &str, package: &str) -> Result<PathBuf> {
     let folder = paths::tools().join(name);
     let program = folder.join("bin").join(name);
     if program.is_file() {
@@ -18,6 +18,6 @@ pub(crate) fn install(name: &str, version: &str) -> Result<PathBuf> {
     }
     let mut micromamba = Command::new("micromamba");
     micromamba.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
-    command::run(micromamba.arg(folder).arg(format!("{name}={version}")))?;
+    command::run(micromamba.arg(folder).arg(package))?;
     Ok(program)
 }

@@ -9,8 +9,8 @@ use crate::{command, conda_package, paths};
 
 const PROGRAM: &str = "cargo-deny";
 
-/// The version that is installed from conda-forge if the machine has none.
-const VERSION: &str = "0.19.0";
+/// The package that is installed from conda-forge if the machine has none.
+const PACKAGE: &str = "cargo-deny=0.19.0";
 
 /// The checks that need no network. Advisories need a database from GitHub.
 pub(crate) const OFFLINE: &[&str] = &["bans", "licenses", "sources"];
@@ -20,7 +20,7 @@ pub(crate) fn program() -> Result<PathBuf> {
     if command::ask(Command::new(PROGRAM).arg("--version")).is_some() {
         return Ok(PROGRAM.into());
     }
-    conda_package::install(PROGRAM, VERSION)
+    conda_package::install(PROGRAM, PACKAGE)
         .context("this machine has no cargo-deny; `cargo install --locked cargo-deny` installs it")
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
 }
 
-/// Packages the binary that was just tested, and checks the archive and the image. The Debian package is tried with `--try`: that starts a systemd of its own,
+/// Packages `binary`, and checks the archive and the image. The Debian package is tried with `--try`: that starts a systemd of its own,
 /// which not every machine with these tests lets happen.
 pub(crate) fn test(binary: &Path) -> Result<()> {
     let work = tempfile::Builder::new().prefix("package-").tempdir_in(paths::target())?;

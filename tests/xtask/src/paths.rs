@@ -26,9 +26,14 @@ pub(crate) fn fuzz() -> PathBuf {
     root().join("fuzz")
 }
 
-/// What is kept between two builds of the guests.
+/// Cargo's target folder for the guests in Rust. It is below [`target`], so that CI keeps their compiled dependencies.
 pub(crate) fn guests_build() -> PathBuf {
-    root().join("target/guests-build")
+    target().join("guests-build")
+}
+
+/// The build folder of the guest in C. It is beside [`tools`], because building the guest installs the compiler there.
+pub(crate) fn c_guest_build() -> PathBuf {
+    root().join("target/guests-build/counter-c")
 }
 
 /// Tools that are not part of the machine.

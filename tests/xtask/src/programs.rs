@@ -35,7 +35,7 @@ const LONGEST: &[&str] = &["sim --test library", "sim --test mutants", "sim "];
 const SEED: (&str, &str) = ("PROPTEST_RNG_SEED", "1");
 
 /// A program with tests in it.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Program {
     /// As `cargo test` names it: the package, and the target where it has one of its own.
     name: String,
@@ -44,6 +44,13 @@ pub(crate) struct Program {
     package: PathBuf,
     /// The number of test threads of a program that mostly waits.
     waiting_threads: Option<usize>,
+}
+
+impl Program {
+    /// Whether it mostly waits for timers, networks and other processes.
+    pub(crate) fn mostly_waits(&self) -> bool {
+        self.waiting_threads.is_some()
+    }
 }
 
 /// The duration and result of a test program or another step.
@@ -59,6 +66,13 @@ impl Outcome {
         let begun = Instant::now();
         let result = step();
         Self { name: name.into(), took: begun.elapsed(), result }
+    }
+
+    /// Runs and times a `step` whose value later steps need.
+    pub(crate) fn with_value<T>(name: &str, step: impl FnOnce() -> Result<T>) -> (Option<T>, Self) {
+        let mut value = None;
+        let outcome = Self::of(name, || step().map(|made| value = Some(made)));
+        (value, outcome)
     }
 }
 
@@ -118,7 +132,7 @@ pub(crate) fn run_few(mut programs: Vec<Program>) -> Vec<Outcome> {
 /// Runs all programs, also after one has failed.
 pub(crate) fn run(programs: Vec<Program>) -> Vec<Outcome> {
     let (mut waiting, mut computing): (Vec<_>, Vec<_>) =
-        programs.into_iter().partition(|program| program.waiting_threads.is_some());
+        programs.into_iter().partition(Program::mostly_waits);
     waiting.sort_by_key(|program| WAITING.iter().position(|(name, _)| *name == program.name));
     computing.sort_by_key(|program| {
         LONGEST.iter().position(|prefix| program.name.starts_with(prefix)).unwrap_or(LONGEST.len())
@@ -144,14 +158,11 @@ pub(crate) fn run(programs: Vec<Program>) -> Vec<Outcome> {
 
 /// What it prints is shown when it has ended: two at once would mix their lines.
 fn one(program: &Program) -> Result<()> {
-    let mut command;
+    let mut command = Command::new(&program.executable);
     if let Some(threads) = program.waiting_threads {
-        command = Command::new(&program.executable);
         command.args(["--test-threads", &threads.to_string()]);
     } else {
-        // Leaves the processor to the tests that have deadlines.
-        command = Command::new("nice");
-        command.args(["-n", "10"]).arg(&program.executable);
+        command = command::at_low_priority(&command);
     }
     skipped::collect(&mut command);
     command.current_dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);

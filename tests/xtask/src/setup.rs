@@ -3,10 +3,12 @@
 use std::env;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
 
+use crate::command;
 use crate::conda_package;
 use crate::models;
 use crate::packages;
@@ -39,6 +41,18 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("redis-server", "redis-server"),
 ];
 
+/// The toolchains of new projects in JavaScript, AssemblyScript and Python. The projects fetch the rest themselves.
+const TOOLCHAINS: &[(&str, &str)] = &[("npm", "npm"), (PIP, "python3-pip"), (VENV, "python3-venv")];
+
+/// Modules of Python that Debian packages separately. `venv` works only with `ensurepip`.
+const PIP: &str = "pip";
+const VENV: &str = "ensurepip";
+
+const ALL_FOR_TESTS: [&[(&str, &str)]; 3] = [FOR_TESTS, COUNTERPARTS, TOOLCHAINS];
+
+/// The oldest Node.js that `wattle build` accepts. Debian 12 has version 18.
+const OLDEST_NODE: u32 = 20;
+
 /// The time that a person has to interrupt the installation of system packages.
 const TIME_TO_INTERRUPT: Duration = Duration::from_secs(10);
 
@@ -58,27 +72,39 @@ const COLLECTOR: PythonProgram =
 
 /// Everything. Only what tests need must succeed.
 pub(crate) fn run() -> Result<()> {
-    announce(&[FOR_TESTS, COUNTERPARTS]);
-    install_missing(FOR_TESTS)?;
-    install_missing(COUNTERPARTS)?;
+    announce(&ALL_FOR_TESTS);
+    ALL_FOR_TESTS.into_iter().try_for_each(install_missing)?;
     models::download()?;
     GO.install()?;
-    COLLECTOR.install_if_possible();
-    install_s3_if_possible();
+    downloads();
     Ok(())
 }
 
 /// What tests use, as far as it can be had.
 pub(crate) fn for_tests() {
-    announce(&[FOR_TESTS, COUNTERPARTS]);
-    optional(FOR_TESTS);
-    optional(COUNTERPARTS);
+    system_packages();
+    downloads();
+}
+
+/// Installs the Debian packages that tests use, as far as they can be had.
+pub(crate) fn system_packages() {
+    announce(&ALL_FOR_TESTS);
+    ALL_FOR_TESTS.into_iter().for_each(optional);
+}
+
+/// Downloads the model and the programs that tests use into `target`, as far as they can be had.
+pub(crate) fn downloads() {
     if let Err(error) = models::download() {
         eprintln!("warning: {error:#}. What needs the model is left out, and says so.");
     }
     GO.install_if_possible();
     COLLECTOR.install_if_possible();
     install_s3_if_possible();
+    if let Err(error) = install_node_if_old() {
+        eprintln!(
+            "warning: {error:#}. The tests of npm projects need Node.js {OLDEST_NODE} or later."
+        );
+    }
 }
 
 /// What benchmarks use, as far as it can be had.
@@ -110,9 +136,19 @@ fn install_s3_if_possible() {
     if is_there("garage") || !is_there("micromamba") {
         return;
     }
-    if let Err(error) = conda_package::install("garage", "2.2.0") {
+    if let Err(error) = conda_package::install("garage", "garage=2.2.0") {
         eprintln!("warning: {error:#}. What needs garage is left out, and says so.");
     }
+}
+
+/// Installs Node.js from conda-forge into `target/tools`, if the machine's is too old.
+fn install_node_if_old() -> Result<()> {
+    let version = command::ask(Command::new("node").arg("--version")).unwrap_or_default();
+    let major = version.trim_start_matches('v').split('.').next().map(str::parse::<u32>);
+    if matches!(major, Some(Ok(OLDEST_NODE..))) {
+        return Ok(());
+    }
+    conda_package::install("node", "nodejs=22").map(drop)
 }
 
 fn optional(tools: &[(&str, &str)]) {
@@ -148,8 +184,12 @@ fn install_missing(tools: &[(&str, &str)]) -> Result<()> {
     packages::install(&missing)
 }
 
-/// Also where only an administrator's `PATH` looks.
+/// Whether a program or a module of Python is installed, also in a folder that only an administrator's `PATH` has.
 fn is_there(program: &str) -> bool {
+    if [PIP, VENV].contains(&program) {
+        let import = format!("import {program}");
+        return command::ask(Command::new("python3").args(["-c", &import])).is_some();
+    }
     let path = env::var_os("PATH").unwrap_or_default();
     let usual = ["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from);
     env::split_paths(&path).chain(usual).any(|folder| folder.join(program).is_file())

@@ -1,30 +1,25 @@
 //! `cargo xtask test`: everything that must pass.
 
+use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::sync::mpsc;
+use std::thread::{self, ScopedJoinHandle};
+use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 
-use crate::programs::Outcome;
+use crate::programs::{Outcome, Program};
 use crate::{command, deny, guests, package, page_scripts, paths, programs, setup, skipped};
 
 /// The packages and features of a full run. Every `cargo` of the run gets the same: with other features, it would
 /// compile half of the dependencies and the node again.
 const EVERYTHING: [&str; 3] = ["--workspace", "--features", "wattle-node/full"];
 
+/// The targets that are compiled first: the node, and the tests of whole nodes, which then run beside the rest of the build.
+const FIRST_TARGETS: [&str; 6] = ["--bin", "wattle", "--test", "attacks", "--test", "nodes"];
+
 /// Packages without default features, whose tests are compiled only with the feature that they cover.
 const WITHOUT_DEFAULT_FEATURES: [&str; 2] = ["wattle-node-providers", "wattle-node-daemon"];
-
-/// A named step of a full run.
-type Step = (&'static str, fn() -> Result<()>);
-
-/// The steps that follow the test programs.
-const LAST_STEPS: [Step; 4] = [
-    ("examples in the documentation", doc_tests),
-    ("cargo deny", dependencies),
-    ("the demo", demo),
-    ("packaging", packaging),
-];
 
 /// What `cargo xtask test` takes.
 #[derive(clap::Args)]
@@ -39,37 +34,105 @@ pub(crate) struct Options {
 
 /// Prepares, tests, and counts the skipped tests. With arguments, runs only the tests that they choose.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    setup::for_tests();
+    setup::system_packages();
     skipped::start()?;
     let guests = guests::Options::without_c(options.without_c);
     let tested = if options.args.is_empty() {
         everything(&guests)
     } else {
+        setup::downloads();
         guests::run(&guests).and_then(|()| chosen(&options.args))
     };
     let counted = skipped::finish();
     tested.and(counted)
 }
 
-/// Compiles, then runs every step, also after one has failed.
+/// Compiles and runs every step, also after one has failed.
+///
+/// The run is bound by the processor, so it has two lanes. One runs the steps that mostly wait and have deadlines. The other
+/// fills the rest of the processor at a low priority, with the compiler and the tests that compute.
 fn everything(guests: &guests::Options) -> Result<()> {
-    let begun = Instant::now();
-    // The node's binary is built too: whole-node tests start it. The guests are compiled at the same time, since each of
-    // the two builds has phases in which it keeps only one core busy.
-    let programs = std::thread::scope(|scope| {
-        let guests = scope.spawn(|| guests::run(guests));
-        let page_scripts = scope.spawn(page_scripts::check);
-        let all: Vec<&str> = EVERYTHING.into_iter().chain(["--all-targets"]).collect();
-        let programs = programs::build(command::cargo_for_tests(), &all);
-        guests.join().map_err(|_| anyhow!("building the guests panicked"))??;
-        page_scripts.join().map_err(|_| anyhow!("checking the page's scripts panicked"))??;
-        programs
-    })?;
-    let mut outcomes =
-        vec![Outcome { name: "compiling".into(), took: begun.elapsed(), result: Ok(()) }];
-    outcomes.extend(programs::run(programs));
-    outcomes.extend(LAST_STEPS.map(|(name, step)| Outcome::of(name, step)));
+    let (whole_nodes, prepared) = Outcome::with_value("compiling the node", || prepare(guests));
+    let Some(whole_nodes) = whole_nodes else { return prepared.result };
+    let (send_waiting, more_waiting) = mpsc::channel();
+    let (send_binary, binary) = mpsc::channel();
+    let mut outcomes = vec![prepared];
+    thread::scope(|scope| {
+        let started = whole_nodes.clone();
+        let computing = scope.spawn(move || compute(&started, send_waiting, send_binary));
+        outcomes.extend(programs::run(whole_nodes));
+        outcomes.extend(more_waiting.into_iter().flat_map(programs::run));
+        outcomes.extend(binary.into_iter().map(|binary| Outcome::of("the demo", || demo(binary))));
+        outcomes.extend(joined(computing));
+    });
     conclude(outcomes)
+}
+
+/// Builds the node, the guests and the tests of whole nodes, and downloads what tests use. Returns those tests.
+fn prepare(guests: &guests::Options) -> Result<Vec<Program>> {
+    thread::scope(|scope| {
+        let guests = scope.spawn(|| guests::run(guests));
+        let downloads = scope.spawn(|| {
+            setup::downloads();
+            page_scripts::check()
+        });
+        let targets = [EVERYTHING.as_slice(), &FIRST_TARGETS].concat();
+        let programs = programs::build(command::cargo_for_tests(), &targets);
+        joined(guests)?;
+        joined(downloads)?;
+        programs
+    })
+}
+
+/// The lane that computes. It compiles the test programs that have not `started`, and sends those that mostly wait to the
+/// other lane, followed by the binary with the default features.
+fn compute(
+    started: &[Program],
+    waiting: mpsc::Sender<Vec<Program>>,
+    binary: mpsc::Sender<PathBuf>,
+) -> Vec<Outcome> {
+    let (programs, compiled) = Outcome::with_value("compiling the other tests", || {
+        let targets = [EVERYTHING.as_slice(), &["--all-targets"]].concat();
+        programs::build(command::at_low_priority(&command::cargo_for_tests()), &targets)
+    });
+    let mut outcomes = vec![compiled];
+    let Some(mut programs) = programs else { return outcomes };
+    programs.retain(|program| !started.contains(program));
+    let (mostly_waiting, computing) = programs.into_iter().partition(Program::mostly_waits);
+    // A send fails only if the other lane has panicked, which ends the run.
+    let _ = waiting.send(mostly_waiting);
+    drop(waiting);
+    thread::scope(|scope| {
+        let tests = scope.spawn(|| programs::run(computing));
+        let (built, outcome) = Outcome::with_value("compiling the default features", build_default);
+        outcomes.push(outcome);
+        if let Some(built) = built {
+            outcomes.push(Outcome::of("packaging", || package::test(&built)));
+            let _ = binary.send(built);
+        }
+        outcomes.push(Outcome::of("examples in the documentation", doc_tests));
+        outcomes.push(Outcome::of("cargo deny", dependencies));
+        outcomes.extend(joined(tests));
+    });
+    outcomes
+}
+
+fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Builds the binary with the features that ship, and returns its path. The tests' binary has all features, and those that
+/// dev-dependencies turn on.
+fn build_default() -> Result<PathBuf> {
+    // The two builds share what they have in common. Only the binary goes elsewhere, since tests are running the other one.
+    let output = paths::target().join("default-features");
+    let mut cargo = command::cargo_for_tests();
+    cargo.env("CARGO_BUILD_BUILD_DIR", paths::target()).env("CARGO_TARGET_DIR", &output);
+    // Read by tests/xtask/rustc.
+    cargo.env("WATTLE_QUICK_BUILD", "1");
+    cargo.args(["build", "--package", "wattle-node", "--bin", "wattle"]);
+    command::run(&mut command::at_low_priority(&cargo))?;
+    Ok(output.join("debug/wattle"))
 }
 
 /// Runs the tests that these arguments of `cargo test` choose.
@@ -121,7 +184,8 @@ fn conclude(mut outcomes: Vec<Outcome>) -> Result<()> {
 }
 
 fn doc_tests() -> Result<()> {
-    command::run(command::cargo_for_tests().args(["test", "--doc"]).args(EVERYTHING))
+    let mut cargo = command::at_low_priority(&command::cargo_for_tests());
+    command::run(cargo.args(["test", "--doc"]).args(EVERYTHING))
 }
 
 fn dependencies() -> Result<()> {
@@ -134,11 +198,7 @@ fn dependencies() -> Result<()> {
 /// The demo takes some seconds; each of its parts gives up by itself before this is over.
 const DEMO: Duration = Duration::from_secs(600);
 
-/// Runs the README's first command with the binary that was just tested.
-fn demo() -> Result<()> {
-    command::run_within(DEMO, Command::new(paths::target().join("debug/wattle")).arg("demo"))
-}
-
-fn packaging() -> Result<()> {
-    package::test(&paths::target().join("debug/wattle"))
+/// Runs the README's first command.
+fn demo(binary: PathBuf) -> Result<()> {
+    command::run_within(DEMO, Command::new(binary).arg("demo"))
 }

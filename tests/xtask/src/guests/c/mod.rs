@@ -20,7 +20,7 @@ use sources::Sources;
 
 /// The component, compiled again only when a source changed.
 pub(crate) fn component() -> Result<Vec<u8>> {
-    let build = paths::guests_build().join("counter-c");
+    let build = paths::c_guest_build();
     let bindings = bindings::generate()?;
     let sources = Sources::read()?;
     let made_from = fingerprint(&bindings, &sources);
