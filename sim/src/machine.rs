@@ -21,8 +21,10 @@ mod requests;
 mod serve;
 mod settings;
 mod share;
+mod shutdown;
 mod starting;
 mod stores;
+mod streams;
 mod ticks;
 mod timers;
 mod updates;
@@ -52,7 +54,6 @@ use crate::simulated_mesh::disk::{Kept, Op};
 use crate::simulated_mesh::event::SimEvent;
 use crate::wasm::{Guests, Values};
 pub(crate) use calls::Calling;
-use connections::HostState;
 pub(crate) use frame::{Frame, answer_size};
 pub(crate) use gossip::Gossip as GossipMessage;
 pub(crate) use requests::Asking;
@@ -104,6 +105,10 @@ pub(crate) enum Effect {
         then: Then,
     },
     Reload,
+    /// Ends the node's process, and starts another if it `restarts`.
+    Stop {
+        restarts: bool,
+    },
     Wake {
         at: Time,
         what: Wake,
@@ -140,6 +145,8 @@ pub(crate) enum Wake {
     Messages,
     Call(u64),
     Attempt(u64),
+    Admit(u64),
+    Shutdown,
     Serve(u64),
     Handle(u64),
     Settle(u64),
@@ -180,7 +187,9 @@ pub(crate) struct Machine {
     share: share::Share,
     load: load::LoadReporter,
     calls: calls::Calls,
+    streams: streams::Streams,
     serving: serve::Serving,
+    shutdown: Option<shutdown::Shutdown>,
     messages: messages::Messages,
     receiving: receive::Receiving,
     timers: timers::TimerRunner,
@@ -258,7 +267,9 @@ impl Machine {
             share: share::Share::default(),
             load: load::LoadReporter::default(),
             calls: calls::Calls::default(),
+            streams: streams::Streams::new(settings.broken),
             serving: serve::Serving::default(),
+            shutdown: None,
             messages: messages::Messages::load(kept, settings.outbox.clone(), cx.wall),
             receiving: receive::Receiving::load(kept),
             timers: timers::TimerRunner::new(id),
@@ -307,6 +318,8 @@ impl Machine {
             Wake::Messages => self.step_messages(cx),
             Wake::Call(id) => self.advance_call(id, cx),
             Wake::Attempt(id) => self.attempt_late(id, cx),
+            Wake::Admit(id) => self.advance_arrived(id, cx),
+            Wake::Shutdown => self.step_shutdown(cx),
             Wake::Serve(id) => self.executed(id, cx),
             Wake::Handle(id) => self.handle_next(id, cx),
             Wake::Settle(id) => self.settle_again(id, cx),
@@ -334,9 +347,7 @@ impl Machine {
             Payload::Control(Control::HolePunch(message)) => {
                 self.node.handle_hole_punch(cx.now, from, message, cx.rng);
             }
-            Payload::Control(Control::Goodbye(statement)) => {
-                self.node.handle_goodbye(cx.now, from, *statement);
-            }
+            Payload::Control(Control::Goodbye(statement)) => self.on_goodbye(from, *statement, cx),
             // No gossip goes on between cells.
             Payload::Control(Control::Gossip(_)) | Payload::Gossip(_)
                 if !self.node.is_near(from) => {}
@@ -370,7 +381,7 @@ impl Machine {
     }
 
     fn tick(&mut self, cx: &mut Cx<'_>) {
-        self.node.handle_timeout(cx.now, cx.wall, cx.rng, &HostState(&self.calls));
+        self.node.handle_timeout(cx.now, cx.wall, cx.rng, &self.streams);
     }
 
     /// After every input: what follows from it.
@@ -378,6 +389,7 @@ impl Machine {
         self.perform_outputs(cx);
         while std::mem::take(&mut self.changed) {
             self.settle_share(cx);
+            self.step_calls(cx);
             self.step_messages(cx);
             self.step_timers(cx);
             self.step_updates(cx);

@@ -37,13 +37,23 @@ pub enum Mutant {
     RunAlone,
     /// A node keeps a new version that runs there, whatever becomes of it elsewhere.
     NeverGoBack,
-    /// A call takes a link whatever the link grants.
+    /// A call takes a link whatever the link grants, and its callee's node accepts it.
     IgnoreGrants,
+    /// The caller's node ignores grants, and the callee's does not.
+    IgnoreEgressGrants,
+    /// A call that no node has begun is not retried.
+    NeverRetry,
+    /// A call whose connection is lost counts as unprocessed, and is retried.
+    RetryProcessed,
+    /// A node that leaves takes its connections for idle, and cuts off the calls in progress.
+    CutCalls,
+    /// A node does not follow its peer's choice of a connection to drain, and keeps a drained one if that is the last.
+    KeepDrained,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 21] = [
         Self::SkipSync,
         Self::OlderWins,
         Self::ForgetTombstones,
@@ -60,5 +70,10 @@ impl Mutant {
         Self::RunAlone,
         Self::NeverGoBack,
         Self::IgnoreGrants,
+        Self::IgnoreEgressGrants,
+        Self::NeverRetry,
+        Self::RetryProcessed,
+        Self::CutCalls,
+        Self::KeepDrained,
     ];
 }

@@ -154,7 +154,9 @@ enum ForNode {
     DialFailed(Target),
     InboundHandshake(NodeId),
     Hostile,
-    Stop,
+    Stop {
+        restarts: bool,
+    },
 }
 
 /// Where a node is reached.
@@ -265,7 +267,7 @@ impl SimulatedMesh {
         self.with(number, |machine, cx| _ = machine.publish(subject, 0, Some(body), None, cx))
     }
 
-    /// Makes a call at a node: of `to`, or where a link of `from` leads. False if it is down, or if
+    /// Makes a call at a node: of `to`, or where a link of `from` leads. False if it is down or stops, or if
     /// `from` does not run there.
     pub fn call(&mut self, number: usize, what: &CallPlan) -> bool {
         self.next_call += 1;
@@ -281,7 +283,7 @@ impl SimulatedMesh {
             asked_by: None,
         };
         let runs = |machine: &Machine| what.from.as_ref().is_none_or(|from| machine.runs(from));
-        if !self.machine(number).is_some_and(runs) {
+        if !self.accepts_requests(number) || !self.machine(number).is_some_and(runs) {
             return false;
         }
         self.with(number, |machine, cx| machine.call(calling, cx))
@@ -322,7 +324,12 @@ impl SimulatedMesh {
                 _ = self.with(to, |machine, cx| machine.unfinished_handshake(by, cx))
             }
             ForNode::Hostile => self.be_hostile(to),
-            ForNode::Stop => self.stop_now(to),
+            ForNode::Stop { restarts } => {
+                self.stop_now(to);
+                if restarts {
+                    self.start_now(to);
+                }
+            }
         }
     }
 
@@ -358,6 +365,9 @@ impl SimulatedMesh {
                 Effect::Close { connection } => self.close(number, connection),
                 Effect::Write { ops, then } => self.write(number, ops, then),
                 Effect::Reload => self.reload(number),
+                Effect::Stop { restarts } => {
+                    self.plan(self.now, number, ForNode::Stop { restarts })
+                }
                 Effect::Happens(what) => self.note(number, what),
                 Effect::Wake { at, what } => {
                     let Some(node) = self.nodes.get(number) else { continue };

@@ -3,6 +3,9 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
+#[path = "mutants/calls.rs"]
+mod calls;
+
 use wattle_sim::mutant::Mutant;
 use wattle_sim::{Options, Outcome, Scenario, run};
 
@@ -174,27 +177,6 @@ fn nothing_is_found_where_nothing_is_broken_and_every_rule_was_put_to_the_test()
     assert!(idle.is_empty(), "{idle:#?}");
 }
 
-#[test]
-fn a_call_that_its_link_does_not_grant_is_refused_unless_grants_are_ignored() {
-    let text = "name = \"grants\"\nrun = \"4min\"\n[[nodes]]\ngroup = \"n\"\ncount = 2\n\
-                [[app]]\nmanifest = \"shop.toml\"\n[[call]]\nfrom = \"shop/web\"\n\
-                contract = \"example:shop/pricing\"\nfunction = \"quote\"\nevery = \"1s\"\n";
-    let counts = |granted: &str, broken| {
-        let app = format!(
-            "app = \"shop\"\n[component.web]\nwasm = \"web.wasm\"\n[component.pricing]\n\
-             wasm = \"pricing.wasm\"\n[[link]]\nfrom = \"web\"\ncontract = \"example:shop/pricing\"\n\
-             to = \"pricing\"\nfunctions = [\"{granted}\"]\n"
-        );
-        let read = |name: &str| Ok((name.to_owned(), app.clone()));
-        let scenario = Scenario::parse("grants.toml", text, &read).unwrap();
-        run(&scenario, &Options { broken, ..Options::default() }, |_| {}).counts
-    };
-    assert!(counts("quote", None).answered > 0);
-    let refused = counts("price", None);
-    assert!(refused.calls > 0 && refused.answered == 0, "{refused:?}");
-    assert!(counts("price", Some(Mutant::IgnoreGrants)).answered > 0);
-}
-
 /// A rule, the oracle that stands for it, and a seed that is known to find it: others are tried after that one.
 macro_rules! mutants {
     ($($name:ident: $mutant:ident, $oracle:literal, $known:literal;)*) => {
@@ -211,9 +193,9 @@ macro_rules! mutants {
         fn every_oracle_has_a_mutant_and_every_mutant_an_oracle() {
             let oracles: std::collections::BTreeSet<&str> = [$($oracle),*].into();
             assert_eq!(oracles, wattle_sim::oracle::NAMES.into());
-            // No oracle watches grants: that mutant has a test of its own.
+            // The mutants of calls have tests of their own.
             let mutants: std::collections::BTreeSet<Mutant> =
-                [$(Mutant::$mutant,)* Mutant::IgnoreGrants].into();
+                [$(Mutant::$mutant),*].into_iter().chain(calls::MUTANTS).collect();
             assert_eq!(mutants, Mutant::ALL.into());
         }
     };

@@ -3,13 +3,15 @@
 use wattle_contracts::call::{CallRoute, Encoding, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
 use wattle_contracts::provider::KeyValueRequest;
-use wattle_contracts::record::AccessRequest;
+use wattle_contracts::record::{AccessRequest, Denial};
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
-use wattle_mesh_core::authorization::{Granted, authorize, ingress};
-use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::authorization::ingress::{self, OperatorAccess};
+use wattle_mesh_core::authorization::{Granted, authorize};
 use wattle_mesh_core::grants::Meters;
 use wattle_mesh_core::links::{Import, Target as Link};
+use wattle_mesh_core::placement::Candidate;
+use wattle_mesh_core::routing::MeshView as _;
 use wattle_mesh_core::time::Time;
 
 use super::{Calling, Machine};
@@ -71,6 +73,14 @@ impl Request {
     }
 }
 
+/// An operator's call through another node. A simulated mesh has no operators' keys.
+const OPERATOR: OperatorAccess = OperatorAccess {
+    is_local: false,
+    accepts_remote: true,
+    has_operators: false,
+    is_question: false,
+};
+
 impl Machine {
     /// The links of `import` among which a call of `from` may choose.
     pub(super) fn fitting_links<'t>(
@@ -81,7 +91,7 @@ impl Machine {
         calling: &Calling,
     ) -> Result<Vec<&'t Link>, ErrorKind> {
         match request.access(from, &calling.contract, &calling.function, calling.bytes) {
-            Some((call, _)) if !self.is_broken(Mutant::IgnoreGrants) => {
+            Some((call, _)) if self.checks_egress() => {
                 call.fitting_links(import).map_err(|_| ErrorKind::NotAllowed)
             }
             _ => Ok(import.targets().iter().collect()),
@@ -98,20 +108,55 @@ impl Machine {
         now: Time,
     ) -> Result<(), ErrorKind> {
         let access = request.access(from, &calling.contract, &calling.function, calling.bytes);
-        let Some((call, bytes)) = access.filter(|_| !self.is_broken(Mutant::IgnoreGrants)) else {
+        let Some((call, bytes)) = access.filter(|_| self.checks_egress()) else {
             return Ok(());
         };
         let links = self.desired.links_between(from, call.contract, target, now);
         spend(&mut self.meters, now, None, &call, links, bytes)
     }
 
-    /// Authorizes a call that is to be executed here. `remote` is its origin and size, if it comes from another node; a local
-    /// call was metered when it left.
+    fn checks_egress(&self) -> bool {
+        !self.is_broken(Mutant::IgnoreGrants) && !self.is_broken(Mutant::IgnoreEgressGrants)
+    }
+
+    /// Checks the route of a call from the node `origin`, and that the node may call for its source.
+    pub(super) fn admit(
+        &mut self,
+        origin: NodeId,
+        route: &CallRoute,
+        now: Time,
+    ) -> Result<(), Denial> {
+        let (desired, node) = (&self.desired, &self.node);
+        match &route.source {
+            Source::Component(caller) => {
+                if !self.is_broken(Mutant::IgnoreGrants) {
+                    let is_provided = route.encoding == Encoding::Message;
+                    ingress::granted_links(desired, caller, route, is_provided, now)?;
+                }
+                let said = node.runs(origin).and_then(|runs| runs.components.get(caller));
+                let member = node.status(origin).map(|_| (node.labels(origin), said));
+                let homes = || {
+                    let alive = node.everybody().filter(|id| !node.is_silent(*id));
+                    alive.map(|id| Candidate { node: id, labels: node.labels(id) }).collect()
+                };
+                let runs = ingress::runs_caller(desired, caller, origin, member, homes)?;
+                self.serving.callers.check(now, origin, caller, runs)
+            }
+            Source::Gateway => {
+                ingress::check_gateway(desired, route)?;
+                let about = node.statements(origin).map(|said| &said.about.about);
+                ingress::check_gateway_node(origin, about, node.remote_member(origin).is_some())
+            }
+            _ => OPERATOR.check(desired, route),
+        }
+    }
+
+    /// Counts an admitted call of `bytes` from the node `origin` against the link that grants it.
     pub(super) fn authorize_ingress(
         &mut self,
         route: &CallRoute,
         input: &Input,
-        remote: Option<(NodeId, usize)>,
+        (origin, bytes): (NodeId, usize),
         now: Time,
     ) -> Result<(), ErrorKind> {
         let Source::Component(caller) = &route.source else { return Ok(()) };
@@ -119,15 +164,6 @@ impl Machine {
             return Ok(());
         }
         let request = Request::read(&route.contract, input)?;
-        // Simulated frames don't mark requests to providers as messages, which a node's frames do.
-        let is_provided = !matches!(request, Request::Function)
-            || matches!(self.desired.target(&route.target), Ok(Target::Provider(_)));
-        let as_message =
-            is_provided.then(|| CallRoute { encoding: Encoding::Message, ..route.clone() });
-        let route = as_message.as_ref().unwrap_or(route);
-        ingress::granted_links(&self.desired, caller, route, is_provided, now)
-            .map_err(|_| ErrorKind::NotAllowed)?;
-        let Some((origin, bytes)) = remote else { return Ok(()) };
         let access = request.access(caller, &route.contract, &route.function, bytes);
         let Some((call, bytes)) = access else { return Ok(()) };
         let links = self.desired.links_between(caller, call.contract, &route.target, now);

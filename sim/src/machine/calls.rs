@@ -1,5 +1,4 @@
-//! Calls that begin here: where each goes, and what becomes of it. As in the node's daemon
-//! (`repeated_calls`) and the mesh's links.
+//! Calls that begin here, from the choice of their link to their end. Drives [`Call`] and [`Retry`].
 
 mod choice;
 
@@ -7,20 +6,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng as _;
-use wattle_contracts::call::{
-    CallHeader, CallRoute, Encoding, ErrorKind, Relay, Source, TraceContext,
-};
+use wattle_contracts::call::{CallError, CallHeader, CallRoute, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
 use wattle_contracts::record::LinkOptions;
-use wattle_mesh_core::invoke::{Budgets, Call, Step, Verdict};
-use wattle_mesh_core::node::Route;
-use wattle_mesh_core::outbox::Sending;
-use wattle_mesh_core::routing::Router;
+use wattle_mesh_core::invoke::retry::{
+    Departures, Retry, RetryContext, RetryStep, classify_failure,
+};
+use wattle_mesh_core::invoke::{Budgets, Call, Step, Verdict, may_repeat};
+use wattle_mesh_core::routing::{MeshView as _, NodeSelector, RemoteNode, Router, ServingNode};
 use wattle_mesh_core::time::Time;
 
-use super::frame::{Answer, Body, Frame};
-use super::{Cx, Effect, Machine, Payload, Wake};
+use super::frame::Body;
+use super::serve::Whom;
+use super::streams::Whose;
+use super::{Cx, Machine, Wake};
 use crate::mutant::Mutant;
 use crate::simulated_mesh::event::SimEvent;
 use crate::wasm::{Input, Output};
@@ -49,86 +48,89 @@ pub(crate) struct Calling {
 pub(super) struct Calls {
     router: Router,
     budgets: Budgets,
+    departures: Departures,
     next: u64,
     outgoing: BTreeMap<u64, Outgoing>,
-    attempts: BTreeMap<u64, Attempt>,
 }
 
 #[derive(Debug)]
 struct Outgoing {
-    calling: Arc<Calling>,
+    calling: Calling,
     route: Arc<CallRoute>,
     options: LinkOptions,
     deadline: Time,
-    /// How it may be repeated, if it may.
-    repeat: Option<Call>,
-    failed: Option<ErrorKind>,
-    results: Output,
+    phase: CallPhase,
+    /// The time of the next step. Wake-ups that were planned before are ignored.
+    wakes: Time,
 }
 
 #[derive(Debug)]
-struct Attempt {
-    whose: Whose,
-    to: NodeId,
-    /// None while it is executed here.
-    connection: Option<u64>,
-}
-
-/// To whom the end of an attempt is told.
-#[derive(Debug, Clone)]
-pub(super) enum Whose {
-    Call(u64),
-    Delivery(Box<Sending>),
-    /// Of another node, for which this one passes it on: over which connection it came, and as
-    /// what.
-    Relayed {
-        connection: u64,
-        id: u64,
-        passing: (NodeId, u64),
-    },
+enum CallPhase {
+    /// The first attempt is under way.
+    First,
+    /// The link allows repeats. The error is that of the last attempt.
+    Repeating(Call, Option<CallError>),
+    Retrying(Retry),
 }
 
 impl Calls {
-    /// Whether no call is under way over this connection.
-    pub(super) fn is_idle(&self, connection: u64) -> bool {
-        !self.attempts.values().any(|attempt| attempt.connection == Some(connection))
+    /// Whether a call from outside the mesh is under way.
+    pub(super) fn has_requests(&self) -> bool {
+        self.outgoing.values().any(|one| one.calling.asked_by.is_none())
+    }
+
+    /// The targets of the calls that wait for a node.
+    fn waited_for(&self) -> impl Iterator<Item = &ComponentId> {
+        let waits = |one: &&Outgoing| matches!(one.phase, CallPhase::Retrying(_));
+        self.outgoing.values().filter(waits).map(|one| &one.route.target)
+    }
+}
+
+impl Outgoing {
+    fn wake_at(&mut self, at: Time, id: u64, cx: &mut Cx<'_>) {
+        self.wakes = at;
+        cx.wake(at, Wake::Call(id));
     }
 }
 
 impl Machine {
     /// Somebody here makes a call.
     pub(crate) fn call(&mut self, calling: Calling, cx: &mut Cx<'_>) {
-        let deadline = cx.now.plus(calling.time);
-        let (call, time) = (calling.call, calling.time);
-        let (target, options) = match self.resolve(&calling, cx) {
+        let (call, time, deadline) = (calling.call, calling.time, cx.now.plus(calling.time));
+        let (route, options) = match self.resolve(&calling, cx) {
             Ok(resolved) => resolved,
             Err(kind) => {
                 cx.happens(SimEvent::CallBegan { call, may_repeat: false, time });
                 return self.tell_end(&calling, Err(kind), cx);
             }
         };
-        let may_repeat = options.idempotent.contains(&calling.function);
+        let may_repeat = may_repeat(&options, &calling.function);
         cx.happens(SimEvent::CallBegan { call, may_repeat, time });
-        let repeats = may_repeat || self.is_broken(Mutant::RepeatEverything);
         let hedge = options.hedge_millis.map(|millis| Duration::from_millis(millis.into()));
-        let repeat = repeats.then(|| Call::new(cx.now, deadline, hedge));
-        self.calls.next += 1;
-        let id = self.calls.next;
-        let (outside, encoding) = match calling.input {
-            Input::Http(_) => (Source::Gateway, Encoding::Message),
-            _ => (Source::Operator, Encoding::Values),
+        let (mut phase, mut options) = (CallPhase::First, options);
+        let to = match self.serving_node(&route.target, &options) {
+            ServingNode::Local => Some(Ok(self.me)),
+            ServingNode::Remote(RemoteNode::Home(node) | RemoteNode::Pinned(node)) => {
+                options = LinkOptions::ONCE;
+                Some(Ok(node))
+            }
+            ServingNode::Remote(_) if may_repeat || self.is_broken(Mutant::RepeatEverything) => {
+                phase = CallPhase::Repeating(Call::new(cx.now, deadline, hedge), None);
+                None
+            }
+            ServingNode::Remote(_) => {
+                let selector =
+                    NodeSelector { me: self.me, desired: &self.desired, view: &self.node };
+                let pick = |found: &[_]| self.calls.router.pick(cx.now, found, cx.rng);
+                Some(selector.choose(&route.target, &options, &[], pick))
+            }
         };
-        let route = Arc::new(CallRoute {
-            source: calling.from.clone().map_or(outside, Source::Component),
-            target,
-            contract: calling.contract.clone(),
-            function: calling.function.clone(),
-            encoding,
-        });
-        let to = (!repeats).then(|| self.choose(&route.target, &options, &[], cx));
-        let (calling, failed, results) = (Arc::new(calling), None, Output::default());
-        let outgoing = Outgoing { calling, route, options, deadline, repeat, failed, results };
-        self.calls.outgoing.insert(id, outgoing);
+        self.calls.next += 1;
+        let (id, route) = (self.calls.next, Arc::new(route));
+        let wakes = if to.is_some() { Time::NEVER } else { cx.now };
+        self.calls
+            .outgoing
+            .insert(id, Outgoing { calling, route, options, deadline, phase, wakes });
         match to {
             Some(to) => self.attempt_call(id, to, cx),
             None => self.advance_call(id, cx),
@@ -136,35 +138,86 @@ impl Machine {
         self.settle(cx);
     }
 
-    /// What is to be done next about a call that may be repeated.
+    /// Whether a call waits here for `component` to be started.
+    pub(super) fn is_waited_for(&self, component: &ComponentId) -> bool {
+        let mut targets = self.calls.waited_for().chain(self.serving.waited_for());
+        !self.runs(component) && targets.any(|target| target == component)
+    }
+
+    /// The view has changed: nodes may have departed or fallen silent, and waiting calls may proceed.
+    pub(super) fn step_calls(&mut self, cx: &mut Cx<'_>) {
+        if self.desired.apps().next().is_some() {
+            self.calls.departures.update(cx.now, self.me, &self.node);
+        }
+        for (id, outgoing) in &mut self.calls.outgoing {
+            if let CallPhase::Repeating(call, _) = &mut outgoing.phase {
+                call.check_silence(cx.now, |node| self.node.is_silent(*node));
+            }
+            if cx.now < outgoing.wakes && outgoing.wakes != Time::NEVER {
+                outgoing.wake_at(cx.now, *id, cx);
+            }
+        }
+        self.serving.wake_waiting(cx);
+    }
+
+    /// Takes the next step of a call that is repeated or retried, if that is due.
     pub(super) fn advance_call(&mut self, id: u64, cx: &mut Cx<'_>) {
-        loop {
-            let Some(outgoing) = self.calls.outgoing.get_mut(&id) else { return };
-            let Some(repeat) = outgoing.repeat.as_mut() else { return };
-            let budget = self.calls.budgets.of(&outgoing.route.target);
-            match repeat.next(cx.now, budget) {
-                Step::Wait(until) => {
-                    if !self.is_broken(Mutant::NoDeadline) {
-                        cx.wake(until, Wake::Call(id));
-                    }
-                    return;
-                }
+        let Some(outgoing) = self.calls.outgoing.get(&id).filter(|one| one.wakes <= cx.now) else {
+            return;
+        };
+        let runs_here = self.runs(&outgoing.route.target);
+        let (is_stopping, is_timed) = (self.is_stopping(), !self.is_broken(Mutant::NoDeadline));
+        let is_replayable = !self.is_broken(Mutant::NeverRetry);
+        let Calls { router, budgets, departures, outgoing, .. } = &mut self.calls;
+        let Some(outgoing) = outgoing.get_mut(&id) else { return };
+        let Outgoing { route, options, deadline, phase, wakes, .. } = outgoing;
+        let (now, target, deadline) = (cx.now, &route.target, *deadline);
+        let selector = NodeSelector { me: self.me, desired: &self.desired, view: &self.node };
+        let mut pick = |found: &[_]| router.pick(now, found, cx.rng);
+        *wakes = Time::NEVER;
+        match phase {
+            CallPhase::First => {}
+            CallPhase::Repeating(call, failed) => match call.next(now, budgets.of(target)) {
+                Step::Wait(until) if is_timed => outgoing.wake_at(until, id, cx),
+                Step::Wait(_) => {}
                 Step::GiveUp => {
-                    let kind = outgoing.failed.unwrap_or(ErrorKind::Deadline);
-                    return self.end_call(id, Err(kind), cx);
+                    let error = failed.take();
+                    let error = error.unwrap_or_else(|| CallError::new(ErrorKind::Deadline, ""));
+                    self.retry_call(id, error, None, cx);
                 }
                 Step::Begin { hedge, .. } => {
-                    let Some(mut outgoing) = self.calls.outgoing.remove(&id) else { return };
-                    let Some(repeat) = outgoing.repeat.as_mut() else { return };
-                    let (target, options) = (&outgoing.route.target, &outgoing.options);
-                    let choose = |tried: &[NodeId]| self.choose(target, options, tried, cx);
-                    let to = repeat.place(hedge, choose);
-                    if to.is_none() {
-                        repeat.skipped(self.calls.budgets.of(target));
+                    let to = call
+                        .place(hedge, |tried| selector.choose(target, options, tried, &mut pick));
+                    match &to {
+                        Some(Ok(to)) => call.asked(*to),
+                        Some(Err(_)) => {}
+                        None => call.skipped(budgets.of(target)),
                     }
-                    self.calls.outgoing.insert(id, outgoing);
-                    if let Some(to) = to {
-                        self.attempt_call(id, to, cx);
+                    outgoing.wake_at(now, id, cx);
+                    to.into_iter().for_each(|to| self.attempt_call(id, to, cx));
+                }
+            },
+            CallPhase::Retrying(retry) => {
+                let context = RetryContext {
+                    selector,
+                    departures,
+                    target,
+                    options,
+                    deadline,
+                    is_replayable,
+                    runs_here,
+                    is_stopping,
+                };
+                match retry.next(now, &context, pick) {
+                    RetryStep::Attempt(to) => self.attempt_call(id, Ok(to), cx),
+                    RetryStep::ServeLocally => self.attempt_call(id, Ok(self.me), cx),
+                    RetryStep::Wait(until) => outgoing.wake_at(until, id, cx),
+                    RetryStep::GiveUp => {
+                        if let CallPhase::Retrying(retry) =
+                            std::mem::replace(phase, CallPhase::First)
+                        {
+                            self.end_call(id, Err(retry.into_error().kind), cx);
+                        }
                     }
                 }
             }
@@ -172,175 +225,98 @@ impl Machine {
     }
 
     /// Makes one attempt on `to`, if there is a node.
-    fn attempt_call(&mut self, id: u64, to: Result<NodeId, ErrorKind>, cx: &mut Cx<'_>) {
+    fn attempt_call(&mut self, id: u64, to: Result<NodeId, CallError>, cx: &mut Cx<'_>) {
         let to = match to {
             Ok(to) => to,
-            Err(kind) => return self.call_ended(id, None, Err(kind), cx),
+            Err(error) => return self.call_ended(id, None, Err(error), cx),
         };
-        let Some(outgoing) = self.calls.outgoing.get_mut(&id) else { return };
-        let route = Arc::clone(&outgoing.route);
-        let (calling, deadline) = (Arc::clone(&outgoing.calling), outgoing.deadline);
+        let Some(Outgoing { calling, route, deadline, .. }) = self.calls.outgoing.get(&id) else {
+            return;
+        };
         let (call, bytes, input) = (calling.call, calling.bytes, calling.input.clone());
-        let body = Body::Call { call, bytes, input: input.clone() };
         let header = CallHeader {
             time_left: deadline.since(cx.now),
             trace: TraceContext::default(),
-            route: Arc::clone(&route),
+            route: Arc::clone(route),
             hops: 1,
             relay: None,
         };
         if to == self.me {
-            let attempt = self.new_attempt(Whose::Call(id), self.me, None);
-            self.watch_deadline(attempt, deadline, cx);
-            return self.execute_here(attempt, &header, call, &input, cx);
-        }
-        if let Some(repeat) = outgoing.repeat.as_mut() {
-            repeat.asked(to);
+            let attempt = self.new_attempt(Whose::Call(id), to, None, header.time_left, cx);
+            return self.execute(Whom::Own(attempt), &header, call, &input, cx);
         }
         self.calls.router.began(to);
-        self.request(Whose::Call(id), to, header, body, cx);
+        self.request(Whose::Call(id), to, header, Body::Call { call, bytes, input }, cx);
     }
 
-    fn new_attempt(&mut self, whose: Whose, to: NodeId, connection: Option<u64>) -> u64 {
-        self.calls.next += 1;
-        let id = self.calls.next;
-        self.calls.attempts.insert(id, Attempt { whose, to, connection });
-        id
-    }
-
-    fn watch_deadline(&self, attempt: u64, deadline: Time, cx: &mut Cx<'_>) {
-        if !self.is_broken(Mutant::NoDeadline) {
-            cx.wake(deadline, Wake::Attempt(attempt));
-        }
-    }
-
-    /// Sends a request to a node, by the way that leads there now.
-    pub(super) fn request(
+    /// The attempt of a call on `to` has ended.
+    pub(super) fn call_answered(
         &mut self,
-        whose: Whose,
+        id: u64,
         to: NodeId,
-        mut header: CallHeader,
-        body: Body,
+        mut result: Result<Output, CallError>,
         cx: &mut Cx<'_>,
     ) {
-        if matches!(whose, Whose::Call(_) | Whose::Delivery(_)) {
-            self.node.handle_called(to);
+        if let Some(outgoing) = self.calls.outgoing.get(&id).filter(|_| to != self.me) {
+            let mut for_router = Ok(());
+            result = result.map_err(|error| {
+                let (error, outcome) =
+                    classify_failure(error, &outgoing.route.target, to, |_| false);
+                for_router = outcome;
+                error
+            });
+            self.calls.router.ended(cx.now, to, for_router);
         }
-        let route = self.node.route(to);
-        let deadline = cx.now.plus(header.time_left);
-        let attempt = self.new_attempt(whose, to, route.map(|route| route.connection));
-        let Some(Route { connection, is_relayed }) = route else {
-            return self.attempt_ended(attempt, Err(ErrorKind::Unreachable), cx);
-        };
-        if is_relayed && header.relay.is_none() {
-            let call = cx.rng.random();
-            header.relay = Some(Box::new(Relay { to, call, path: Vec::new(), proof: None }));
-        }
-        let frame = Frame::Request { id: attempt, header, body };
-        cx.out.push(Effect::Send { connection, payload: Payload::Call(Box::new(frame)) });
-        self.watch_deadline(attempt, deadline, cx);
+        self.call_ended(id, Some(to), result, cx);
     }
 
-    /// An answer has come over a connection.
-    pub(super) fn answered(
-        &mut self,
-        connection: u64,
-        id: u64,
-        result: Result<Answer, ErrorKind>,
-        cx: &mut Cx<'_>,
-    ) {
-        let is_its = |attempt: &Attempt| attempt.connection == Some(connection);
-        if self.calls.attempts.get(&id).is_some_and(is_its) {
-            self.attempt_ended(id, result, cx);
-        }
-    }
-
-    /// The time of an attempt is over.
-    pub(super) fn attempt_late(&mut self, id: u64, cx: &mut Cx<'_>) {
-        self.attempt_ended(id, Err(ErrorKind::Deadline), cx);
-    }
-
-    /// A connection is gone, and the answers that were to come over it.
-    pub(super) fn calls_lost(&mut self, connection: u64, cx: &mut Cx<'_>) {
-        let lost = self.calls.attempts.iter().filter(|(_, a)| a.connection == Some(connection));
-        let lost: Vec<u64> = lost.map(|(id, _)| *id).collect();
-        for id in lost {
-            self.attempt_ended(id, Err(ErrorKind::Unreachable), cx);
-        }
-        self.serving.forget(connection);
-        self.receiving.abandon(connection);
-    }
-
-    pub(super) fn attempt_ended(
-        &mut self,
-        id: u64,
-        result: Result<Answer, ErrorKind>,
-        cx: &mut Cx<'_>,
-    ) {
-        let Some(attempt) = self.calls.attempts.remove(&id) else { return };
-        let outcome = result.as_ref().map(drop).map_err(|kind| *kind);
-        match attempt.whose {
-            Whose::Call(call) => {
-                let to = attempt.to;
-                if let (Ok(Answer::Done { results, .. }), Some(outgoing)) =
-                    (&result, self.calls.outgoing.get_mut(&call))
-                {
-                    outgoing.results = results.clone();
-                }
-                if to != self.me {
-                    self.calls.router.ended(cx.now, to, outcome);
-                }
-                self.call_ended(call, Some(to), outcome, cx);
-            }
-            Whose::Delivery(sending) => self.delivered(*sending, result, cx),
-            Whose::Relayed { connection, id, passing } => {
-                self.serving.passed(passing);
-                self.respond(connection, id, result, cx);
-            }
-        }
-    }
-
-    /// An attempt of a call has ended.
     fn call_ended(
         &mut self,
         id: u64,
         by: Option<NodeId>,
-        outcome: Result<(), ErrorKind>,
+        result: Result<Output, CallError>,
         cx: &mut Cx<'_>,
     ) {
         let Some(outgoing) = self.calls.outgoing.get_mut(&id) else { return };
-        let Some(repeat) = outgoing.repeat.as_mut() else {
-            return self.end_call(id, outcome, cx);
-        };
-        match (repeat.ended(cx.now, by, outcome, cx.rng), outcome) {
-            (Verdict::GoesOn, Err(kind)) => {
-                outgoing.failed = Some(kind);
-                cx.wake(cx.now, Wake::Call(id));
-            }
-            (_, outcome) => {
-                if outcome.is_ok() {
-                    let router = &mut self.calls.router;
-                    repeat.waiting().iter().for_each(|node| router.lost_hedge(cx.now, *node));
+        let outcome = result.as_ref().map(drop).map_err(|error| error.kind);
+        match (&mut outgoing.phase, result, by) {
+            (CallPhase::Repeating(call, failed), result, _) => {
+                match (call.ended(cx.now, by, outcome, cx.rng), result) {
+                    (Verdict::GoesOn, Err(error)) => *failed = Some(error),
+                    (_, Err(error)) => return self.retry_call(id, error, None, cx),
+                    (_, Ok(results)) => {
+                        let router = &mut self.calls.router;
+                        call.waiting().iter().for_each(|node| router.lost_hedge(cx.now, *node));
+                        return self.end_call(id, Ok(results), cx);
+                    }
                 }
-                self.end_call(id, outcome, cx);
             }
+            (_, Ok(results), _) => return self.end_call(id, Ok(results), cx),
+            (CallPhase::Retrying(retry), Err(error), Some(by)) => retry.handle_failure(by, error),
+            (_, Err(error), _) => return self.retry_call(id, error, by, cx),
+        }
+        outgoing.wake_at(cx.now, id, cx);
+    }
+
+    /// Hands a call that has failed, on `asked` if a node was called, to its retries.
+    fn retry_call(&mut self, id: u64, error: CallError, asked: Option<NodeId>, cx: &mut Cx<'_>) {
+        self.cancel_attempts(id, cx);
+        let Some(outgoing) = self.calls.outgoing.get_mut(&id) else { return };
+        (outgoing.phase, outgoing.wakes) = (CallPhase::Retrying(Retry::new(error, asked)), cx.now);
+        self.advance_call(id, cx);
+    }
+
+    fn cancel_attempts(&mut self, id: u64, cx: &Cx<'_>) {
+        for to in self.streams.cancel(id).filter(|to| *to != self.me) {
+            self.calls.router.ended(cx.now, to, Err(ErrorKind::Cancelled));
         }
     }
 
-    fn end_call(&mut self, id: u64, outcome: Result<(), ErrorKind>, cx: &mut Cx<'_>) {
-        let Some(outgoing) = self.calls.outgoing.remove(&id) else { return };
-        // What else is under way is given up.
-        let own = |attempt: &Attempt| matches!(attempt.whose, Whose::Call(of) if of == id);
-        let given_up: Vec<u64> =
-            self.calls.attempts.iter().filter(|(_, a)| own(a)).map(|(id, _)| *id).collect();
-        for attempt in given_up {
-            if let Some(attempt) = self.calls.attempts.remove(&attempt)
-                && attempt.to != self.me
-            {
-                self.calls.router.ended(cx.now, attempt.to, Err(ErrorKind::Cancelled));
-            }
+    fn end_call(&mut self, id: u64, outcome: Result<Output, ErrorKind>, cx: &mut Cx<'_>) {
+        self.cancel_attempts(id, cx);
+        if let Some(outgoing) = self.calls.outgoing.remove(&id) {
+            self.tell_end(&outgoing.calling, outcome, cx);
         }
-        self.tell_end(&outgoing.calling, outcome.map(|()| outgoing.results), cx);
     }
 
     fn tell_end(&mut self, calling: &Calling, outcome: Result<Output, ErrorKind>, cx: &mut Cx<'_>) {

@@ -1,47 +1,17 @@
-//! What happens to the connections of a node, handed to its state machine ([`Node`]).
+//! What happens to the connections of a node, handed to its state machine.
 
 use std::time::Duration;
 
 use wattle_contracts::control::Control;
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_mesh_core::membership::LEFT;
-use wattle_mesh_core::node::{Dialled, Host};
+use wattle_contracts::signed_statement::SignedStatement;
+use wattle_mesh_core::node::{Dialled, Host as _};
 use wattle_mesh_core::redial::{Source, Target};
 
-use super::calls::Calls;
 use super::{Cx, Effect, Machine, Payload};
 use crate::mutant::Mutant;
 use crate::simulated_mesh::address;
 use crate::simulated_mesh::event::SimEvent;
-
-/// What the state machine asks for while it decides.
-pub(super) struct HostState<'a>(pub(super) &'a Calls);
-
-impl Host<u64> for HostState<'_> {
-    fn is_idle(&self, connection: u64) -> bool {
-        self.0.is_idle(connection)
-    }
-
-    fn accepts_calls(&self, _: u64) -> bool {
-        true
-    }
-
-    fn ask_to_drain(&self, _: u64) {}
-
-    fn stop_calls(&self, _: u64) {}
-
-    fn close_if_idle(&self, connection: u64) -> bool {
-        self.0.is_idle(connection)
-    }
-
-    fn is_member(&self, _: NodeId) -> bool {
-        true
-    }
-
-    fn may_write_records(&self) -> bool {
-        true
-    }
-}
 
 impl Machine {
     /// A node is found by multicast.
@@ -70,15 +40,14 @@ impl Machine {
             cx.happens(SimEvent::Linked(peer));
         }
         self.node.handle_connected(cx.now, connection, (peer, cell, place.clone()), dialled);
-        self.node.handle_usable(cx.now, connection, &HostState(&self.calls));
+        self.node.handle_usable(cx.now, connection, &self.streams);
         self.settle(cx);
     }
 
     /// A connection is gone.
     pub(crate) fn disconnected(&mut self, connection: u64, cx: &mut Cx<'_>) {
         let Some(peer) = self.node.peer_of(connection) else { return };
-        let host = HostState(&self.calls);
-        self.node.handle_disconnected(cx.now, connection, cx.rng, &host);
+        self.node.handle_disconnected(cx.now, connection, cx.rng, &self.streams);
         if self.node.connections_to(peer).is_empty() {
             cx.happens(SimEvent::Unlinked(peer));
         }
@@ -127,12 +96,25 @@ impl Machine {
         }
     }
 
-    /// Tells all peers that this node leaves.
-    pub(crate) fn leave(&mut self, cx: &mut Cx<'_>) {
-        if let Some(statement) = self.sign_statement(LEFT, &(), cx) {
-            for peer in self.node.peers() {
-                self.tell(peer, Control::Goodbye(Box::new(statement.clone())), cx);
+    /// A node leaves, or a peer reports that one did.
+    pub(super) fn on_goodbye(&mut self, from: NodeId, statement: SignedStatement, cx: &Cx<'_>) {
+        let is_own = statement.node == from;
+        if self.node.handle_goodbye(cx.now, from, statement) && is_own {
+            for connection in self.node.connections_to(from) {
+                self.streams.stop_calls(connection);
+                self.node.handle_closing(cx.now, connection, &self.streams);
             }
+        }
+    }
+
+    /// Closes a connection that the state machine is done with.
+    pub(super) fn close(&self, connection: u64, cx: &mut Cx<'_>) {
+        let is_last = |peer| self.node.connections_to(peer).len() == 1;
+        let stays = self.is_broken(Mutant::KeepDrained)
+            && self.node.peer_of(connection).is_some_and(is_last)
+            && !self.node.is_closing(connection);
+        if !stays {
+            cx.out.push(Effect::Close { connection });
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use wattle_contracts::call::{CallHeader, ErrorKind};
+use wattle_contracts::call::{CallError, CallHeader};
 use wattle_contracts::message::{Delivery, DeliveryReply};
 
 use crate::wasm::{Input, Output};
@@ -10,8 +10,17 @@ use crate::wasm::{Input, Output};
 /// A frame of the call stream.
 #[derive(Debug, Clone)]
 pub(crate) enum Frame {
-    Request { id: u64, header: CallHeader, body: Body },
-    Response { id: u64, result: Result<Answer, ErrorKind> },
+    Request {
+        id: u64,
+        header: CallHeader,
+        body: Body,
+    },
+    Response {
+        id: u64,
+        result: Result<Answer, CallError>,
+    },
+    /// The sender accepts no more calls on this stream.
+    Drain,
 }
 
 /// What is asked for.
@@ -46,6 +55,16 @@ impl Body {
     }
 }
 
+impl Answer {
+    /// The results of a call. The answer to a delivery has none.
+    pub(super) fn into_results(self) -> Output {
+        match self {
+            Answer::Done { results, .. } => results,
+            Answer::Delivery(_) => Output::default(),
+        }
+    }
+}
+
 /// How large an answer is, in bytes.
 pub(crate) fn answer_size(answer: &Answer) -> u64 {
     match answer {
@@ -63,7 +82,7 @@ impl Frame {
                 delivery.messages.iter().map(|(_, body)| body.len() + 10).sum()
             }
             Frame::Response { result: Ok(Answer::Done { bytes, .. }), .. } => *bytes,
-            Frame::Response { .. } => 0,
+            Frame::Response { .. } | Frame::Drain => 0,
         }
     }
 }

@@ -77,7 +77,9 @@ impl Machine {
         if self.load.measurements.is_multiple_of(MEASUREMENTS_PER_REPORT) {
             let busy = |(id, measured): (&ComponentId, &Measured)| {
                 let percent = u16::try_from(measured.meter.percent(cx.now)).unwrap_or(u16::MAX);
-                let load = ComponentLoad { calls: 0, busy_percent: percent };
+                let calls = u16::try_from(self.serving.under_way(id)).unwrap_or(u16::MAX);
+                let busy_percent = percent.max(self.is_waited_for(id).into());
+                let load = ComponentLoad { calls, busy_percent };
                 (id.clone(), u32::from(load))
             };
             let components = self.load.components.iter().map(busy).collect();

@@ -15,8 +15,8 @@ use wattle_mesh_core::outbox::{
 };
 use wattle_mesh_core::time::Time;
 
-use super::calls::Whose;
 use super::frame::{self, Answer};
+use super::streams::Whose;
 use super::{Cx, Effect, Machine, Then, Wake};
 use crate::mutant::Mutant;
 use crate::simulated_mesh::disk::{Kept, Op};
@@ -178,7 +178,7 @@ impl Machine {
         if self.messages.wakes <= cx.now {
             self.messages.wakes = Time::NEVER;
         }
-        if self.messages.outbox.is_empty() {
+        if self.messages.outbox.is_empty() || self.is_stopping() {
             return;
         }
         let mut actions = Vec::new();

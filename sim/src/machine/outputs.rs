@@ -18,6 +18,7 @@ use crate::simulated_mesh::event::SimEvent;
 impl Machine {
     /// Does what the state machine wants done since it was last handed anything.
     pub(super) fn perform_outputs(&mut self, cx: &mut Cx<'_>) {
+        self.streams.flush(cx);
         while let Some(output) = self.node.poll_output() {
             self.perform_output(output, cx);
         }
@@ -30,7 +31,7 @@ impl Machine {
             Output::Send { to, message } => self.tell(to, message, cx),
             Output::Dial(dial) => self.dial(dial, cx),
             Output::DialTogether { node, .. } => cx.out.push(Effect::DialTogether { node }),
-            Output::Close(connection) => cx.out.push(Effect::Close { connection }),
+            Output::Close(connection) => self.close(connection, cx),
             Output::Use { .. } | Output::SummaryRefused { .. } => {}
             Output::Greet(peer) => self.greet(peer, cx),
             Output::Publish(report) if self.settings.gossip => {
@@ -102,7 +103,7 @@ impl Machine {
 
     pub(super) fn publish_about(&mut self, cx: &mut Cx<'_>) {
         let labels = self.labels_to_say(&self.labels);
-        let about = About { labels, ..About::default() };
+        let about = About { labels, http: Some(address(self.me)), ..About::default() };
         let statement = AboutStatement { about, addresses: vec![address(self.me)] };
         self.publish_statement(Topic::About.name(), &statement, cx);
     }

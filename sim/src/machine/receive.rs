@@ -54,6 +54,11 @@ impl Receiving {
         Self { inbox, next: 0, deliveries: BTreeMap::new() }
     }
 
+    /// Whether no delivery is being handled.
+    pub(super) fn is_idle(&self) -> bool {
+        self.deliveries.is_empty()
+    }
+
     /// Nobody waits any more for what came over this connection.
     pub(super) fn abandon(&mut self, connection: u64) {
         for one in self.deliveries.values_mut() {
@@ -78,7 +83,12 @@ impl Machine {
         let is_signed = || publisher == header.origin(from);
         if !is_from_publisher(delivery, from, header, is_signed) {
             cx.happens(SimEvent::Fault("messages in the name of another".into()));
-            return self.respond(connection, id, Err(ErrorKind::NotAllowed), cx);
+            return self.respond(
+                connection,
+                id,
+                Err(CallError::new(ErrorKind::NotAllowed, "")),
+                cx,
+            );
         }
         let answers = Whom::Peer { connection, id };
         let first = self.node.status(publisher).map(|_| publisher);
@@ -124,7 +134,7 @@ impl Machine {
         let component = one.component.clone();
         let conditions = Conditions {
             is_awaited: !matches!(one.answers, Whom::Nobody),
-            is_available: self.runs(&component),
+            is_available: self.runs(&component) && !self.is_stopping(),
         };
         let Receiving { inbox, deliveries, .. } = &mut self.receiving;
         let Some(one) = deliveries.get_mut(&id) else { return };

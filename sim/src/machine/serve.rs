@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use wattle_contracts::call::{CallHeader, ErrorKind};
+use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::authorization::ingress::{RecentCallers, propagation_wait};
+use wattle_mesh_core::invoke::retry::WaitTimer;
 use wattle_mesh_core::routing::relay::{Refusal, RelayGuard, check_next};
+use wattle_mesh_core::time::Time;
 
-use super::calls::Whose;
-use super::frame::{Answer, Body, Frame};
-use super::{Cx, Effect, Machine, Payload, Wake};
+use super::frame::{Answer, Body};
+use super::streams::Whose;
+use super::{Cx, Machine, Wake};
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::fabric::draw;
 use crate::wasm::{Input, Output};
@@ -17,8 +21,27 @@ use crate::wasm::{Input, Output};
 #[derive(Debug, Default)]
 pub(super) struct Serving {
     passing: RelayGuard,
+    pub(super) callers: RecentCallers,
     next: u64,
+    waiting: BTreeMap<u64, ArrivedCall>,
     executing: BTreeMap<u64, Executing>,
+}
+
+/// A call of a peer that has not begun. It may wait for the records that grant it, and then for its target to wake up.
+#[derive(Debug)]
+struct ArrivedCall {
+    /// The connection, and the number of the call on it.
+    stream: (u64, u64),
+    origin: NodeId,
+    header: CallHeader,
+    call: u64,
+    bytes: usize,
+    input: Input,
+    since: Time,
+    /// The timer of the wait for its target, once it is admitted.
+    admitted: Option<WaitTimer>,
+    /// The time of the next step. Wake-ups that were planned before are ignored.
+    wakes: Time,
 }
 
 #[derive(Debug)]
@@ -29,8 +52,9 @@ struct Executing {
     result: Result<Output, ErrorKind>,
 }
 
+/// The receiver of an execution's result.
 #[derive(Debug)]
-enum Whom {
+pub(super) enum Whom {
     /// An attempt of this node itself.
     Own(u64),
     Peer {
@@ -51,6 +75,22 @@ impl Serving {
         let is_its =
             |whom: &Whom| matches!(whom, Whom::Peer { connection: of, .. } if *of == connection);
         self.executing.retain(|_, one| !is_its(&one.answers));
+        self.waiting.retain(|_, one| one.stream.0 != connection);
+    }
+
+    /// The targets of the calls that wait for a replica to start here.
+    pub(super) fn waited_for(&self) -> impl Iterator<Item = &ComponentId> {
+        let admitted = self.waiting.values().filter(|one| one.admitted.is_some());
+        admitted.map(|one| &one.header.route.target)
+    }
+
+    /// Lets the waiting calls check again.
+    pub(super) fn wake_waiting(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now;
+        for (id, one) in self.waiting.iter_mut().filter(|(_, one)| now < one.wakes) {
+            one.wakes = now;
+            cx.wake(now, Wake::Admit(*id));
+        }
     }
 
     pub(super) fn passed(&mut self, passing: (NodeId, u64)) {
@@ -59,34 +99,97 @@ impl Serving {
 }
 
 impl Machine {
-    pub(super) fn on_frame(
+    /// Serves the call `id` that `from` has sent over `connection`.
+    pub(super) fn serve(
         &mut self,
         from: NodeId,
-        connection: u64,
-        frame: Frame,
+        (connection, id): (u64, u64),
+        header: CallHeader,
+        body: Body,
         cx: &mut Cx<'_>,
     ) {
-        match frame {
-            Frame::Response { id, result } => self.answered(connection, id, result, cx),
-            Frame::Request { id, header, body } => {
-                let to = header.relay.as_ref().map(|relay| relay.to);
-                if to.is_some_and(|to| to != self.me) {
-                    return self.pass_on((from, connection, id), header, body, cx);
-                }
-                match body {
-                    Body::Call { call, bytes, input } => {
-                        let remote = Some((header.origin(from), bytes));
-                        let authorized =
-                            self.authorize_ingress(&header.route, &input, remote, cx.now);
-                        let answers = Whom::Peer { connection, id };
-                        self.execute(answers, authorized, &header, call, &input, cx);
-                    }
-                    Body::Delivery(delivery) => {
-                        self.serve_delivery(from, (connection, id), &header, &delivery, cx);
-                    }
-                }
+        if header.relay.as_ref().is_some_and(|relay| relay.to != self.me) {
+            return self.pass_on((from, connection, id), header, body, cx);
+        }
+        if self.has_drained() {
+            return self.respond(connection, id, Err(self.not_running(&header)), cx);
+        }
+        match body {
+            Body::Call { call, bytes, input } => {
+                let (stream, origin, since) = ((connection, id), header.origin(from), cx.now);
+                let (admitted, wakes) = (None, since);
+                let arrived = ArrivedCall {
+                    stream,
+                    origin,
+                    header,
+                    call,
+                    bytes,
+                    input,
+                    since,
+                    admitted,
+                    wakes,
+                };
+                self.serving.next += 1;
+                self.serving.waiting.insert(self.serving.next, arrived);
+                self.advance_arrived(self.serving.next, cx);
+            }
+            Body::Delivery(delivery) => {
+                self.serve_delivery(from, (connection, id), &header, &delivery, cx);
             }
         }
+    }
+
+    /// Executes or refuses a call that has arrived, or lets it wait.
+    pub(super) fn advance_arrived(&mut self, number: u64, cx: &mut Cx<'_>) {
+        if self.serving.waiting.get(&number).is_none_or(|one| cx.now < one.wakes) {
+            return;
+        }
+        let Some(mut one) = self.serving.waiting.remove(&number) else { return };
+        let (connection, id) = one.stream;
+        match self.waits_until(&mut one, cx.now) {
+            Ok(Some(wakes)) => {
+                cx.wake(wakes, Wake::Admit(number));
+                self.serving.waiting.insert(number, ArrivedCall { wakes, ..one });
+            }
+            Ok(None) => {
+                one.header.time_left = one.header.time_left.saturating_sub(cx.now.since(one.since));
+                self.execute(Whom::Peer { connection, id }, &one.header, one.call, &one.input, cx);
+            }
+            Err(error) => self.respond(connection, id, Err(error), cx),
+        }
+    }
+
+    /// The end of a call's next wait; `None` if it can begin.
+    fn waits_until(&mut self, one: &mut ArrivedCall, now: Time) -> Result<Option<Time>, CallError> {
+        let ArrivedCall { origin, header, since, .. } = one;
+        let (route, denied) = (&header.route, || CallError::new(ErrorKind::NotAllowed, ""));
+        if one.admitted.is_none() {
+            if let Err(denial) = self.admit(*origin, route, now) {
+                let wait = propagation_wait(&denial, *since, header.time_left);
+                let until = wait.map(|wait| since.plus(wait)).filter(|until| now < *until);
+                return until.map(Some).ok_or_else(denied);
+            }
+            let granted = self.authorize_ingress(route, &one.input, (*origin, one.bytes), now);
+            granted.map_err(|_| denied())?;
+        }
+        let target = &route.target;
+        if self.serves_here(target) {
+            return Ok(None);
+        }
+        let has_failed =
+            self.node.runs(self.me).is_some_and(|own| own.failing.contains_key(target));
+        let gives_up = (has_failed && !self.desired.is_on_trial(target))
+            || one.admitted.as_ref().is_some_and(|timer| timer.has_expired(now));
+        if gives_up || self.selector().waker(target) != Some(self.me) {
+            return Err(self.not_running(header));
+        }
+        let timer = one.admitted.get_or_insert_default();
+        Ok(Some(timer.begin(now, since.plus(header.time_left), self.is_stopping())))
+    }
+
+    fn not_running(&self, header: &CallHeader) -> CallError {
+        let reason = Reason::NotRunning { target: &header.route.target, node: self.me };
+        CallError::new(ErrorKind::Unreachable, reason.to_string())
     }
 
     /// Passes a call on towards its target.
@@ -101,7 +204,9 @@ impl Machine {
         let to = relay.to;
         let passing = match self.serving.passing.begin(from, relay) {
             Ok(passing) => passing,
-            Err(refusal) => return self.respond(connection, id, Err(refusal.kind()), cx),
+            Err(refusal) => {
+                return self.respond(connection, id, Err(refusal.error(self.me, to)), cx);
+            }
         };
         let next = self
             .node
@@ -111,57 +216,26 @@ impl Machine {
         let goes_on = goes_on.and_then(|(peer, is_relayed)| check_next(relay, peer, is_relayed));
         if let Err(refusal) = goes_on {
             self.serving.passed(passing);
-            return self.respond(connection, id, Err(refusal.kind()), cx);
+            return self.respond(connection, id, Err(refusal.error(self.me, to)), cx);
         }
         header.hops = header.hops.saturating_add(1);
         self.request(Whose::Relayed { connection, id, passing }, to, header, body, cx);
     }
 
-    pub(super) fn respond(
-        &mut self,
-        connection: u64,
-        id: u64,
-        result: Result<Answer, ErrorKind>,
-        cx: &mut Cx<'_>,
-    ) {
-        let payload = Payload::Call(Box::new(Frame::Response { id, result }));
-        cx.out.push(Effect::Send { connection, payload });
-    }
-
-    pub(super) fn execute_here(
-        &mut self,
-        attempt: u64,
-        header: &CallHeader,
-        call: u64,
-        input: &Input,
-        cx: &mut Cx<'_>,
-    ) {
-        let authorized = self.authorize_ingress(&header.route, input, None, cx.now);
-        self.execute(Whom::Own(attempt), authorized, header, call, input, cx);
-    }
-
-    fn execute(
+    /// Executes a call that is authorized, for a target that is served here.
+    pub(super) fn execute(
         &mut self,
         answers: Whom,
-        authorized: Result<(), ErrorKind>,
         header: &CallHeader,
         call: u64,
         input: &Input,
         cx: &mut Cx<'_>,
     ) {
         let target = &header.route.target;
-        let refused = authorized.err();
-        let refused =
-            refused.or_else(|| (!self.serves_here(target)).then_some(ErrorKind::Unreachable));
         self.serving.next += 1;
-        let id = self.serving.next;
-        let result = refused.map_or_else(|| Ok(Output::default()), Err);
-        let counts = refused.is_none() && self.load.begun(target);
-        let counts_for = counts.then(|| target.clone());
+        let (id, result) = (self.serving.next, Ok(Output::default()));
+        let counts_for = self.load.begun(target).then(|| target.clone());
         self.serving.executing.insert(id, Executing { answers, counts_for, result });
-        if refused.is_some() {
-            return cx.wake(cx.now, Wake::Serve(id));
-        }
         cx.happens(SimEvent::Executed { call });
         if !self.begin_guest(id, header, input, cx) {
             self.make_up(id, header, cx);
@@ -203,7 +277,7 @@ impl Machine {
         let Some(Executing { answers, result, .. }) = self.serving.executing.remove(&id) else {
             return;
         };
-        let result = result.map(|results| {
+        let result = result.map_err(|kind| CallError::new(kind, "")).map(|results| {
             // Whoever is made up gives as much as others do.
             let bytes = if results.is_empty() { 64 } else { results.len() };
             Answer::Done { bytes, results }

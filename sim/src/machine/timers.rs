@@ -28,6 +28,11 @@ pub(super) struct TimerRunner {
 }
 
 impl TimerRunner {
+    /// Whether no timer is being handled.
+    pub(super) fn is_idle(&self) -> bool {
+        self.calls.is_empty()
+    }
+
     pub(super) fn new(me: NodeId) -> Self {
         Self {
             timers: Timers::new(me),
@@ -71,7 +76,7 @@ impl Machine {
         if self.timers.wakes <= cx.now {
             self.timers.wakes = Time::NEVER;
         }
-        if self.timers.timers.is_empty() {
+        if self.timers.timers.is_empty() || self.is_stopping() {
             return;
         }
         let is_alive = |node: &NodeId| self.node.status(*node) == Some(NodeStatus::Alive);

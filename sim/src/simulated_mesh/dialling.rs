@@ -79,7 +79,8 @@ impl SimulatedMesh {
             return;
         }
         let passes = self.fabric.passes(from, to) && self.fabric.passes(to, from);
-        let is_refused = self.is_mixed && self.is_too_old(from, to);
+        let is_refused = (self.is_mixed && self.is_too_old(from, to))
+            || self.machine(to).is_some_and(|machine| machine.is_draining());
         if !passes || is_refused || life(to) != Some(to_life) || !self.is_up(to) {
             let fails = self.now.plus(HANDSHAKE_TIMEOUT);
             return self.plan(fails, from, ForNode::DialFailed(target.clone()));

@@ -11,17 +11,15 @@ use super::nodes::NodeSet;
 use super::{ForNode, SimulatedMesh};
 use crate::machine::{Cx, Machine};
 
-/// How long a node that leaves waits for its last words to go out.
-const GOODBYE_TIME: Duration = Duration::from_millis(500);
-
 impl SimulatedMesh {
-    /// Starts a node with what is on its disk, if it is down.
+    /// Starts a node with what is on its disk, if it is down. One that is stopping starts when it has stopped.
     pub fn start(&mut self, number: usize) {
+        self.with(number, |machine, _| machine.restart_after_stop());
         // All that it has written, it checks again.
         self.remembering(|mesh| mesh.start_now(number));
     }
 
-    fn start_now(&mut self, number: usize) {
+    pub(super) fn start_now(&mut self, number: usize) {
         let (now, settings) = (self.now, Arc::clone(&self.settings));
         let Self { nodes, rng, is_mixed, .. } = self;
         let Some(node) = nodes.get_mut(number).filter(|node| node.machine.is_none()) else {
@@ -63,11 +61,9 @@ impl SimulatedMesh {
         self.note(number, SimEvent::Stopped { killed: true });
     }
 
-    /// Lets a node leave in good order.
+    /// Lets a node finish its calls, and leave.
     pub fn leave(&mut self, number: usize) {
-        if self.with(number, Machine::leave) {
-            self.plan(self.now.plus(GOODBYE_TIME), number, ForNode::Stop);
-        }
+        self.with(number, Machine::leave);
     }
 
     /// Puts the newest version in the place of a node's own, for its next start.

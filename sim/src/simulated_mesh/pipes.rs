@@ -338,8 +338,9 @@ impl Payload {
                 }
                 Frame::Response { id, result } => {
                     let result = result.as_ref().map(crate::machine::answer_size);
-                    wire::encode(&(id, result.map_err(|kind| *kind)))
+                    wire::encode(&(id, result.map_err(|error| error.kind)))
                 }
+                Frame::Drain => wire::encode(&0u8),
             },
         };
         bytes.unwrap_or_default()

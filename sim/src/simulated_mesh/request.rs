@@ -39,7 +39,7 @@ impl RequestPlan {
 }
 
 impl SimulatedMesh {
-    /// Makes a request at the gateway of a node. False if it is down.
+    /// Makes a request at the gateway of a node. False if it is down or stops.
     pub fn request(&mut self, number: usize, what: &RequestPlan) -> bool {
         self.next_call += 1;
         let asking = Asking {
@@ -49,6 +49,7 @@ impl SimulatedMesh {
             packed: Arc::clone(&what.packed),
             time: what.time,
         };
-        self.with(number, |machine, cx| machine.request_from_outside(asking, cx))
+        self.accepts_requests(number)
+            && self.with(number, |machine, cx| machine.request_from_outside(asking, cx))
     }
 }

@@ -92,6 +92,11 @@ impl SimulatedMesh {
         self.machine(number).is_some()
     }
 
+    /// Whether a node is up, and has not begun to stop.
+    pub fn accepts_requests(&self, number: usize) -> bool {
+        self.machine(number).is_some_and(|machine| !machine.is_stopping())
+    }
+
     /// Whether a node lies.
     pub fn is_hostile(&self, number: usize) -> bool {
         self.nodes.get(number).is_some_and(|node| node.is_hostile)

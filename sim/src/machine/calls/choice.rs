@@ -1,113 +1,90 @@
-//! Whom a call goes to: by its link, and by who serves that and can be reached. `mesh::core::routing`
-//! decides, as it does for a real node.
+//! The link of a call, and whether the local node serves it.
 
-use wattle_contracts::call::ErrorKind;
+use wattle_contracts::call::{CallRoute, Encoding, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
-use wattle_contracts::record::{Declaration, LinkOptions};
-use wattle_mesh_core::links::Target as Link;
-use wattle_mesh_core::membership::NodeStatus;
+use wattle_contracts::record::LinkOptions;
+use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::node::Node;
-use wattle_mesh_core::routing::{self, Candidate, KnownNode, Share};
+use wattle_mesh_core::routing::{self, LocalNode, NodeSelector, ProviderCall, ServingNode};
 
 use super::Calling;
 use crate::machine::authorize::Request;
 use crate::machine::{Cx, Machine};
+use crate::wasm::Input;
 
-/// What `by` knows of another node.
-struct Known<'a> {
-    by: &'a Node<u64>,
-    id: NodeId,
-}
+/// A simulated node as the caller along a link, which may let it answer. Its key is never rotated.
+struct LinkedCaller<'a>(&'a Machine, bool);
 
-impl KnownNode for Known<'_> {
+impl LocalNode for LinkedCaller<'_> {
     fn id(&self) -> NodeId {
-        self.id
+        self.0.me
     }
 
-    fn is_reachable(&self) -> bool {
-        self.by.is_reachable(self.id)
+    fn current_id(&self, node: NodeId) -> NodeId {
+        node
     }
 
-    fn is_alive(&self) -> bool {
-        self.by.status(self.id) == Some(NodeStatus::Alive)
+    fn carries(&self, labels: &Labels) -> bool {
+        routing::carries(&self.0.labels, labels)
     }
 
-    fn labels(&self) -> &Labels {
-        self.by.labels(self.id)
-    }
-
-    fn serves(&self, target: &ComponentId) -> Option<&Declaration> {
-        self.by.runs(self.id)?.components.get(target)
-    }
-
-    fn candidate(&self, _: &ComponentId) -> Candidate {
-        Candidate {
-            node: self.id,
-            rtt: self.by.round_trip(self.id),
-            detour: self.by.via(self.id).is_some(),
-            busy: 0,
-        }
+    fn may_answer(&self) -> bool {
+        self.1
     }
 }
 
 impl Machine {
-    /// The target of a call and the options of its link, if a link grants the call.
+    /// The routing decisions of this node.
+    pub(in crate::machine) fn selector(&self) -> NodeSelector<'_, Node<u64>> {
+        NodeSelector { me: self.me, desired: &self.desired, view: &self.node }
+    }
+
+    /// The route of a call and the options of its link, if a link grants the call.
     pub(super) fn resolve(
         &mut self,
         calling: &Calling,
         cx: &mut Cx<'_>,
-    ) -> Result<(ComponentId, LinkOptions), ErrorKind> {
+    ) -> Result<(CallRoute, LinkOptions), ErrorKind> {
+        let route = |source, target, encoding| {
+            let (contract, function) = (calling.contract.clone(), calling.function.clone());
+            CallRoute { source, target, contract, function, encoding }
+        };
         let Some(from) = &calling.from else {
             let to = calling.to.clone().ok_or(ErrorKind::NotLinked)?;
-            self.desired.target(&to).map_err(|_| ErrorKind::NotLinked)?;
-            return Ok((to, LinkOptions::ONCE));
+            self.desired.target(&to).map_err(|error| error.kind)?;
+            let route = match calling.input {
+                Input::Http(_) => route(Source::Gateway, to, Encoding::Message),
+                _ => route(Source::Operator, to, Encoding::Wave),
+            };
+            return Ok((route, LinkOptions::ONCE));
         };
-        let import =
-            self.desired.links().get(from, &calling.contract).ok_or(ErrorKind::NotLinked)?;
+        let import = self.desired.import(from, &calling.contract).map_err(|error| error.kind)?;
         let request = Request::read(&calling.contract, &calling.input)?;
         let links = self.fitting_links(from, import, &request, calling)?;
-        let share =
-            |link: &&Link| Share { weight: link.options.weight, callable: self.is_callable(link) };
-        let shares: Vec<Share> = links.iter().map(share).collect();
-        let drawn = routing::draw_link(&shares, cx.rng).and_then(|at| links.get(at));
-        let link = drawn.ok_or(ErrorKind::Internal)?;
-        let (target, options) = (link.to.clone(), LinkOptions::clone(&link.options));
-        self.authorize_egress(from, &target, &request, calling, cx.now)?;
-        Ok((target, options))
-    }
-
-    fn is_callable(&self, link: &Link) -> bool {
-        self.desired.call_target(&link.to).is_ok_and(|target| {
-            target.is_callable(&link.options, self.own_labels(&link.to), self.others())
-        })
-    }
-
-    /// The node to call, but for those in `tried`: this one first, if it serves the target and the link lets it.
-    pub(super) fn choose(
-        &mut self,
-        target: &ComponentId,
-        options: &LinkOptions,
-        tried: &[NodeId],
-        cx: &mut Cx<'_>,
-    ) -> Result<NodeId, ErrorKind> {
-        let called = self.desired.call_target(target).map_err(|_| ErrorKind::Unreachable)?;
-        let own = self.own_labels(target);
-        if tried.is_empty() && called.is_answered_here(options, own, self.others()) {
-            return Ok(self.me);
+        let draw = |shares: &[_]| routing::draw_link(shares, cx.rng);
+        let link = self.selector().choose_link(&links, |id| self.runs(id), draw);
+        let link = link.map_err(|error| error.kind)?;
+        let target = self.desired.target(&link.to).map_err(|error| error.kind)?;
+        if let (Target::Provider(spec), Request::Store(_)) = (&target, &request)
+            && let Some(home) = spec.node
+        {
+            self.selector().check_home(link, home).map_err(|error| error.kind)?;
         }
-        let current = self.desired.declaration(target).filter(|_| !self.is_mixed(target));
-        let candidates = called.candidates(current, options, tried, self.others());
-        let candidates = candidates.unwrap_or_default();
-        self.calls.router.pick(cx.now, &candidates, cx.rng).ok_or(ErrorKind::Unreachable)
+        let encoding = match (target, &request) {
+            (Target::Component(_), Request::Function) => Encoding::Values,
+            _ => Encoding::Message,
+        };
+        let (to, options) = (link.to.clone(), LinkOptions::clone(&link.options));
+        self.authorize_egress(from, &to, &request, calling, cx.now)?;
+        Ok((route(Source::Component(from.clone()), to, encoding), options))
     }
 
-    /// This node's labels, if it serves `target`.
-    fn own_labels(&self, target: &ComponentId) -> Option<&Labels> {
-        self.serves_here(target).then(|| self.node.labels(self.me))
-    }
-
-    fn others(&self) -> impl Iterator<Item = Known<'_>> {
-        let others = self.node.everybody().filter(|node| *node != self.me);
-        others.map(|id| Known { by: &self.node, id })
+    /// The node that serves a call of `target` along a link with `options`.
+    pub(super) fn serving_node(&self, target: &ComponentId, options: &LinkOptions) -> ServingNode {
+        let provider = self.desired.call_target(target).ok().and_then(|target| target.provider);
+        let may_answer = (provider.is_some() || self.runs(target))
+            && self.selector().may_answer(target, options, |id| self.runs(id));
+        let call = provider.map(ProviderCall::to).unwrap_or_default();
+        call.serving_node(&LinkedCaller(self, may_answer))
     }
 }
