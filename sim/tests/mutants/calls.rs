@@ -28,6 +28,7 @@ struct Shop {
     /// Further tables of the scenario.
     tables: String,
     fidelity: Fidelity,
+    seed: u64,
 }
 
 impl Default for Shop {
@@ -40,6 +41,7 @@ impl Default for Shop {
             takes: "5ms",
             tables: String::new(),
             fidelity: Fidelity::Pipes,
+            seed: 1,
         }
     }
 }
@@ -88,7 +90,8 @@ impl Shop {
         );
         let read = |name: &str| Ok((name.to_owned(), app.clone()));
         let scenario = Scenario::parse("calls.toml", &text, &read).unwrap();
-        run(&scenario, &Options { broken, fidelity: self.fidelity, ..Options::default() }, |_| {})
+        let (seed, fidelity) = (Some(self.seed), self.fidelity);
+        run(&scenario, &Options { seed, broken, fidelity, ..Options::default() }, |_| {})
     }
 
     /// Asserts that every call is answered, and that some are not with `mutant`.
@@ -150,13 +153,19 @@ fn a_node_that_leaves_finishes_its_calls_unless_it_cuts_them_off() {
     shop.loses_calls_only_with(Mutant::CutCalls);
 }
 
-/// A node that restarts dials its peer twice: at the address that it was given, and as a node that it remembers. With jitter,
-/// the two nodes see different connections as the newer one, and each drains the other's choice. The last one once stayed, and
-/// all calls on it were refused until the next restart.
+/// A node that restarts dials its peer twice: at the address that it was given, and as a node that it remembers. If datagrams
+/// are reordered, the two nodes may see different connections as the newer one, and each drains the other's choice. The last
+/// one once stayed, and all calls on it were refused until the next restart. About one restart in twenty has that order.
 #[test]
 fn a_drained_connection_that_stays_in_use_after_a_restart_is_seen() {
-    let restarts: String = (40..160).step_by(30).map(restart).collect();
-    let tables = format!("[mesh.links]\nlatency = \"5ms\"\njitter = \"10ms\"\n{restarts}");
-    let shop = Shop { tables, fidelity: Fidelity::Quic, ..Shop::default() };
-    shop.loses_calls_only_with(Mutant::KeepDrained);
+    let restarts: String = (40..220).step_by(30).map(restart).collect();
+    let links = "[mesh.links]\nlatency = \"5ms\"\njitter = \"10ms\"\nreorder = \"100%\"";
+    let (tables, fidelity) = (format!("{links}\n{restarts}"), Fidelity::Quic);
+    let mut shops =
+        (1..=60).map(|seed| Shop { tables: tables.clone(), fidelity, seed, ..Shop::default() });
+    let found = shops.find(|shop| {
+        let counts = shop.run(Some(Mutant::KeepDrained)).counts;
+        counts.answered < counts.calls
+    });
+    found.unwrap().loses_calls_only_with(Mutant::KeepDrained);
 }
