@@ -30,7 +30,7 @@ mod timers;
 mod updates;
 mod versions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ use crate::mutant::Mutant;
 use crate::rng::Seeded;
 use crate::simulated_mesh::disk::{Kept, Op};
 use crate::simulated_mesh::event::SimEvent;
-use crate::wasm::{Guests, Values};
+use crate::wasm::{Guests, StoreServer};
 pub(crate) use calls::Calling;
 pub(crate) use frame::{Frame, answer_size};
 pub(crate) use gossip::Gossip as GossipMessage;
@@ -132,7 +132,7 @@ pub(crate) enum Then {
     Kept { sequence: u64, groups: Vec<Group> },
     Settled(Vec<messages::Settling>),
     Handled { delivery: u64, message: MessageId },
-    Stored(Box<stores::Stored>),
+    Stored(u64),
 }
 
 /// What a machine wants to be woken for.
@@ -151,6 +151,7 @@ pub(crate) enum Wake {
     Handle(u64),
     Settle(u64),
     Guest(u64),
+    Store(u64),
     Timers,
     Timer(u64),
     Updates,
@@ -196,9 +197,8 @@ pub(crate) struct Machine {
     updates: updates::Updates,
     /// What the others read, in a mesh that began with several versions.
     mixed: Option<versions::Mixed>,
-    values: Values,
-    guests: Option<Box<Guests>>,
-    executions: BTreeMap<u64, guests::Guest>,
+    stores: StoreServer,
+    guests: Option<Box<Guests<guests::Ends>>>,
     /// Something that others go by has changed since it was last looked at.
     changed: bool,
     ticks: ticks::Ticks,
@@ -275,9 +275,8 @@ impl Machine {
             timers: timers::TimerRunner::new(id),
             updates: updates::Updates::new(id),
             mixed: reads.map(|reads| versions::Mixed::load(reads, kept)),
-            values: Values::load(kept),
+            stores: StoreServer::start(kept.stores()),
             guests: None,
-            executions: BTreeMap::new(),
             changed: true,
             ticks: ticks::Ticks::new(first, tick),
             settings,
@@ -324,6 +323,7 @@ impl Machine {
             Wake::Handle(id) => self.handle_next(id, cx),
             Wake::Settle(id) => self.settle_again(id, cx),
             Wake::Guest(id) => self.guest_due(id, cx),
+            Wake::Store(id) => self.resume_store(id, false, cx),
             Wake::Timers => self.step_timers(cx),
             Wake::Timer(id) => self.timer_due(id, cx),
             Wake::Updates => self.step_updates(cx),
@@ -369,7 +369,7 @@ impl Machine {
             Then::Handled { delivery, message } => {
                 self.handled_written(delivery, message, is_done, cx);
             }
-            Then::Stored(stored) => self.value_written(*stored, is_done, cx),
+            Then::Stored(id) => self.resume_store(id, !is_done, cx),
         }
         self.settle(cx);
     }

@@ -3,7 +3,7 @@
 //! A simulated node polls its components by hand, from the one loop that everything else runs in.
 //! No thread and no clock of the machine is asked: what a component computes is counted as fuel,
 //! and [`NANOS_PER_FUEL`] nanoseconds of virtual time pass for each unit of it, in steps of
-//! [`Engine::FUEL_PER_STEP`]; what it calls goes the way that any call of a simulated node goes;
+//! [`wattle_runtime::Engine::FUEL_PER_STEP`]; what it calls goes the way that any call of a simulated node goes;
 //! its clocks are the node's, and its randomness comes from the seed. So the same seed is the same
 //! run, down to what each component returned.
 
@@ -18,13 +18,16 @@ mod tasks;
 
 use std::sync::Arc;
 
+pub(crate) use self::code::is_http;
 pub use self::code::{Code, CodeError};
-pub(crate) use self::code::{is_http, limits};
-pub(crate) use self::guests::{Begin, Guests, Moment, Step};
-pub(crate) use self::host_call_queue::{HostCall, What};
+pub(crate) use self::guests::{GuestOutput, Guests, Job};
+pub(crate) use self::host_call_queue::Publication;
 pub use self::possible::Impossible;
-pub(crate) use self::store::{Undo, Values};
-use wattle_runtime::Engine;
+pub(crate) use self::store::server::{DiskStores, StoreServer, StoreStep};
+pub use self::store::{
+    SimulatedStore, StoreCall, StoreContext, StoreFactory, StoreReply, StoreRequest, StoreResponse,
+};
+use wattle_contracts::call::{CallError, ErrorKind};
 pub(crate) use wattle_runtime::{IncomingMessage as Message, TimerFiring};
 
 /// So much virtual time passes for one unit of fuel, which is about one instruction.
@@ -46,6 +49,8 @@ pub(crate) enum Input {
     Timer(Arc<TimerFiring>),
     /// A request over HTTP ([`http`]).
     Http(Arc<[u8]>),
+    /// A request to a store.
+    Store(Arc<StoreCall>),
     /// Nothing, as nothing is called: an instance is made.
     Instantiate,
 }
@@ -54,11 +59,22 @@ pub(crate) enum Input {
 pub(crate) type Output = Arc<[u8]>;
 
 /// So much of virtual time does so much fuel take.
-pub(crate) fn time_of(fuel: u64) -> std::time::Duration {
+fn time_of(fuel: u64) -> std::time::Duration {
     std::time::Duration::from_nanos(fuel.saturating_mul(NANOS_PER_FUEL))
 }
 
-/// After so long a component that computes is looked at again.
-pub(crate) fn step() -> std::time::Duration {
-    time_of(Engine::FUEL_PER_STEP)
+fn internal(error: impl std::fmt::Display) -> CallError {
+    CallError::new(ErrorKind::Internal, error.to_string())
+}
+
+/// The error that a component gets for a failed call. Simulated frames carry only the kind.
+pub(crate) fn call_error(kind: ErrorKind) -> CallError {
+    let message = match kind {
+        ErrorKind::NotLinked => "the import has no link",
+        ErrorKind::NotAllowed => "no link grants the call",
+        ErrorKind::Unreachable => "the target is unreachable",
+        ErrorKind::Deadline => "the target did not respond in time",
+        _ => "the call failed on its way",
+    };
+    CallError::new(kind, message)
 }

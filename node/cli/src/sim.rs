@@ -3,6 +3,7 @@
 mod from_mesh;
 mod load;
 mod rehearsal;
+mod stores;
 mod topology;
 mod undeclare;
 
@@ -158,7 +159,8 @@ impl Run {
 
 /// The real components, if they are to be run.
 fn code(scenario: &Scenario, wasm: bool) -> Result<Option<Code>> {
-    wasm.then(|| Code::load(scenario)).transpose().context("--wasm can't run this scenario")
+    let load = || Code::load(scenario)?.with_stores(scenario, stores::create);
+    wasm.then(load).transpose().context("--wasm can't run this scenario")
 }
 
 fn kept(all: Vec<Fault>, keep: Option<&[usize]>) -> Result<Vec<Fault>> {

@@ -4,6 +4,7 @@
 pub(crate) mod conformance;
 #[cfg(feature = "files")]
 pub(crate) mod files;
+mod memory;
 pub(crate) mod process;
 #[cfg(feature = "s3")]
 pub(crate) mod s3;
@@ -19,6 +20,7 @@ use wattle_contracts::record::Grant;
 use wattle_mesh_net::BodyStream;
 use wattle_runtime::{BlobAnswer, BlobData};
 
+pub use self::memory::MemoryContainers;
 use crate::error::BackendError;
 
 /// How many names are in one page of a list. So many of the longest ones fit into one message.

@@ -30,8 +30,8 @@ pub use self::managed::Managed;
 #[cfg(not(feature = "sqlite"))]
 pub use self::no_sqlite::{SqlSnapshot, check_sql_copy};
 #[cfg(feature = "sqlite")]
-pub use self::sqlite::{SqlSnapshot, check_sql_copy};
-pub use self::transactions::{Owner, Transactions};
+pub use self::sqlite::{MemoryDatabases, SqlEnvironment, SqlSnapshot, check_sql_copy};
+pub use self::transactions::{Owner, Transactions, is_over};
 
 /// The contract under which operations travel.
 pub static CONTRACT: LazyLock<ContractId> =

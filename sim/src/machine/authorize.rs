@@ -1,10 +1,10 @@
 //! Drives [`wattle_mesh_core::authorization`] for the calls and messages of simulated components.
 
+use std::sync::Arc;
+
 use wattle_contracts::call::{CallRoute, Encoding, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
-use wattle_contracts::provider::KeyValueRequest;
 use wattle_contracts::record::{AccessRequest, Denial};
-use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
 use wattle_mesh_core::authorization::ingress::{self, OperatorAccess};
 use wattle_mesh_core::authorization::{Granted, authorize};
@@ -16,15 +16,15 @@ use wattle_mesh_core::time::Time;
 
 use super::{Calling, Machine};
 use crate::mutant::Mutant;
-use crate::wasm::Input;
 use crate::wasm::http::{destination, unpack_request};
+use crate::wasm::{Input, StoreCall};
 
 /// The payload of a component's call, decoded as far as a grant needs it.
 pub(super) enum Request {
     /// The arguments of a function.
     Function,
-    /// An operation on a key-value store.
-    Store(KeyValueRequest),
+    /// An operation on a store.
+    Store(Arc<StoreCall>),
     /// An outgoing HTTP request.
     Http(Box<http::Request<Vec<u8>>>),
     /// A made-up call of a capability. It names no key, host or subject, so any link grants it.
@@ -38,9 +38,7 @@ impl Request {
             ("wasi", _) | ("wattle", "sql" | "messaging")
         );
         match input {
-            Input::Bytes(bytes) if *contract == *"wasi:keyvalue/store" => {
-                wire::decode(bytes).map(Self::Store).map_err(|_| ErrorKind::NotAllowed)
-            }
+            Input::Store(call) => Ok(Self::Store(Arc::clone(call))),
             Input::Http(bytes) => {
                 let request = unpack_request(bytes).map_err(|error| error.kind)?;
                 Ok(Self::Http(Box::new(request)))
@@ -60,7 +58,7 @@ impl Request {
     ) -> Option<(EgressCall<'a>, u64)> {
         let (contract, function, asked, bytes) = match self {
             Self::Function => (contract, function, AccessRequest::Function, bytes as u64),
-            Self::Store(request) => request.access(),
+            Self::Store(call) => call.request.access()?,
             Self::Http(request) => {
                 let (host, port, usual) = destination(request.uri());
                 let method = request.method().as_str();
@@ -90,6 +88,9 @@ impl Machine {
         request: &Request,
         calling: &Calling,
     ) -> Result<Vec<&'t Link>, ErrorKind> {
+        if let Request::Store(call) = request {
+            return Ok(vec![call.link(import)?]);
+        }
         match request.access(from, &calling.contract, &calling.function, calling.bytes) {
             Some((call, _)) if self.checks_egress() => {
                 call.fitting_links(import).map_err(|_| ErrorKind::NotAllowed)

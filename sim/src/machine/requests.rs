@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallHeader, ErrorKind};
-use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::id::Digest;
 use wattle_contracts::record::hosts_allow;
 
 use super::calls::Calling;
@@ -55,30 +55,6 @@ impl Machine {
             time,
             input: Input::Http(packed),
             asked_by: None,
-        };
-        self.call(calling, cx);
-    }
-
-    /// A component asks somebody outside.
-    pub(super) fn guest_requests(
-        &mut self,
-        asked_by: (u64, u64),
-        from: ComponentId,
-        request: Arc<[u8]>,
-        time: Duration,
-        cx: &mut Cx<'_>,
-    ) {
-        let Ok(contract) = "wasi:http/outgoing-handler".parse() else { return };
-        let calling = Calling {
-            call: super::guests::own_number(cx.rng),
-            from: Some(from),
-            to: None,
-            contract,
-            function: "handle".into(),
-            bytes: request.len(),
-            time,
-            input: Input::Http(request),
-            asked_by: Some(asked_by),
         };
         self.call(calling, cx);
     }

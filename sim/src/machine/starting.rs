@@ -10,10 +10,10 @@ use wattle_contracts::id::{ComponentId, Digest};
 use wattle_mesh_core::rollout::{ProbeRequest, StartupProbe};
 use wattle_mesh_core::time::Time;
 
-use super::guests::{Ends, Job};
+use super::guests::Ends;
 use super::{Cx, Machine, Wake};
 use crate::wasm::http::{pack_request, unpack_response};
-use crate::wasm::{Input, Output};
+use crate::wasm::{Input, Job, Output};
 
 /// What failed for the first time is tried again after so long.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);

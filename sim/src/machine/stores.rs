@@ -1,57 +1,44 @@
-//! The key-value stores that real components ask here.
+//! Drives the node's [`StoreServer`](crate::wasm::StoreServer): its flushes, delays and responses.
 
 use std::time::Duration;
 
-use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::KeyValueRequest;
-use wattle_contracts::wire;
+use rand::Rng as _;
+use wattle_mesh_core::membership::NodeStatus;
 
 use super::{Cx, Effect, Machine, Then, Wake};
-use crate::wasm::Undo;
-
-/// What is asked of a store and needs no write takes so long.
-const READ: Duration = Duration::from_micros(100);
-
-/// What is to be done once a change of a store is on the disk.
-#[derive(Debug)]
-pub(crate) struct Stored {
-    serve: u64,
-    reply: Vec<u8>,
-    undo: Undo,
-}
+use crate::simulated_mesh::disk::Op;
+use crate::wasm::{StoreContext, StoreStep};
 
 impl Machine {
-    pub(super) fn ask_store(
-        &mut self,
-        serve: u64,
-        store: &ComponentId,
-        bytes: &[u8],
-        cx: &mut Cx<'_>,
-    ) {
-        let request: Result<KeyValueRequest, _> = wire::decode(bytes);
-        let Ok(request) = request else {
-            return self.executed_with(serve, Err(ErrorKind::Internal), cx);
-        };
-        let (reply, ops, undo) = self.values.handle(store, request);
-        let Ok(reply) = wire::encode(&reply) else {
-            return self.executed_with(serve, Err(ErrorKind::Internal), cx);
-        };
-        if ops.is_empty() {
-            self.set_result(serve, Ok(reply.into()));
-            return cx.wake(cx.now.plus(READ), Wake::Serve(serve));
+    pub(super) fn perform_store_step(&mut self, serve: u64, step: StoreStep, cx: &mut Cx<'_>) {
+        match step {
+            StoreStep::Flush => {
+                cx.out.push(Effect::Write { ops: vec![Op::Store], then: Then::Stored(serve) });
+            }
+            StoreStep::Resume(delay) => cx.wake(cx.now.plus(delay), Wake::Store(serve)),
+            StoreStep::Respond(delay, result) => {
+                self.set_result(serve, result);
+                cx.wake(cx.now.plus(delay), Wake::Serve(serve));
+            }
         }
-        let then = Then::Stored(Box::new(Stored { serve, reply, undo }));
-        cx.out.push(Effect::Write { ops, then });
     }
 
-    /// A change of a store is on the disk, or is not.
-    pub(super) fn value_written(&mut self, stored: Stored, is_done: bool, cx: &mut Cx<'_>) {
-        let Stored { serve, reply, undo } = stored;
-        if is_done {
-            return self.executed_with(serve, Ok(reply.into()), cx);
+    /// Continues a request after its flush or its delay.
+    pub(super) fn resume_store(&mut self, serve: u64, is_disk_full: bool, cx: &mut Cx<'_>) {
+        let is_gone = |node| {
+            matches!(self.node.status(node), Some(NodeStatus::Unreachable | NodeStatus::Left))
+        };
+        let context = StoreContext {
+            node: self.me,
+            now: cx.now,
+            wall: Duration::from_millis(cx.wall.0),
+            waited: Duration::ZERO,
+            time_left: Duration::ZERO,
+            seed: cx.rng.random(),
+            is_gone: &is_gone,
+        };
+        if let Some(step) = self.stores.resume(serve, is_disk_full, context) {
+            self.perform_store_step(serve, step, cx);
         }
-        self.values.undo(undo);
-        self.executed_with(serve, Err(ErrorKind::Internal), cx);
     }
 }

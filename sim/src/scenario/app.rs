@@ -63,6 +63,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[Plan]) -> Result<App, AppErr
         // What is outside of the mesh is not rehearsed: such a store is one of a node's own.
         let kind = match provider.kind {
             kind if kind.is_key_value() => ProviderKind::KeyValue,
+            kind if kind.is_blob_store() => ProviderKind::embedded(kind.contract()).unwrap_or(kind),
             kind => kind,
         };
         let node = match kind.is_stateful() {

@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rand::Rng;
-use wattle_contracts::id::{ComponentId, NodeId, Subject};
+use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::Group;
 use wattle_mesh_core::outbox::{OutboxTime, Settled, StoredGroup, StoredMessage};
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_core::versions::Versions;
 
 use crate::disk::Disk as RecordDisk;
+use crate::wasm::DiskStores;
 
 /// One change of what is on the disk.
 #[derive(Debug, Clone)]
@@ -58,8 +59,8 @@ pub enum Op {
     Versions(Versions),
     /// The body of a durable message that is kept with it, where somebody reads it.
     Body(u64, Arc<[u8]>),
-    /// In a store, a bucket and under a key: a value, or none.
-    Value((ComponentId, String, String), Option<Vec<u8>>),
+    /// A write of a store, which applies it when the flush has ended.
+    Store,
 }
 
 /// What is on the disk of one node.
@@ -73,7 +74,7 @@ pub struct Kept {
     remembered: Vec<(NodeId, Vec<String>)>,
     said: u64,
     versions: Versions,
-    values: BTreeMap<(ComponentId, String, String), Vec<u8>>,
+    stores: DiskStores,
     bodies: BTreeMap<u64, Arc<[u8]>>,
 }
 
@@ -185,9 +186,9 @@ impl Kept {
         &self.bodies
     }
 
-    /// What is in the stores: by store, bucket and key.
-    pub fn values(&self) -> &BTreeMap<(ComponentId, String, String), Vec<u8>> {
-        &self.values
+    /// The data of the providers whose home this is.
+    pub(crate) fn stores(&self) -> &DiskStores {
+        &self.stores
     }
 
     /// Whether a message waits for a group here, or is parked.
@@ -219,8 +220,7 @@ impl Kept {
             Op::Said(number) => self.said = number,
             Op::Versions(versions) => self.versions = versions,
             Op::Body(sequence, body) => _ = self.bodies.insert(sequence, body),
-            Op::Value(place, Some(value)) => _ = self.values.insert(place, value),
-            Op::Value(place, None) => _ = self.values.remove(&place),
+            Op::Store => {}
         }
     }
 

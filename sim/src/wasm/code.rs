@@ -5,14 +5,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
-use wattle_contracts::record::{App, ComponentSpec, Version};
+use wattle_contracts::record::{App, ComponentSpec, ProviderKind, Version};
 use wattle_mesh_core::routes::Routes;
 use wattle_runtime::{
     Actor, ActorConfig, BindError, Component, EngineError, Function, Limits, LoadError,
 };
 
 use super::compiler::{Compiler, MEMORY, components_of};
-use super::host_call_queue::HostCallQueue;
+use super::host_call_queue::Shared;
+use super::possible::unsimulated_store;
+use super::{SimulatedStore, StoreFactory};
 use crate::scenario::{LoadKind, Scenario};
 use crate::simulated_mesh::{CallPlan, RequestPlan};
 
@@ -20,6 +22,7 @@ use crate::simulated_mesh::{CallPlan, RequestPlan};
 #[derive(Clone)]
 pub struct Code {
     components: Arc<BTreeMap<(ComponentId, Digest), Component>>,
+    stores: Option<StoreFactory>,
 }
 
 /// Why a scenario's components can't be run.
@@ -78,6 +81,17 @@ pub enum CodeError {
         /// What it has instead.
         has: String,
     },
+    /// A component uses a store that can't be simulated.
+    #[error(
+        "can't run `{id}`: {why}. Link it to an embedded store in the scenario's manifest, or set \
+         `made-up = true` in [component.\"{id}\"]"
+    )]
+    Store {
+        /// The component.
+        id: ComponentId,
+        /// The store, and the obstacle.
+        why: String,
+    },
 }
 
 impl std::fmt::Debug for Code {
@@ -104,7 +118,7 @@ impl Code {
         scenario: &Scenario,
         components: BTreeMap<(ComponentId, Digest), Component>,
     ) -> Result<Self, CodeError> {
-        let code = Self { components: Arc::new(components) };
+        let code = Self { components: Arc::new(components), stores: None };
         for load in &scenario.load {
             match &load.what {
                 LoadKind::Call(plan) => code.check(scenario, plan)?,
@@ -113,6 +127,26 @@ impl Code {
             }
         }
         Ok(code)
+    }
+
+    /// Adds SQL databases and blob stores, without which requests to those fail. Refuses a scenario in which a real
+    /// component uses one that `stores` can't create.
+    pub fn with_stores(self, scenario: &Scenario, stores: StoreFactory) -> Result<Self, CodeError> {
+        for (declared, id, spec) in components_of(scenario) {
+            let mut links = declared.app.links.iter().filter(|link| link.from == id.name);
+            if self.has(&id, spec.digest)
+                && let Some(why) =
+                    links.find_map(|link| unsimulated_store(&declared.app, link, stores))
+            {
+                return Err(CodeError::Store { id, why });
+            }
+        }
+        Ok(Self { stores: Some(stores), ..self })
+    }
+
+    /// Creates an empty SQL or blob store.
+    pub(super) fn create_store(&self, kind: &ProviderKind) -> Option<Box<dyn SimulatedStore>> {
+        self.stores?(kind)
     }
 
     /// Whether all components are made up.
@@ -195,10 +229,12 @@ fn targets(app: &App, plan: &CallPlan) -> Vec<ComponentId> {
     }
 }
 
-/// Whether a component can ask somebody outside over HTTP.
-pub(super) fn asks_outside(component: &Component) -> bool {
-    component.imports().iter().any(|import| {
-        is_http(&import.contract) && import.contract.interface() == Some("outgoing-handler")
+/// Whether calls of a component may spawn tasks, as outgoing HTTP requests and blob streams do.
+pub(super) fn spawns_tasks(component: &Component) -> bool {
+    component.imports().iter().chain(component.exports()).any(|interface| {
+        let contract = &interface.contract;
+        contract.package() == "blobstore"
+            || is_http(contract) && contract.interface() == Some("outgoing-handler")
     })
 }
 
@@ -251,7 +287,7 @@ fn names(component: &Component) -> String {
 }
 
 /// What the calls of a component may use: what it declares, else the runtime's defaults.
-pub(crate) fn limits(spec: &ComponentSpec) -> Limits {
+pub(super) fn limits(spec: &ComponentSpec) -> Limits {
     let (usual, declared) = (Limits::default(), &spec.limits);
     let memory = declared.memory_bytes.and_then(|bytes| usize::try_from(bytes).ok());
     Limits {
@@ -262,16 +298,16 @@ pub(crate) fn limits(spec: &ComponentSpec) -> Limits {
     }
 }
 
-impl HostCallQueue {
-    /// A component whose calls come to a queue.
+impl Shared {
+    /// Binds the imports of a component to this queue.
     pub(super) fn bind(
-        self,
+        &self,
         id: &ComponentId,
         component: &Component,
         spec: &ComponentSpec,
     ) -> Result<Arc<Actor>, BindError> {
         let config = spec.config.clone();
         let config = ActorConfig { id: id.clone(), config, limits: limits(spec) };
-        Actor::new(component, config, Arc::new(super::host_call_queue::Shared::new(self)))
+        Actor::new(component, config, Arc::new(self.clone()))
     }
 }

@@ -11,7 +11,7 @@ use wattle_contracts::record::ComponentSpec;
 use wattle_runtime::{Adapter, Component, Engine, EngineConfig};
 
 use super::code::CodeError;
-use super::host_call_queue::HostCallQueue;
+use super::host_call_queue::{HostCallQueue, Shared};
 use crate::scenario::{Declared, Scenario};
 
 /// The most memory of an instance, in bytes: what a component may be given where that is declared.
@@ -79,7 +79,7 @@ impl Compiler {
             }
         };
         // Whether it can be bound shows now, and not in the middle of a run.
-        HostCallQueue::default().bind(id, &component, spec)?;
+        Shared::new(HostCallQueue::default()).bind(id, &component, spec)?;
         Ok(component)
     }
 }

@@ -1,79 +1,90 @@
 //! The calls of one node that real components execute: futures that are polled by hand.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use wattle_contracts::call::{CallError, ErrorKind, Source};
-use wattle_contracts::id::{ComponentId, ContractId, Digest};
+use wattle_contracts::call::{CallError, Source};
+use wattle_contracts::id::{ComponentId, ContractId, Digest, NodeId};
 use wattle_contracts::record::ComponentSpec;
-use wattle_contracts::wire;
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::time::Time;
 use wattle_runtime::{Actor, CallContext, CallStats, Component, Engine, HttpBody};
 
-use super::host_call_queue::{HostCall, HostCallQueue, Shared};
+use super::host_call_queue::{HostCall, HostCallQueue, ImportCall, Moment, Publication, Shared};
 use super::http::{BODY, pack_response, unpack_request};
+use super::store::client::BLOBSTORE;
+use super::store::server::serve_with;
 use super::tasks::Tasks;
-use super::{Input, Message, TimerFiring, code, time_of};
+use super::{Input, Message, Output, TimerFiring, code, internal, time_of};
+use crate::simulated_mesh::event::SimEvent;
 
-/// The clocks of a node, while one of its components is polled.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Moment {
-    /// In nanoseconds.
-    pub(crate) monotonic: u64,
-    /// Since the Unix epoch.
-    pub(crate) wall: Duration,
-}
+/// The timeout of a call that nobody awaits, such as the rollback of a dropped transaction.
+const DETACHED_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A call that is to be executed.
-pub(crate) struct Begin<'a> {
-    pub(crate) id: &'a ComponentId,
-    pub(crate) component: &'a Component,
-    pub(crate) spec: &'a ComponentSpec,
+/// A call that a component is to execute.
+pub(crate) struct Job<'a> {
     pub(crate) source: Source,
     pub(crate) contract: &'a ContractId,
     pub(crate) function: &'a str,
     pub(crate) input: &'a Input,
-    /// When it is over, at the latest.
-    pub(crate) deadline: Time,
+    /// The timeout, unless the component's own limit is shorter.
+    pub(crate) time: Duration,
 }
 
-/// What came of polling one.
+/// An effect of an execution. `asked_by` is the execution and the number of its host call, for [`Guests::answer`].
 #[derive(Debug)]
-pub(crate) enum Step {
-    /// It computes: to be polled again after [`super::step`].
-    Computes,
-    /// It waits for what it has asked for.
-    Waits,
-    /// It has ended, and what it computed since it was last polled takes so long still.
-    Ends { rest: Duration, fuel: u64, result: Result<Vec<u8>, CallError> },
+pub(crate) enum GuestOutput<T> {
+    /// [Resume](Guests::resume) this execution at this time.
+    Wake(u64, Time),
+    Event(SimEvent),
+    Call {
+        call: ImportCall,
+        time: Duration,
+        asked_by: Option<(u64, u64)>,
+    },
+    Publish {
+        message: Publication,
+        asked_by: (u64, u64),
+    },
+    /// The execution with this token has ended.
+    Ended(T, Result<Output, CallError>),
 }
 
-/// What came of polling one, what it asks for, and what it has said.
-pub(crate) type Polled = (Step, Vec<HostCall>, Vec<(ComponentId, String)>);
-
-/// The guests of one node.
-pub(crate) struct Guests {
+/// The executions of one node. Each has a token of type `T`, which is returned when it ends.
+pub(crate) struct Guests<T> {
     queue: Shared,
-    /// Where a component can ask somebody outside.
+    /// Present once a component may spawn tasks.
     tasks: Option<Tasks>,
-    /// In each of its versions: one may serve while another is tried out.
+    /// By version: one may serve while another is on trial.
     actors: BTreeMap<(ComponentId, Digest), (ComponentSpec, Arc<Actor>)>,
-    running: BTreeMap<u64, Running>,
+    executions: BTreeMap<u64, Execution<T>>,
     next: u64,
 }
 
-type Call = Pin<Box<dyn Future<Output = Result<Vec<u8>, CallError>> + Send>>;
+type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, CallError>> + Send>>;
 
-struct Running {
-    call: Call,
+struct Execution<T> {
+    token: T,
     actor: Arc<Actor>,
+    function: String,
+    state: ExecutionState,
     /// The fuel whose time has passed.
     charged: u64,
+    /// The time until which it computes, and is not resumed.
+    busy_until: Time,
     deadline: Time,
+}
+
+enum ExecutionState {
+    Running(CallFuture),
+    /// The call has returned, and the time of its last fuel is passing.
+    Returned(Result<Output, CallError>),
 }
 
 /// Notes that a component has given way, and not been kept waiting.
@@ -86,104 +97,64 @@ impl Wake for Flag {
     }
 }
 
-impl std::fmt::Debug for Guests {
+impl<T> std::fmt::Debug for Guests<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Guests").field("running", &self.running.len()).finish_non_exhaustive()
+        f.debug_struct("Guests").field("executions", &self.executions.len()).finish_non_exhaustive()
     }
 }
 
-impl Guests {
-    /// Nobody yet, with a seed for all their randomness.
-    pub(crate) fn new(seed: u64) -> Self {
-        let queue = Shared::new(HostCallQueue::new(seed));
-        Self { queue, tasks: None, actors: BTreeMap::new(), running: BTreeMap::new(), next: 0 }
+impl<T> Guests<T> {
+    /// No executions yet. `seed` is the source of all their randomness.
+    pub(crate) fn new(node: NodeId, seed: u64) -> Self {
+        let queue = Shared::new(HostCallQueue::new(node, seed));
+        Self { queue, tasks: None, actors: BTreeMap::new(), executions: BTreeMap::new(), next: 0 }
     }
 
-    /// Begins a call, which runs from when it is first polled.
-    pub(crate) fn begin(&mut self, begin: Begin<'_>) -> Result<u64, CallError> {
-        let actor = self.actor(&begin)?;
-        let callee = Arc::clone(&actor);
-        let context = CallContext::untimed(begin.source);
-        let (contract, function) = (begin.contract.clone(), begin.function.to_owned());
-        let call: Call = match begin.input {
-            // For a component in the place of a store.
-            Input::Bytes(bytes) if contract == *"wasi:keyvalue/store" => {
-                let broken =
-                    |error: wire::WireError| CallError::new(ErrorKind::Internal, error.to_string());
-                let request = wire::decode(bytes).map_err(broken)?;
-                Box::pin(async move {
-                    let reply = actor.key_value(context, request).await?;
-                    wire::encode(&reply).map_err(broken)
-                })
-            }
-            Input::Bytes(bytes) => {
-                let bytes = Arc::clone(bytes);
-                Box::pin(async move { actor.call(context, &contract, &function, &bytes).await })
-            }
-            Input::Message(message) => {
-                let message = Message::clone(message);
-                Box::pin(async move {
-                    actor.handle_message(context, message).await.map(|()| Vec::new())
-                })
-            }
-            Input::Timer(firing) => {
-                let firing = TimerFiring::clone(firing);
-                Box::pin(
-                    async move { actor.handle_timer(context, firing).await.map(|()| Vec::new()) },
-                )
-            }
-            Input::Http(bytes) => {
-                let request = unpack_request(bytes)?.map(HttpBody::full);
-                Box::pin(async move {
-                    let answered = actor.http_whole(context, request, BODY).await?;
-                    pack_response(&answered.map(|body| body.to_vec())).map(|bytes| bytes.to_vec())
-                })
-            }
-            Input::Instantiate => {
-                Box::pin(async move { actor.instantiate(context).await.map(|()| Vec::new()) })
-            }
-            input => {
-                let text = match input {
-                    Input::Text(text) => Arc::clone(text),
-                    _ => "".into(),
-                };
-                let found = code::export(begin.component, &contract, &function);
-                let own = found.and_then(|(contract, _)| contract.cloned());
-                Box::pin(async move {
-                    let said = actor.call_wave(context, own.as_ref(), &function, &text).await;
-                    said.map(String::into_bytes)
-                })
-            }
+    /// Begins an execution, which runs from its first wake.
+    pub(crate) fn begin(
+        &mut self,
+        token: T,
+        (id, component, spec): (&ComponentId, &Component, &ComponentSpec),
+        job: &Job<'_>,
+        desired: &DesiredState,
+        now: Time,
+    ) -> Vec<GuestOutput<T>> {
+        self.queue.lock().know(id, &spec.from_node, desired.links().get(id, &BLOBSTORE));
+        let begun = self.actor(id, component, spec).and_then(|actor| {
+            let call = call(Arc::clone(&actor), component, job)?;
+            Ok((actor, ExecutionState::Running(call)))
+        });
+        let (actor, state) = match begun {
+            Ok(begun) => begun,
+            Err(error) => return vec![GuestOutput::Ended(token, Err(error))],
         };
+        let function = job.function.to_owned();
+        let deadline = now.plus(job.time.min(code::limits(spec).time));
+        let execution =
+            Execution { token, actor, function, state, charged: 0, busy_until: now, deadline };
         self.next += 1;
-        let running = Running { call, actor: callee, charged: 0, deadline: begin.deadline };
-        self.running.insert(self.next, running);
-        Ok(self.next)
+        self.executions.insert(self.next, execution);
+        vec![GuestOutput::Wake(self.next, now), GuestOutput::Wake(self.next, deadline)]
     }
 
-    /// The component as it is declared and configured now. Calls under way keep what they have.
-    fn actor(&mut self, begin: &Begin<'_>) -> Result<Arc<Actor>, CallError> {
-        self.queue.lock().know(begin.id, &begin.spec.from_node);
-        let version = (begin.id.clone(), begin.spec.digest);
-        if let Some((spec, actor)) = self.actors.get(&version)
-            && spec == begin.spec
+    /// The component as it is declared and configured now. Running calls keep their actor.
+    fn actor(
+        &mut self,
+        id: &ComponentId,
+        component: &Component,
+        spec: &ComponentSpec,
+    ) -> Result<Arc<Actor>, CallError> {
+        let version = (id.clone(), spec.digest);
+        if let Some((known, actor)) = self.actors.get(&version)
+            && known == spec
         {
             return Ok(Arc::clone(actor));
         }
-        let config = wattle_runtime::ActorConfig {
-            id: begin.id.clone(),
-            config: begin.spec.config.clone(),
-            limits: code::limits(begin.spec),
-        };
-        if self.tasks.is_none() && code::asks_outside(begin.component) {
-            let tasks = Tasks::new();
-            self.tasks =
-                Some(tasks.map_err(|e| CallError::new(ErrorKind::Internal, e.to_string()))?);
+        if self.tasks.is_none() && code::spawns_tasks(component) {
+            self.tasks = Some(Tasks::new().map_err(internal)?);
         }
-        let made = Actor::new(begin.component, config, Arc::new(self.queue.clone()));
-        let actor = made.map_err(|e| CallError::new(ErrorKind::Internal, e.to_string()))?;
-        let known = (begin.spec.clone(), Arc::clone(&actor));
-        self.actors.insert(version, known);
+        let actor = self.queue.bind(id, component, spec).map_err(internal)?;
+        self.actors.insert(version, (spec.clone(), Arc::clone(&actor)));
         Ok(actor)
     }
 
@@ -198,62 +169,135 @@ impl Guests {
         known.map(|(_, actor)| actor.stats()).unwrap_or_default()
     }
 
-    /// When a call is over, at the latest; nothing if it is no longer there.
-    pub(crate) fn deadline(&self, id: u64) -> Option<Time> {
-        self.running.get(&id).map(|running| running.deadline)
-    }
-
-    /// Gives a call up, as its time is over: what it has failed with.
-    pub(crate) fn give_up(&mut self, id: u64) -> CallError {
-        let running = self.running.remove(&id);
-        let late = || CallError::new(ErrorKind::Deadline, "there was no answer in time");
-        running.map_or_else(late, |running| running.actor.give_up())
-    }
-
-    /// Lets a call go on: what came of it, what it asks for, and what it has said.
-    pub(crate) fn poll(&mut self, id: u64, moment: Moment) -> Option<Polled> {
-        let running = self.running.get_mut(&id)?;
-        self.queue.lock().moment = moment;
-        let flag = Arc::new(Flag::default());
-        let waker = Waker::from(Arc::clone(&flag));
-        let mut context = Context::from_waker(&waker);
-        let (polled, gave_way) = loop {
-            // A task that has its answer hands it over first.
-            self.tasks.iter().for_each(Tasks::go_on);
-            flag.0.store(false, Ordering::Relaxed);
-            let inside = self.tasks.as_ref().map(Tasks::enter);
-            let polled = running.call.as_mut().poll(&mut context);
-            drop(inside);
-            let gave_way = flag.0.load(Ordering::Relaxed);
-            // What it has put beside itself puts its questions down, and may be through already.
-            self.tasks.iter().for_each(Tasks::go_on);
-            let is_answered = flag.0.load(Ordering::Relaxed);
-            if polled.is_ready() || gave_way || !is_answered {
-                break (polled, gave_way);
+    /// Runs an execution until it waits, has used a step of fuel, or ends.
+    pub(crate) fn resume(&mut self, id: u64, now: Time, wall: UnixMillis) -> Vec<GuestOutput<T>> {
+        let mut out = Vec::new();
+        let Entry::Occupied(mut entry) = self.executions.entry(id) else { return out };
+        let execution = entry.get_mut();
+        if execution.busy_until > now {
+            return out;
+        }
+        let ExecutionState::Running(call) = &mut execution.state else {
+            if let Execution { token, state: ExecutionState::Returned(result), .. } = entry.remove()
+            {
+                out.push(GuestOutput::Ended(token, result));
             }
+            return out;
         };
-        let step = match polled {
-            Poll::Ready(result) => {
-                let fuel = self.queue.lock().take_used();
-                let rest = time_of(fuel.saturating_sub(running.charged));
-                self.running.remove(&id);
-                Step::Ends { rest, fuel, result }
-            }
-            Poll::Pending if gave_way => {
-                running.charged = running.charged.saturating_add(Engine::FUEL_PER_STEP);
-                Step::Computes
-            }
-            Poll::Pending => Step::Waits,
+        self.queue.lock().moment = Moment {
+            monotonic: u64::try_from(now.elapsed().as_nanos()).unwrap_or(u64::MAX),
+            wall: Duration::from_millis(wall.0),
         };
-        let (asked, said) = self.queue.lock().take();
-        Some((step, asked, said))
+        let is_late = execution.deadline <= now;
+        let (polled, has_yielded) = if is_late {
+            (Poll::Ready(Err(execution.actor.give_up())), false)
+        } else {
+            poll(call, self.tasks.as_ref())
+        };
+        let logs = self.queue.lock().take_logs().into_iter();
+        out.extend(
+            logs.map(|(component, text)| GuestOutput::Event(SimEvent::Said { component, text })),
+        );
+        if let Poll::Ready(result) = polled {
+            let component = execution.actor.id().clone();
+            if let (Err(error), false) = (&result, is_late) {
+                let (component, text) = (component.clone(), error.to_string());
+                out.push(GuestOutput::Event(SimEvent::Said { component, text }));
+            }
+            let outcome = result.as_deref().map(Digest::of).map_err(|error| error.kind);
+            // This drops the instance, whose open transactions queue their rollbacks.
+            execution.state = ExecutionState::Returned(result.map(Output::from));
+            let fuel = self.queue.lock().take_used();
+            let (function, fuel) = (execution.function.clone(), if is_late { 0 } else { fuel });
+            out.push(GuestOutput::Event(SimEvent::Ran { component, function, fuel, outcome }));
+            execution.busy_until = now.plus(time_of(fuel.saturating_sub(execution.charged)));
+            out.push(GuestOutput::Wake(id, execution.busy_until));
+        } else if has_yielded {
+            execution.charged = execution.charged.saturating_add(Engine::FUEL_PER_STEP);
+            execution.busy_until = now.plus(time_of(Engine::FUEL_PER_STEP));
+            out.push(GuestOutput::Wake(id, execution.busy_until));
+        }
+        let time_left = execution.deadline.since(now);
+        let calls = self.queue.lock().take_calls().into_iter();
+        out.extend(calls.map(|(request, call)| match call {
+            HostCall::Import(call) => {
+                let time = call.timeout.map_or(time_left, |timeout| timeout.min(time_left));
+                GuestOutput::Call { call, time, asked_by: Some((id, request)) }
+            }
+            HostCall::Detached(call) => {
+                GuestOutput::Call { call, time: DETACHED_TIMEOUT, asked_by: None }
+            }
+            HostCall::Publish(message) => GuestOutput::Publish { message, asked_by: (id, request) },
+            HostCall::Sleep { until } => {
+                let until = Time::since_start(Duration::from_micros(until.div_ceil(1000)));
+                GuestOutput::Wake(id, until.max(now))
+            }
+        }));
+        out
     }
 
-    /// What a call has asked for is there.
-    pub(crate) fn answer(&mut self, id: u64, request: u64, answer: Result<Vec<u8>, CallError>) {
-        // Who is gone looks at nothing.
-        if self.running.contains_key(&id) {
+    /// Delivers the answer to a host call. The execution `id` must be resumed afterwards.
+    pub(crate) fn answer(&mut self, (id, request): (u64, u64), answer: Result<Vec<u8>, CallError>) {
+        let state = self.executions.get(&id).map(|execution| &execution.state);
+        if matches!(state, Some(ExecutionState::Running(_))) {
             self.queue.lock().answer(request, answer);
+        }
+    }
+}
+
+/// The future that executes `job`.
+fn call(actor: Arc<Actor>, component: &Component, job: &Job<'_>) -> Result<CallFuture, CallError> {
+    let context = CallContext::untimed(job.source.clone());
+    let (contract, function) = (job.contract.clone(), job.function.to_owned());
+    Ok(match job.input.clone() {
+        Input::Store(call) => Box::pin(serve_with(actor, context, call)),
+        Input::Bytes(bytes) => {
+            Box::pin(async move { actor.call(context, &contract, &function, &bytes).await })
+        }
+        Input::Message(message) => Box::pin(async move {
+            actor.handle_message(context, Message::clone(&message)).await.map(|()| Vec::new())
+        }),
+        Input::Timer(firing) => Box::pin(async move {
+            actor.handle_timer(context, TimerFiring::clone(&firing)).await.map(|()| Vec::new())
+        }),
+        Input::Http(bytes) => {
+            let request = unpack_request(&bytes)?.map(HttpBody::full);
+            Box::pin(async move {
+                let response = actor.http_whole(context, request, BODY).await?;
+                pack_response(&response.map(|body| body.to_vec())).map(|bytes| bytes.to_vec())
+            })
+        }
+        Input::Instantiate => {
+            Box::pin(async move { actor.instantiate(context).await.map(|()| Vec::new()) })
+        }
+        input @ (Input::Text(_) | Input::Nothing) => {
+            let text = if let Input::Text(text) = input { text } else { "".into() };
+            let found = code::export(component, &contract, &function);
+            let own = found.and_then(|(contract, _)| contract.cloned());
+            Box::pin(async move {
+                let results = actor.call_wave(context, own.as_ref(), &function, &text).await;
+                results.map(String::into_bytes)
+            })
+        }
+    })
+}
+
+/// Polls a call and the node's tasks until neither makes progress. Also returns whether the call has yielded for fuel.
+fn poll(call: &mut CallFuture, tasks: Option<&Tasks>) -> (Poll<Result<Vec<u8>, CallError>>, bool) {
+    let flag = Arc::new(Flag::default());
+    let waker = Waker::from(Arc::clone(&flag));
+    loop {
+        // A task that has its answer hands it over first.
+        tasks.into_iter().for_each(Tasks::go_on);
+        flag.0.store(false, Ordering::Relaxed);
+        let inside = tasks.map(Tasks::enter);
+        let polled = call.as_mut().poll(&mut Context::from_waker(&waker));
+        drop(inside);
+        let has_yielded = flag.0.load(Ordering::Relaxed);
+        // New tasks queue their host calls, or complete at once.
+        tasks.into_iter().for_each(Tasks::go_on);
+        if polled.is_ready() || has_yielded || !flag.0.load(Ordering::Relaxed) {
+            return (polled, has_yielded);
         }
     }
 }

@@ -1,8 +1,6 @@
-//! Where a component's questions to the world are put down, and where their answers lie when it
-//! looks again.
+//! The host services of simulated components: a queue of their calls, and the answers.
 //!
-//! A future that waits for the mesh registers nothing with anybody: it is polled again once its
-//! answer is there, by the loop that has brought it.
+//! The node's event loop takes the calls, and polls a component again when it has brought an answer.
 
 use std::collections::BTreeMap;
 use std::future::{poll_fn, ready};
@@ -13,67 +11,98 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use rand::Rng as _;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
-use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_contracts::id::{ComponentId, ContractId, NodeId};
 use wattle_contracts::message::MessageId;
-use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
+use wattle_contracts::provider::{BlobRequest, SqlError};
 use wattle_contracts::record::FromNode;
 use wattle_contracts::wire;
+use wattle_mesh_core::links::Import;
 use wattle_runtime::{
-    CallContext, ClockAndRandom, Destination, HostServices, HttpBody, HttpOutError, HttpTimeouts,
-    ImportRoute, KeyValue, KeyValueError, LogLevel, PublishError, Remote,
+    BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpBody,
+    HttpOutError, HttpTimeouts, ImportRoute, KeyValue, KeyValueError, LogLevel, PublishError,
+    Remote, SqlDatabase,
 };
 
-use super::guests::Moment;
+use super::Input;
 use super::http::{BODY, pack_request, unpack_response};
+use super::store::client::StoreClient;
 use crate::rng::Seeded;
 
-/// A call of one guest to its host.
+/// A call of a component to its host.
 #[derive(Debug)]
-pub(crate) struct HostCall {
-    /// Under which number its answer is awaited.
-    pub(crate) request: u64,
-    pub(crate) what: What,
+pub(super) enum HostCall {
+    Import(ImportCall),
+    /// A call whose result nobody awaits, and which may outlive its caller.
+    Detached(ImportCall),
+    Publish(Publication),
+    /// A request to be polled again at this time of the node's clock, in nanoseconds.
+    Sleep {
+        until: u64,
+    },
 }
 
+/// A call along a link: to a component, a store or an HTTP client.
 #[derive(Debug)]
-pub(crate) enum What {
-    /// To call an import.
-    Call { from: ComponentId, contract: ContractId, function: String, arguments: Vec<u8> },
-    /// To publish a message.
-    Publish { from: ComponentId, subject: String, body: Vec<u8>, durable: bool },
-    /// To send a request to somebody outside, which has so long for its answer if it has less than
-    /// the call.
-    Send { from: ComponentId, request: Arc<[u8]>, time: Option<Duration> },
-    /// To be polled again at this moment of the node's clock, in nanoseconds.
-    Sleep { until: u64 },
+pub(crate) struct ImportCall {
+    pub(crate) from: ComponentId,
+    pub(crate) contract: ContractId,
+    pub(crate) function: String,
+    pub(crate) input: Input,
+    /// The size of the input on the wire.
+    pub(crate) bytes: usize,
+    /// The call's own timeout. The caller's deadline applies too.
+    pub(super) timeout: Option<Duration>,
+}
+
+/// A message that a component publishes.
+#[derive(Debug)]
+pub(crate) struct Publication {
+    pub(crate) from: ComponentId,
+    pub(crate) subject: String,
+    pub(crate) body: Vec<u8>,
+    pub(crate) durable: bool,
+}
+
+/// The clocks of a node while one of its components is polled.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Moment {
+    /// In nanoseconds.
+    pub(super) monotonic: u64,
+    /// Since the Unix epoch.
+    pub(super) wall: Duration,
 }
 
 /// The host calls of one node.
 #[derive(Debug)]
 pub(super) struct HostCallQueue {
+    pub(super) node: NodeId,
     pub(super) moment: Moment,
     rng: Seeded,
     next: u64,
-    asked: Vec<HostCall>,
+    /// Each with the number under which its answer is awaited.
+    asked: Vec<(u64, HostCall)>,
     answers: BTreeMap<u64, Result<Vec<u8>, CallError>>,
     /// Tasks that look for an answer only when they are woken.
     asleep: BTreeMap<u64, Waker>,
     said: Vec<(ComponentId, String)>,
     /// What components read of their node.
     from_node: BTreeMap<ComponentId, FromNode>,
+    /// The links of components to blob stores.
+    blob_links: BTreeMap<ComponentId, Import>,
     /// Of the last call that ended.
     used: u64,
 }
 
 impl Default for HostCallQueue {
     fn default() -> Self {
-        Self::new(0)
+        Self::new(NodeId::from_bytes([0; 32]), 0)
     }
 }
 
 impl HostCallQueue {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(node: NodeId, seed: u64) -> Self {
         Self {
+            node,
             moment: Moment::default(),
             rng: Seeded::new(seed),
             next: 0,
@@ -82,26 +111,45 @@ impl HostCallQueue {
             asleep: BTreeMap::new(),
             said: Vec::new(),
             from_node: BTreeMap::new(),
+            blob_links: BTreeMap::new(),
             used: 0,
         }
     }
 
-    /// Answers when `component` asks for a secret of its node.
-    pub(super) fn know(&mut self, component: &ComponentId, from_node: &FromNode) {
+    /// Records the secrets of `component` and its links to blob stores.
+    pub(super) fn know(
+        &mut self,
+        component: &ComponentId,
+        from_node: &FromNode,
+        blob_links: Option<&Import>,
+    ) {
         if self.from_node.get(component) != Some(from_node) {
             self.from_node.insert(component.clone(), from_node.clone());
         }
+        self.blob_links.extend(blob_links.map(|links| (component.clone(), links.clone())));
     }
 
-    fn ask(&mut self, what: What) -> u64 {
+    /// Whether the links of `source` lead to the same provider for two containers.
+    pub(super) fn is_one_provider(&self, source: &ComponentId, one: &str, other: &str) -> bool {
+        let provider = |container| Some(&self.blob_links.get(source)?.named(container)?.to);
+        provider(one) == provider(other)
+    }
+
+    /// Queues a call, and returns the number of its answer.
+    pub(super) fn push(&mut self, call: HostCall) -> u64 {
         self.next += 1;
-        self.asked.push(HostCall { request: self.next, what });
+        self.asked.push((self.next, call));
         self.next
     }
 
-    /// What was asked and said since this was last called.
-    pub(super) fn take(&mut self) -> (Vec<HostCall>, Vec<(ComponentId, String)>) {
-        (std::mem::take(&mut self.asked), std::mem::take(&mut self.said))
+    /// Takes the queued calls.
+    pub(super) fn take_calls(&mut self) -> Vec<(u64, HostCall)> {
+        std::mem::take(&mut self.asked)
+    }
+
+    /// Takes the logged lines.
+    pub(super) fn take_logs(&mut self) -> Vec<(ComponentId, String)> {
+        std::mem::take(&mut self.said)
     }
 
     /// The fuel of the call that has just ended; none if it never began.
@@ -130,27 +178,13 @@ impl Shared {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts a question down, and waits until its answer lies there.
-    async fn ask(&self, what: What) -> Result<Vec<u8>, CallError> {
-        let mut what = Some(what);
-        let mut request = None;
-        poll_fn(|_| {
-            let mut queue = self.lock();
-            match (request, what.take()) {
-                (None, Some(what)) => {
-                    request = Some(queue.ask(what));
-                    Poll::Pending
-                }
-                (Some(id), _) => queue.answers.remove(&id).map_or(Poll::Pending, Poll::Ready),
-                (None, None) => Poll::Pending,
-            }
-        })
-        .await
+    fn stores(&self, source: &ComponentId) -> StoreClient {
+        StoreClient { queue: self.clone(), source: source.clone() }
     }
 
-    /// The same for a task, which is looked at only when it is woken.
-    async fn ask_asleep(&self, what: What) -> Result<Vec<u8>, CallError> {
-        let request = self.lock().ask(what);
+    /// Queues a call, and waits for its answer.
+    pub(super) async fn ask(&self, call: HostCall) -> Result<Vec<u8>, CallError> {
+        let request = self.lock().push(call);
         let asleep = Asleep { queue: self, request };
         poll_fn(|context| {
             let mut queue = asleep.queue.lock();
@@ -188,11 +222,14 @@ impl Remote for Shared {
         function: &'a str,
         arguments: Vec<u8>,
     ) -> BoxFuture<'a, Result<Vec<u8>, CallError>> {
-        Box::pin(async move {
-            let (from, contract, function) =
-                (source.clone(), contract.clone(), function.to_owned());
-            self.ask(What::Call { from, contract, function, arguments }).await
-        })
+        Box::pin(self.ask(HostCall::Import(ImportCall {
+            from: source.clone(),
+            contract: contract.clone(),
+            function: function.to_owned(),
+            bytes: arguments.len(),
+            input: Input::Bytes(arguments.into()),
+            timeout: None,
+        })))
     }
 }
 
@@ -206,8 +243,23 @@ impl HostServices for Shared {
     }
 
     fn key_value(&self, source: &ComponentId, _: &str) -> Result<Arc<dyn KeyValue>, KeyValueError> {
-        let contract = "wasi:keyvalue/store".parse().map_err(|_| KeyValueError::NoSuchStore)?;
-        Ok(Arc::new(Store { queue: self.clone(), source: source.clone(), contract }))
+        Ok(Arc::new(self.stores(source)))
+    }
+
+    fn sql(&self, source: &ComponentId, database: &str) -> Result<Arc<dyn SqlDatabase>, SqlError> {
+        Ok(self.stores(source).database(database))
+    }
+
+    fn blobs<'a>(
+        &'a self,
+        _: CallContext,
+        source: &'a ComponentId,
+        request: BlobRequest,
+        data: Option<BlobData>,
+    ) -> BoxFuture<'a, Result<BlobAnswer, String>> {
+        Box::pin(async move {
+            self.stores(source).blobs(request, data).await.map_err(|error| error.to_string())
+        })
     }
 
     fn log(&self, source: &ComponentId, _: TraceContext, _: LogLevel, _: &str, message: &str) {
@@ -225,8 +277,15 @@ impl HostServices for Shared {
             let (head, body) = request.into_parts();
             let body = body.whole(BODY).await.map_err(|e| HttpOutError::Internal(e.to_string()))?;
             let request = pack_request(&http::Request::from_parts(head, body.to_vec()))?;
-            let (from, time) = (source.clone(), timeouts.first_byte);
-            let bytes = self.ask_asleep(What::Send { from, request, time }).await?;
+            let call = ImportCall {
+                from: source.clone(),
+                contract: ContractId::fixed("wasi", "http", "outgoing-handler"),
+                function: "handle".into(),
+                bytes: request.len(),
+                input: Input::Http(request),
+                timeout: timeouts.first_byte,
+            };
+            let bytes = self.ask(HostCall::Import(call)).await?;
             Ok(unpack_response(&bytes)?.map(HttpBody::full))
         })
     }
@@ -240,14 +299,14 @@ impl HostServices for Shared {
         durable: bool,
     ) -> BoxFuture<'a, Result<Option<MessageId>, PublishError>> {
         Box::pin(async move {
-            let what = What::Publish { from: source.clone(), subject, body, durable };
+            let message = Publication { from: source.clone(), subject, body, durable };
             let refused = |error: CallError| match error.kind {
                 ErrorKind::NotAllowed => PublishError::NotAllowed(error.message),
                 ErrorKind::NotLinked => PublishError::BadSubject(error.message),
                 ErrorKind::Overloaded => PublishError::Full(error.message),
                 _ => PublishError::Other(error.message),
             };
-            let bytes = self.ask(what).await.map_err(refused)?;
+            let bytes = self.ask(HostCall::Publish(message)).await.map_err(refused)?;
             let id =
                 wire::decode(&bytes).map_err(|error| PublishError::Other(error.to_string()))?;
             Ok(Some(id))
@@ -300,46 +359,11 @@ impl ClockAndRandom for Shared {
                     return Poll::Ready(());
                 }
                 if !std::mem::replace(&mut is_asked, true) {
-                    queue.ask(What::Sleep { until });
+                    queue.push(HostCall::Sleep { until });
                 }
                 Poll::Pending
             })
             .await;
         })
-    }
-}
-
-/// The store that a component is linked to, wherever that is.
-struct Store {
-    queue: Shared,
-    source: ComponentId,
-    contract: ContractId,
-}
-
-impl Store {
-    async fn ask(&self, bucket: &str, operation: Op) -> Result<KeyValueReply, KeyValueError> {
-        let request = KeyValueRequest { bucket: bucket.into(), operation };
-        let broken = |error: wire::WireError| {
-            KeyValueError::from(CallError::new(ErrorKind::Internal, error.to_string()))
-        };
-        let arguments = wire::encode(&request).map_err(broken)?;
-        let (from, contract) = (self.source.clone(), self.contract.clone());
-        let what = What::Call { from, contract, function: "handle".into(), arguments };
-        let reply = self.queue.ask(what).await?;
-        wire::decode(&reply).map_err(broken)
-    }
-}
-
-impl KeyValue for Store {
-    fn handle<'a>(
-        &'a self,
-        _: &'a CallContext,
-        bucket: &'a str,
-        operation: Op,
-    ) -> BoxFuture<'a, Result<KeyValueReply, KeyValueError>> {
-        match operation {
-            Op::Open => Box::pin(ready(Ok(KeyValueReply::Done))),
-            operation => Box::pin(self.ask(bucket, operation)),
-        }
     }
 }

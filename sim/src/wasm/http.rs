@@ -41,18 +41,20 @@ pub(crate) fn unpack_response(bytes: &[u8]) -> Result<Response<Vec<u8>>, CallErr
     http_heads::response_from(head, body).map_err(malformed)
 }
 
-fn pack(head: &impl Serialize, body: &[u8]) -> Result<Arc<[u8]>, CallError> {
+/// Encodes a head, followed by a body.
+pub(super) fn pack(head: &impl Serialize, body: &[u8]) -> Result<Arc<[u8]>, CallError> {
     let head = wire::encode(head).map_err(malformed)?;
     let length = u32::try_from(head.len()).map_err(malformed)?;
     Ok([&length.to_le_bytes(), head.as_slice(), body].concat().into())
 }
 
-fn unpack<H: DeserializeOwned>(bytes: &[u8]) -> Result<(H, Vec<u8>), CallError> {
+/// The inverse of [`pack`].
+pub(super) fn unpack<H: DeserializeOwned>(bytes: &[u8]) -> Result<(H, Vec<u8>), CallError> {
     let short = || malformed("it is cut short");
     let (length, rest) = bytes.split_first_chunk().ok_or_else(short)?;
     let length = usize::try_from(u32::from_le_bytes(*length)).map_err(malformed)?;
     let (head, body) = rest.split_at_checked(length).ok_or_else(short)?;
-    Ok((wire::decode(head).map_err(malformed)?, body.to_vec()))
+    Ok((wire::decode_large(head).map_err(malformed)?, body.to_vec()))
 }
 
 fn malformed(error: impl std::fmt::Display) -> CallError {

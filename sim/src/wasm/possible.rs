@@ -6,8 +6,10 @@ use wattle_contracts::id::{ComponentId, LocalName};
 use wattle_contracts::record::{App, LinkSpec, ProviderKind};
 use wattle_runtime::LoadError;
 
+use super::StoreFactory;
 use super::code::{Code, CodeError};
 use super::compiler::{Compiler, components_of};
+use super::store::client::SQL;
 use crate::scenario::Scenario;
 
 /// The largest file that is compiled, in bytes: with an engine for JavaScript or Python in it, that takes minutes.
@@ -19,10 +21,13 @@ pub type Impossible = BTreeMap<ComponentId, String>;
 impl Code {
     /// The same as far as that can be, and soon. What can't be run is told, and has to be made up in every version of its
     /// app, with whoever calls it: nobody who is real understands a made-up answer.
-    pub fn load_possible(scenario: &Scenario) -> Result<(Self, Impossible), CodeError> {
+    pub fn load_possible(
+        scenario: &Scenario,
+        stores: StoreFactory,
+    ) -> Result<(Self, Impossible), CodeError> {
         let (mut compiler, mut components) = (Compiler::new()?, BTreeMap::new());
         let mut impossible = Impossible::new();
-        add_callers(scenario, &mut impossible);
+        add_callers(scenario, stores, &mut impossible);
         for (declared, id, spec) in components_of(scenario) {
             if impossible.contains_key(&id) {
                 continue;
@@ -37,9 +42,9 @@ impl Code {
                 Err(error) => _ = impossible.insert(id, why_impossible(error)?),
             }
         }
-        add_callers(scenario, &mut impossible);
+        add_callers(scenario, stores, &mut impossible);
         components.retain(|(id, _), _| !impossible.contains_key(id));
-        Ok((Self::checked(scenario, components)?, impossible))
+        Ok((Self::checked(scenario, components)?.with_stores(scenario, stores)?, impossible))
     }
 }
 
@@ -56,14 +61,18 @@ fn why_impossible(error: CodeError) -> Result<String, CodeError> {
 }
 
 /// Adds who is linked to something that is made up, until there is nobody left.
-fn add_callers(scenario: &Scenario, impossible: &mut Impossible) {
-    while let Some((caller, why)) = next_caller(scenario, impossible) {
+fn add_callers(scenario: &Scenario, stores: StoreFactory, impossible: &mut Impossible) {
+    while let Some((caller, why)) = next_caller(scenario, stores, impossible) {
         impossible.insert(caller, why);
     }
 }
 
 /// Somebody who is linked to something made up, and is not made up yet.
-fn next_caller(scenario: &Scenario, impossible: &Impossible) -> Option<(ComponentId, String)> {
+fn next_caller(
+    scenario: &Scenario,
+    stores: StoreFactory,
+    impossible: &Impossible,
+) -> Option<(ComponentId, String)> {
     scenario.apps.iter().find_map(|declared| {
         let app = &declared.app;
         let id = |name: &LocalName| ComponentId::new(app.name.clone(), name.clone());
@@ -71,9 +80,10 @@ fn next_caller(scenario: &Scenario, impossible: &Impossible) -> Option<(Componen
             |id: &ComponentId| impossible.contains_key(id) || scenario.made_up.contains(id);
         app.links.iter().find_map(|link| {
             let caller = id(&link.from);
-            let why = match is_made_up(&id(&link.to)) {
-                true => format!("it calls `{}`", link.to),
-                false => why_made_up(scenario, app, link)?,
+            let why = if is_made_up(&id(&link.to)) {
+                format!("it calls `{}`", link.to)
+            } else {
+                unsimulated_store(app, link, stores).or_else(|| why_made_up(scenario, app, link))?
             };
             (!is_made_up(&caller)).then_some((caller, why))
         })
@@ -86,7 +96,33 @@ fn why_made_up(scenario: &Scenario, app: &App, link: &LinkSpec) -> Option<String
     let is_rehearsed = match kind {
         ProviderKind::KeyValue | ProviderKind::Messaging { .. } => true,
         ProviderKind::HttpClient { .. } => !scenario.outside.is_empty(),
-        _ => false,
+        _ => kind.is_sql() || kind.is_blob_store(),
     };
     (!is_rehearsed).then(|| format!("it uses `{}`, which provides {}", link.to, kind.contract()))
+}
+
+/// The reason why `link` can't be simulated, if it leads to such an SQL database or blob store.
+pub(super) fn unsimulated_store(
+    app: &App,
+    link: &LinkSpec,
+    stores: StoreFactory,
+) -> Option<String> {
+    let to = &link.to;
+    let Some(kind) = app.providers.get(to).map(|provider| &provider.kind) else {
+        let package = (link.contract.namespace(), link.contract.package());
+        return (package == (SQL.namespace(), SQL.package())).then(|| {
+            format!(
+                "it uses `{to}`, and a component that acts as an SQL database can't be simulated"
+            )
+        });
+    };
+    let ProviderKind::Backend(backend) = kind else { return None };
+    if !(kind.is_sql() || kind.is_blob_store()) || stores(kind).is_some() {
+        return None;
+    }
+    Some(if backend.is_embedded() {
+        format!("it uses `{to}`, and this build has no embedded backend for {}", backend.contract)
+    } else {
+        format!("it uses `{to}`, whose backend `{}` can't be simulated", backend.name)
+    })
 }

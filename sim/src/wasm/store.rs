@@ -1,170 +1,155 @@
-//! The key-value stores of one node, as components see them. As in a real node's database.
+//! Simulated stores. Key-value, SQL and blob requests take one path: [`client`] turns a component's import into a call of
+//! the mesh, and [`server`] executes it on the provider's home.
+//!
+//! The key-value store is built in. The others are the node's own backends, which this crate can't depend on, so the caller
+//! supplies them as [`SimulatedStore`]s.
 
-use std::collections::BTreeMap;
+pub(super) mod client;
+mod key_value;
+pub(super) mod server;
 
-use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
+use std::time::Duration;
 
-use crate::simulated_mesh::disk;
+use serde::{Deserialize, Serialize};
+use wattle_contracts::call::ErrorKind;
+use wattle_contracts::id::{ComponentId, ContractId, NodeId};
+use wattle_contracts::provider::{
+    BlobReply, BlobRequest, KeyValueReply, KeyValueRequest, SqlOperation, SqlReply, SqlRequest,
+};
+use wattle_contracts::record::{AccessRequest, ProviderKind};
+use wattle_mesh_core::links::{Import, Target as Link};
+use wattle_mesh_core::time::Time;
 
-/// How many keys one page of a listing holds.
-const PAGE: usize = KeyValueRequest::MAX_KEYS;
+/// Creates an empty store for a provider, or returns `None` if its backend can't be simulated.
+pub type StoreFactory = fn(&ProviderKind) -> Option<Box<dyn SimulatedStore>>;
 
-/// Store, bucket and key.
-type Place = (ComponentId, String, String);
+/// The data of one provider on its home. It outlives the node's process, like a disk. No method may wait, or use the
+/// machine's clock or random source.
+pub trait SimulatedStore: Send {
+    /// Whether `request` must reach the disk. If so, it is executed after the flush.
+    fn is_write(&self, request: &StoreRequest) -> bool;
 
-/// What is in the stores of one node.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Values(BTreeMap<Place, Vec<u8>>);
+    /// Executes a call. Returns `None` if the call waits for a lock, and is to be tried again.
+    fn execute(&mut self, call: &StoreCall, context: &StoreContext<'_>) -> Option<StoreResponse>;
 
-/// What a change has replaced, should the disk refuse it.
-#[derive(Debug, Default)]
-pub(crate) struct Undo(Vec<(Place, Option<Vec<u8>>)>);
+    /// Drops the state that a restart of the node loses.
+    fn restart(&mut self) {}
+}
 
-impl Values {
-    /// What was on a disk.
-    pub(crate) fn load(kept: &disk::Kept) -> Self {
-        Self(kept.values().clone())
-    }
+/// An operation on a store.
+#[derive(Debug, Clone, Serialize)]
+pub enum StoreRequest {
+    /// An operation of `wasi:keyvalue`.
+    KeyValue(KeyValueRequest),
+    /// An operation of `wattle:sql`.
+    Sql(SqlRequest),
+    /// An operation of `wasi:blobstore`.
+    Blob(BlobRequest),
+}
 
-    /// Does what is asked, and gives what is to be recorded for it.
-    pub(crate) fn handle(
-        &mut self,
-        store: &ComponentId,
-        request: KeyValueRequest,
-    ) -> (KeyValueReply, Vec<disk::Op>, Undo) {
-        if let Err(why) = request.check() {
-            return (KeyValueReply::Failed(why.to_string()), Vec::new(), Undo::default());
-        }
-        let KeyValueRequest { bucket, operation } = request;
-        let place = |key: &str| (store.clone(), bucket.clone(), key.to_owned());
-        let get = |key: &str| self.0.get(&place(key)).cloned();
-        let reply = match operation {
-            Op::Open => KeyValueReply::Done,
-            Op::Get(key) => KeyValueReply::Value(get(&key)),
-            Op::Exists(key) => KeyValueReply::Exists(self.0.contains_key(&place(&key))),
-            Op::GetMany(keys) => {
-                let sizes = keys.iter().filter_map(|key| self.0.get(&place(key)).map(Vec::len));
-                match KeyValueRequest::check_values(sizes.sum()) {
-                    Err(why) => KeyValueReply::Failed(why.to_string()),
-                    Ok(()) => {
-                        let one = |key: String| get(&key).map(|value| (key, value));
-                        KeyValueReply::Values(keys.into_iter().map(one).collect())
-                    }
-                }
-            }
-            Op::ListKeys(cursor) => self.list(store, &bucket, cursor),
-            Op::Set(key, value) => return self.write(vec![(place(&key), Some(value))]),
-            Op::SetMany(pairs) => {
-                let one = |(key, value): (String, Vec<u8>)| (place(&key), Some(value));
-                return self.write(pairs.into_iter().map(one).collect());
-            }
-            Op::Delete(key) => return self.write(vec![(place(&key), None)]),
-            Op::DeleteMany(keys) => {
-                return self.write(keys.iter().map(|key| (place(key), None)).collect());
-            }
-            Op::Increment(key, delta) => {
-                let old = match self.0.get(&place(&key)) {
-                    None => Some(0),
-                    Some(value) => str::from_utf8(value).ok().and_then(|text| text.parse().ok()),
-                };
-                match old.and_then(|old: u64| old.checked_add(delta)) {
-                    None => KeyValueReply::Failed(format!(
-                        "the value of `{key}` is not a number that can be incremented"
-                    )),
-                    Some(sum) => {
-                        let change = (place(&key), Some(sum.to_string().into_bytes()));
-                        let (_, ops, undo) = self.write(vec![change]);
-                        return (KeyValueReply::Number(sum), ops, undo);
-                    }
-                }
-            }
-        };
-        (reply, Vec::new(), Undo::default())
-    }
+/// The reply to the [`StoreRequest`] of the same name.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum StoreReply {
+    /// A reply of `wasi:keyvalue`.
+    KeyValue(KeyValueReply),
+    /// A reply of `wattle:sql`.
+    Sql(SqlReply),
+    /// A reply of `wasi:blobstore`.
+    Blob(BlobReply),
+}
 
-    /// The disk has refused a change.
-    pub(crate) fn undo(&mut self, undo: Undo) {
-        for (place, old) in undo.0.into_iter().rev() {
-            self.put(place, old);
-        }
-    }
+/// A request with its caller and its body.
+#[derive(Debug, Clone)]
+pub struct StoreCall {
+    /// The calling component.
+    pub source: ComponentId,
+    /// The node on which it runs.
+    pub origin: NodeId,
+    /// The operation.
+    pub request: StoreRequest,
+    /// The content of an object that is written.
+    pub data: Vec<u8>,
+}
 
-    fn put(&mut self, place: Place, value: Option<Vec<u8>>) -> Option<Vec<u8>> {
-        match value {
-            Some(value) => self.0.insert(place, value),
-            None => self.0.remove(&place),
-        }
-    }
+/// The result of a [`StoreCall`].
+#[derive(Debug)]
+pub struct StoreResponse {
+    /// The reply, which may be the contract's error.
+    pub reply: StoreReply,
+    /// The content of an object that is read.
+    pub data: Vec<u8>,
+    /// The virtual time of the computation.
+    pub takes: Duration,
+}
 
-    fn write(
-        &mut self,
-        changes: Vec<(Place, Option<Vec<u8>>)>,
-    ) -> (KeyValueReply, Vec<disk::Op>, Undo) {
-        let (mut ops, mut undo) = (Vec::new(), Undo::default());
-        for (place, value) in changes {
-            ops.push(disk::Op::Value(place.clone(), value.clone()));
-            let old = self.put(place.clone(), value);
-            undo.0.push((place, old));
-        }
-        (KeyValueReply::Done, ops, undo)
-    }
+/// The serving node, as one attempt of a call sees it.
+pub struct StoreContext<'a> {
+    /// The id of the node.
+    pub node: NodeId,
+    /// The node's monotonic clock.
+    pub now: Time,
+    /// The node's wall clock, since the Unix epoch.
+    pub wall: Duration,
+    /// The time since the call arrived.
+    pub waited: Duration,
+    /// The time until the call's deadline.
+    pub time_left: Duration,
+    /// The seed of the attempt's randomness.
+    pub seed: u64,
+    /// Whether another node is unreachable or has left.
+    pub is_gone: &'a dyn Fn(NodeId) -> bool,
+}
 
-    fn list(&self, store: &ComponentId, bucket: &str, cursor: Option<u64>) -> KeyValueReply {
-        let skip = usize::try_from(cursor.unwrap_or(0)).unwrap_or(usize::MAX);
-        let first = (store.clone(), bucket.to_owned(), String::new());
-        let own = self.0.range(first..).map(|(place, _)| place);
-        let own = own.take_while(|(its, named, _)| its == store && named == bucket);
-        let mut keys: Vec<String> =
-            own.skip(skip).take(PAGE + 1).map(|(_, _, key)| key.clone()).collect();
-        let more = keys.len() > PAGE;
-        keys.truncate(PAGE);
-        KeyValueReply::Keys(keys, more.then(|| skip.saturating_add(PAGE) as u64))
+impl From<StoreReply> for StoreResponse {
+    fn from(reply: StoreReply) -> Self {
+        Self { reply, data: Vec::new(), takes: Duration::ZERO }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_store_does_what_the_contract_says_and_takes_back_what_the_disk_refused() {
-        let mut values = Values::default();
-        let store: ComponentId = "shop/db".parse().unwrap();
-        let mut ask = |operation| {
-            let request = KeyValueRequest { bucket: "b".into(), operation };
-            values.handle(&store, request)
-        };
-        assert_eq!(ask(Op::Get("k".into())).0, KeyValueReply::Value(None));
-        let (reply, ops, _) = ask(Op::Set("k".into(), b"7".to_vec()));
-        assert_eq!((reply, ops.len()), (KeyValueReply::Done, 1));
-        let (reply, _, undo) = ask(Op::Increment("k".into(), 3));
-        assert_eq!(reply, KeyValueReply::Number(10));
-        assert_eq!(ask(Op::ListKeys(None)).0, KeyValueReply::Keys(vec!["k".into()], None));
-        values.undo(undo);
-        let get = KeyValueRequest { bucket: "b".into(), operation: Op::Get("k".into()) };
-        assert_eq!(values.handle(&store, get).0, KeyValueReply::Value(Some(b"7".to_vec())));
-        let other = KeyValueRequest { bucket: "c".into(), operation: Op::ListKeys(None) };
-        assert_eq!(values.handle(&store, other).0, KeyValueReply::Keys(Vec::new(), None));
+impl StoreRequest {
+    /// The contract and function under which the request travels.
+    fn route(&self) -> (ContractId, &'static str) {
+        match self {
+            Self::KeyValue(request) => {
+                (ContractId::fixed("wasi", "keyvalue", "store"), request.access().1)
+            }
+            Self::Sql(request) => (client::SQL.clone(), request.function()),
+            Self::Blob(request) => (client::blob_contract(request).clone(), request.function()),
+        }
     }
 
-    #[test]
-    fn a_long_list_comes_in_pages() {
-        let mut values = Values::default();
-        let store: ComponentId = "shop/db".parse().unwrap();
-        let mut ask = |operation| {
-            let request = KeyValueRequest { bucket: "b".into(), operation };
-            values.handle(&store, request).0
+    /// The contract, function, resource and size that a link has to grant. Ending a transaction needs no grant.
+    pub(crate) fn access(&self) -> Option<(&ContractId, &str, AccessRequest<'_>, u64)> {
+        Some(match self {
+            Self::KeyValue(request) => request.access(),
+            Self::Sql(SqlRequest {
+                operation: SqlOperation::Commit(_) | SqlOperation::RollBack(_),
+                ..
+            }) => return None,
+            Self::Sql(request) => {
+                let asked = AccessRequest::Database(&request.database);
+                (&*client::SQL, request.function(), asked, request.size() as u64)
+            }
+            Self::Blob(request) => {
+                let asked = AccessRequest::Containers(request.containers());
+                (client::blob_contract(request), request.function(), asked, 0)
+            }
+        })
+    }
+}
+
+impl StoreCall {
+    /// The link that the call takes, which the name of its bucket, database or container selects.
+    pub(crate) fn link<'t>(&self, import: &'t Import) -> Result<&'t Link, ErrorKind> {
+        let name = match &self.request {
+            StoreRequest::KeyValue(request) => &request.bucket,
+            StoreRequest::Sql(request) => &request.database,
+            StoreRequest::Blob(request) => &request.container,
         };
-        for numbers in [0..1000, 1000..1500] {
-            let pairs = numbers.map(|n| (format!("{n:04}"), Vec::new())).collect();
-            assert_eq!(ask(Op::SetMany(pairs)), KeyValueReply::Done);
+        let link = import.named(name).ok_or(ErrorKind::NotLinked)?;
+        if link.options.grant.bytes_per_call.is_some_and(|limit| self.data.len() as u64 > limit) {
+            return Err(ErrorKind::NotAllowed);
         }
-        let keys = (0..1001).map(|n| n.to_string()).collect();
-        let refused = ask(Op::GetMany(keys));
-        assert!(matches!(&refused, KeyValueReply::Failed(why) if why.contains("1001 keys")));
-        let KeyValueReply::Keys(first, Some(1000)) = ask(Op::ListKeys(None)) else { panic!() };
-        let KeyValueReply::Keys(rest, None) = ask(Op::ListKeys(Some(1000))) else { panic!() };
-        assert_eq!((first.len(), rest.len(), rest.first().unwrap().as_str()), (1000, 500, "1000"));
+        Ok(link)
     }
 }

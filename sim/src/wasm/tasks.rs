@@ -1,5 +1,5 @@
-//! What wasmtime puts beside a component that asks somebody outside: a task for each request, on a
-//! runtime without a thread, which only goes on when it is told.
+//! The tasks that wasmtime spawns for outgoing HTTP requests and blob writes. Their runtime has no
+//! thread, and runs only when it is driven.
 
 use std::sync::Arc;
 

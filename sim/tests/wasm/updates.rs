@@ -63,7 +63,7 @@ fn what_can_not_be_run_is_made_up_and_so_is_who_calls_it() {
     let manifests = [manifest];
     let scenario = declaring(&manifests, "");
     assert!(Code::load(&scenario).is_err());
-    let (code, impossible) = Code::load_possible(&scenario).unwrap();
+    let (code, impossible) = Code::load_possible(&scenario, |_| None).unwrap();
     let told: Vec<String> = impossible.iter().map(|(id, why)| format!("{id}: {why}")).collect();
     assert_eq!(told, ["a/basket: it calls `pricing`", "a/pricing: its file is not here"]);
     assert_eq!(format!("{code:?}"), "{\"a/echo\"}");

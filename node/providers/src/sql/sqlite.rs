@@ -7,6 +7,7 @@ mod copy;
 mod foreign_keys;
 mod log;
 mod math;
+mod memory;
 mod pool;
 mod quota;
 mod reclaim;
@@ -25,6 +26,7 @@ use wattle_contracts::record::Backend;
 
 pub(crate) use self::check::{check, count_rows, is_database, repair};
 pub use self::copy::{SqlSnapshot, check_sql_copy};
+pub use self::memory::{MemoryDatabases, SqlEnvironment};
 use self::pool::{InUse, Pool};
 use crate::backends::{Kind, Service};
 use crate::error::BackendError;
@@ -42,6 +44,11 @@ const FILE: &str = "data.sqlite";
 
 /// How many databases a provider may have: a component makes one by opening it.
 const MAX_DATABASES: usize = 100;
+
+fn too_many_databases() -> SqlError {
+    let why = format!("the provider has {MAX_DATABASES} databases already: use one of them");
+    SqlError::new(SqlErrorKind::TooLarge, why)
+}
 
 /// The databases of one provider.
 struct SqliteDatabases {
@@ -66,9 +73,7 @@ impl SqliteDatabases {
         if !folder.exists()
             && fs::read_dir(&self.files).is_ok_and(|all| all.count() >= MAX_DATABASES)
         {
-            let why =
-                format!("the provider has {MAX_DATABASES} databases already: use one of them");
-            return Err(SqlError::new(SqlErrorKind::TooLarge, why));
+            return Err(too_many_databases());
         }
         let pool = Pool::new(folder.join(FILE));
         open.insert(database.to_owned(), Arc::clone(&pool));

@@ -130,7 +130,8 @@ async fn end_in_time(table: Weak<Mutex<Table>>, id: u64, until: Instant) {
     drop(open);
 }
 
-fn is_over() -> SqlError {
+/// The error for a transaction that is no longer open.
+pub fn is_over() -> SqlError {
     SqlError::new(
         SqlErrorKind::RolledBack,
         "the transaction is over, and nothing of it was done: a statement in it has failed, or it was open for too long; \

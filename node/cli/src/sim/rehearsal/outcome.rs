@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
+use wattle_contracts::id::ComponentId;
 
 use crate::output;
 
@@ -24,8 +25,13 @@ pub(crate) enum RehearsalOutcome {
     Skipped { why: &'static str },
     /// However it went, all nodes ran the same version afterwards.
     Safe { rehearsals: u64 },
-    /// The same, but none of the app's code ran, so nothing is known about the new version itself.
-    Inconclusive { rehearsals: u64 },
+    /// The same, but too little of the app's code ran to judge the new version itself.
+    Inconclusive {
+        rehearsals: u64,
+        /// The components that had to run and did not. Empty if none of the app's code ran.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        untested: Vec<ComponentId>,
+    },
     /// The same, and that is the version before: the new one fails although nothing else does.
     GoesBack { why: String, rehearsals: u64 },
     /// The new version fails, and the app leaves it to the operators to go back.
@@ -65,12 +71,19 @@ impl fmt::Display for RehearsalOutcome {
                 "safe: {} with a partition and a crash; afterwards every node ran the same version",
                 each(rehearsals)
             ),
-            Self::Inconclusive { rehearsals } => writeln!(
-                f,
-                "inconclusive: none of the app's code ran\nin {} with a partition and a crash, every node ran the same \
-                 version afterwards",
-                each(rehearsals)
-            ),
+            Self::Inconclusive { rehearsals, untested } => {
+                let names: Vec<String> = untested.iter().map(|id| format!("`{id}`")).collect();
+                let why = if names.is_empty() {
+                    "none of the app's code ran".to_owned()
+                } else {
+                    format!("{} did not run", names.join(", "))
+                };
+                writeln!(
+                    f,
+                    "inconclusive: {why}\nin {} with a partition and a crash, every node ran the same version afterwards",
+                    each(rehearsals)
+                )
+            }
             Self::GoesBack { why, rehearsals } => writeln!(
                 f,
                 "the new version would go back: {why}\nin {} with a partition and a crash, every node ran the same \

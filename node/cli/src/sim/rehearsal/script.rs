@@ -19,7 +19,7 @@ use wattle_sim::{Options, Outcome, Scenario, oracle};
 use super::outcome::{RehearsalOutcome, Rehearsed};
 use super::{DECLARED_AT, Topology};
 use crate::sim::from_mesh::parse;
-use crate::sim::{apart, bar};
+use crate::sim::{apart, bar, stores};
 
 /// So many rehearsals take some seconds, in a mesh of up to so many nodes; in a larger one, fewer do.
 const USUAL_SEEDS: usize = 10;
@@ -90,6 +90,7 @@ impl Script {
         if failure.is_some() {
             notes.push(OTHERWISE.into());
         }
+        let untested = untested(&scenario);
         let outcome = match failure {
             // Nodes with different versions are what the app has asked for.
             Some(why) if new.is_some_and(|new| new.update.is_manual) => {
@@ -97,7 +98,10 @@ impl Script {
             }
             failure => match self.explore(&scenario, seeds, code, failure)? {
                 RehearsalOutcome::Safe { rehearsals } if !has_run_code => {
-                    RehearsalOutcome::Inconclusive { rehearsals }
+                    RehearsalOutcome::Inconclusive { rehearsals, untested: Vec::new() }
+                }
+                RehearsalOutcome::Safe { rehearsals } if !untested.is_empty() => {
+                    RehearsalOutcome::Inconclusive { rehearsals, untested }
                 }
                 outcome => outcome,
             },
@@ -110,7 +114,7 @@ impl Script {
         let scenario = self.with(&[])?;
         let spinner = ProgressBar::new_spinner().with_message("compiling the components");
         spinner.enable_steady_tick(Duration::from_millis(100));
-        let loaded = apart(|| Code::load_possible(&scenario));
+        let loaded = apart(|| Code::load_possible(&scenario, stores::create));
         spinner.finish_and_clear();
         let (code, impossible) = loaded?;
         self.made_up.extend(impossible.into_iter().map(|(id, why)| (id, Some(why))));
@@ -200,6 +204,25 @@ fn expected() -> String {
     let off = oracle::NAMES.iter().filter(|name| !PROMISES.contains(name));
     let off: Vec<String> = off.map(|name| quoted(name)).collect();
     format!("converge = \"60s\"\nplace = \"60s\"\noff = [{}]\n", off.join(", "))
+}
+
+/// The made-up components on which the verdict depends: those that the update changes, and those that use SQL.
+fn untested(scenario: &Scenario) -> Vec<ComponentId> {
+    let [.., Declared { app: old, .. }, Declared { app: new, .. }] = scenario.apps.as_slice()
+    else {
+        return Vec::new();
+    };
+    let matters = |id: &&ComponentId| {
+        let Some(spec) = new.components.get(&id.name).filter(|_| id.app == new.name) else {
+            return false;
+        };
+        let mut links = new.links.iter().filter(|link| link.from == id.name);
+        old.components.get(&id.name).is_none_or(|old| old.digest != spec.digest)
+            || links.any(|link| {
+                (link.contract.namespace(), link.contract.package()) == ("wattle", "sql")
+            })
+    };
+    scenario.made_up.iter().filter(matters).cloned().collect()
 }
 
 /// Runs the scenario with the real components and without faults.
@@ -296,14 +319,8 @@ mod tests {
     /// With a guest that answers as it is asked to.
     #[test]
     fn a_new_version_that_fails_by_itself_is_foreseen() {
-        let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target");
-        let guest =
-            |folder: &str| target.join(folder).join("guests/streamer.wasm").display().to_string();
-        let files = [guest(""), guest(".")];
-        let rehearse = |update: &str| {
-            let script = script(&expected(), files.each_ref().map(String::as_str), update);
-            script.rehearse(Some(1)).unwrap().to_string()
-        };
+        let files = [guest("", "streamer"), guest(".", "streamer")];
+        let rehearse = |update: &str| rehearse(&files, update);
         assert!(rehearse("probe = \"/status/200\"").starts_with("safe: 1 rehearsal with a "));
 
         let bad = "probe = \"/status/503\"";
@@ -316,5 +333,75 @@ mod tests {
             said.contains("and the update stop there: web on ") && said.contains(why),
             "{said}"
         );
+    }
+
+    fn guest(folder: &str, name: &str) -> String {
+        let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target");
+        format!("{}/{folder}/guests/{name}.wasm", target.display())
+    }
+
+    fn rehearse(files: &[String; 2], rest: &str) -> String {
+        let script = script(&expected(), files.each_ref().map(String::as_str), rest);
+        script.rehearse(Some(1)).unwrap().to_string()
+    }
+
+    /// A provider with these settings, and a link to it from the component `from`.
+    fn store(from: &str, contract: &str, settings: &str) -> String {
+        format!(
+            "[provider.data]\ncontract = \"{contract}\"\n{settings}\n\
+             [[link]]\nfrom = \"{from}\"\ncontract = \"{contract}\"\nto = \"data\"\n"
+        )
+    }
+
+    #[test]
+    fn a_probe_that_uses_blobs_passes_only_if_the_link_grants_the_container() {
+        let files = [guest("", "album"), guest(".", "album")];
+        let rest = format!("probe = \"/\"\n{}", store("web", "wasi:blobstore", ""));
+        let said = rehearse(&files, &rest);
+        assert!(said.starts_with("safe: ") && !said.contains("made up"), "{said}");
+        let said = rehearse(&files, &format!("{rest}containers = [\"other\"]\n"));
+        assert!(
+            said.starts_with("the new version would go back") && said.contains("500"),
+            "{said}"
+        );
+    }
+
+    #[cfg(feature = "sqlite")]
+    #[test]
+    fn a_new_version_whose_sql_fails_is_rolled_back() {
+        let folder = tempfile::tempdir().unwrap();
+        let migrating = |name: &str, statement: &str| {
+            let text =
+                include_str!("migration.wat").replace("STATEMENT", &format!("{statement:<100}"));
+            let file = folder.path().join(name);
+            std::fs::write(&file, wat::parse_str(text).unwrap()).unwrap();
+            file.display().to_string()
+        };
+        let old = migrating("old.wasm", "SELECT 1");
+        let good = migrating("good.wasm", "CREATE TABLE IF NOT EXISTS orders (id integer)");
+        let bad = migrating("bad.wasm", "ALTER TABLE missing ADD COLUMN total integer");
+        let rest = store("web", "wattle:sql", "");
+        let said = rehearse(&[old.clone(), good], &rest);
+        assert!(said.starts_with("safe: ") && !said.contains("made up"), "{said}");
+        let said = rehearse(&[old, bad], &rest);
+        assert!(said.starts_with("the new version would go back: web on "), "{said}");
+    }
+
+    #[test]
+    fn an_app_on_postgres_is_never_safe() {
+        let postgres =
+            "backend = \"postgres\"\nsettings = { url = \"postgres://db.example/shop\" }";
+        let note = "(it uses `data`, whose backend `postgres` can't be simulated)";
+        let files = [guest("", "guestbook"), guest(".", "guestbook")];
+        let said = rehearse(&files, &store("web", "wattle:sql", postgres));
+        assert!(said.starts_with("inconclusive: none of the app's code ran\n"), "{said}");
+        assert!(said.contains(note) && !said.contains("safe"), "{said}");
+
+        // Another component runs, and passes its probe.
+        let files = [guest("", "hello"), guest(".", "hello")];
+        let book = format!("[component.book]\nwasm = \"{}\"\n", guest("", "guestbook"));
+        let said = rehearse(&files, &(book + &store("book", "wattle:sql", postgres)));
+        assert!(said.starts_with("inconclusive: `shop/book` did not run\n"), "{said}");
+        assert!(said.contains(note) && !said.contains("safe"), "{said}");
     }
 }

@@ -85,7 +85,7 @@ impl Guarded {
         let folder = path.parent().unwrap_or(path);
         make_private_folder(folder)?;
         drop(open_private(path)?);
-        let mut connection = super::vfs::connect(path)?;
+        let connection = super::vfs::connect(path)?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
         if fs::metadata(path)?.len() == 0 {
             // Lets the file shrink. Later, only a rebuild can switch it on.
@@ -93,6 +93,11 @@ impl Guarded {
         }
         connection
             .execute_batch(&format!("{SETTINGS}; PRAGMA journal_size_limit = {MAX_IDLE_WAL}"))?;
+        Ok(Self::restrict(connection, Reserve::of(folder))?)
+    }
+
+    /// Applies the restrictions on components to an open connection.
+    pub(super) fn restrict(mut connection: Connection, reserve: Reserve) -> rusqlite::Result<Self> {
         for (setting, is_on) in [
             (DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true),
             (DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false),
@@ -110,7 +115,7 @@ impl Guarded {
         connection.authorizer(Some(move |asked: rusqlite::hooks::AuthContext<'_>| {
             judge.judge(&asked.action)
         }))?;
-        Ok(Self { connection, marks, reserve: Reserve::of(folder) })
+        Ok(Self { connection, marks, reserve })
     }
 
     /// The connection, for statements of a component.

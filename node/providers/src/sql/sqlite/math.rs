@@ -75,7 +75,8 @@ fn positive(x: f64) -> f64 {
     if x > 0.0 { x } else { f64::NAN }
 }
 
-fn real(call: &Context<'_>, index: usize) -> Option<f64> {
+/// An argument as a real, if it is a number.
+pub(super) fn real(call: &Context<'_>, index: usize) -> Option<f64> {
     match number(call, index) {
         Value::Integer(x) => Some(x as f64),
         Value::Real(x) => Some(x),

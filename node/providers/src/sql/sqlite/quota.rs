@@ -89,6 +89,12 @@ impl Quota {
         Arc::new(Self { app, folder: folder.to_owned(), reserve, wal: Mutex::default() })
     }
 
+    /// The quota of databases that have no files. It is shared with no other.
+    pub(super) fn in_memory() -> Arc<Self> {
+        let (app, folder) = (Arc::default(), PathBuf::new());
+        Arc::new(Self { app, reserve: Reserve::of(&folder), folder, wal: Mutex::default() })
+    }
+
     pub(super) fn enter(self: &Arc<Self>) -> Entered {
         Entered(CURRENT.replace(Some(Arc::clone(self))))
     }

@@ -73,7 +73,7 @@ pub(super) fn end(connection: &Guarded, commit: bool) -> Result<(), SqlError> {
 }
 
 /// Reads a statement, with its parameters in their places.
-fn prepare<'c>(
+pub(super) fn prepare<'c>(
     connection: &'c Guarded,
     statement: &SqlStatement,
 ) -> Result<Statement<'c>, SqlError> {

@@ -1,0 +1,248 @@
+//! The calling end of stores: a component's imports of `wasi:keyvalue`, `wattle:sql` and `wasi:blobstore`.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, stream};
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_contracts::provider::{
+    BlobOperation, BlobReply, BlobRequest, KeyValueOperation, KeyValueReply, KeyValueRequest,
+    SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlStatement,
+};
+use wattle_contracts::wire;
+use wattle_runtime::{
+    BlobAnswer, BlobData, CallContext, KeyValue, KeyValueError, SqlDatabase, SqlTransaction,
+};
+
+use super::{StoreCall, StoreReply, StoreRequest};
+use crate::wasm::host_call_queue::{HostCall, ImportCall, Shared};
+use crate::wasm::http::unpack;
+use crate::wasm::{Input, internal};
+
+pub(in crate::wasm) static SQL: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wattle", "sql", "database"));
+pub(in crate::wasm) static BLOBSTORE: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "blobstore", "blobstore"));
+static CONTAINER: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wasi", "blobstore", "container"));
+
+/// Maximum size of an object, in bytes. A real node streams objects, and has no limit.
+const MAX_OBJECT: usize = 64 << 20;
+
+/// The interface that has the function of `request`.
+pub(super) fn blob_contract(request: &BlobRequest) -> &'static ContractId {
+    if *BLOBSTORE == *request.interface() { &BLOBSTORE } else { &CONTAINER }
+}
+
+/// Collects the data of an object, which travels in one piece.
+pub(super) async fn collect(data: Option<BlobData>) -> Result<Vec<u8>, CallError> {
+    let (mut parts, mut whole) = (stream::iter(data).flatten(), Vec::new());
+    while let Some(part) = parts.next().await {
+        whole.extend_from_slice(&part.map_err(internal)?);
+        if whole.len() > MAX_OBJECT {
+            let limit = MAX_OBJECT >> 20;
+            return Err(internal(format!("a simulated object can't be larger than {limit} MiB")));
+        }
+    }
+    Ok(whole)
+}
+
+/// The data of an object as a stream.
+pub(super) fn stream_of(data: Vec<u8>) -> BlobData {
+    stream::iter([Ok(data.into())]).boxed()
+}
+
+fn unexpected_reply() -> CallError {
+    internal("the reply does not fit the request")
+}
+
+/// The stores that one component is linked to.
+#[derive(Clone)]
+pub(in crate::wasm) struct StoreClient {
+    pub(in crate::wasm) queue: Shared,
+    pub(in crate::wasm) source: ComponentId,
+}
+
+impl StoreClient {
+    fn import_call(&self, request: StoreRequest, data: Vec<u8>) -> ImportCall {
+        let (contract, function) = request.route();
+        let bytes = wire::encode(&request).map_or(0, |head| head.len()) + data.len();
+        let (from, origin) = (self.source.clone(), self.queue.lock().node);
+        let input =
+            Input::Store(Arc::new(StoreCall { source: from.clone(), origin, request, data }));
+        ImportCall { from, contract, function: function.into(), input, bytes, timeout: None }
+    }
+
+    async fn call(
+        &self,
+        request: StoreRequest,
+        data: Vec<u8>,
+    ) -> Result<(StoreReply, Vec<u8>), CallError> {
+        unpack(&self.queue.ask(HostCall::Import(self.import_call(request, data))).await?)
+    }
+
+    /// Opens the database `name`. Its link is checked with each request.
+    pub(in crate::wasm) fn database(self, name: &str) -> Arc<dyn SqlDatabase> {
+        Arc::new(DatabaseClient { client: self, name: name.to_owned() })
+    }
+
+    /// Performs an operation of `wasi:blobstore`.
+    pub(in crate::wasm) async fn blobs(
+        &self,
+        request: BlobRequest,
+        data: Option<BlobData>,
+    ) -> Result<BlobAnswer, CallError> {
+        let BlobRequest { container, operation } = request;
+        let (reply, data) = match &operation {
+            // Between two providers, the data passes through this node.
+            BlobOperation::CopyObject { object, to } | BlobOperation::MoveObject { object, to }
+                if !self.queue.lock().is_one_provider(&self.source, &container, &to.container) =>
+            {
+                let read =
+                    BlobOperation::GetData { object: object.clone(), start: 0, end: u64::MAX };
+                let (mut reply, data) = self.call_blobs(&container, read, Vec::new()).await?;
+                if let BlobReply::Data(_) = reply {
+                    let write = BlobOperation::WriteData(to.object.clone());
+                    reply = self.call_blobs(&to.container, write, data).await?.0;
+                }
+                if reply == BlobReply::Done && matches!(operation, BlobOperation::MoveObject { .. })
+                {
+                    let delete = BlobOperation::DeleteObject(object.clone());
+                    reply = self.call_blobs(&container, delete, Vec::new()).await?.0;
+                }
+                (reply, Vec::new())
+            }
+            _ => self.call_blobs(&container, operation, collect(data).await?).await?,
+        };
+        Ok(BlobAnswer { reply, data: (!data.is_empty()).then(|| stream_of(data)) })
+    }
+
+    async fn call_blobs(
+        &self,
+        container: &str,
+        operation: BlobOperation,
+        data: Vec<u8>,
+    ) -> Result<(BlobReply, Vec<u8>), CallError> {
+        let request = BlobRequest { container: container.to_owned(), operation };
+        match self.call(StoreRequest::Blob(request), data).await? {
+            (StoreReply::Blob(reply), data) => Ok((reply, data)),
+            _ => Err(unexpected_reply()),
+        }
+    }
+}
+
+impl KeyValue for StoreClient {
+    fn handle<'a>(
+        &'a self,
+        _: &'a CallContext,
+        bucket: &'a str,
+        operation: KeyValueOperation,
+    ) -> BoxFuture<'a, Result<KeyValueReply, KeyValueError>> {
+        Box::pin(async move {
+            if matches!(operation, KeyValueOperation::Open) {
+                return Ok(KeyValueReply::Done);
+            }
+            let request = KeyValueRequest { bucket: bucket.into(), operation };
+            match self.call(StoreRequest::KeyValue(request), Vec::new()).await?.0 {
+                StoreReply::KeyValue(reply) => Ok(reply),
+                _ => Err(unexpected_reply().into()),
+            }
+        })
+    }
+}
+
+/// A database that a component has open.
+#[derive(Clone)]
+struct DatabaseClient {
+    client: StoreClient,
+    name: String,
+}
+
+impl DatabaseClient {
+    async fn call(&self, operation: SqlOperation) -> Result<SqlReply, SqlError> {
+        let request = SqlRequest { database: self.name.clone(), operation };
+        request.check()?;
+        let reply = self.client.call(StoreRequest::Sql(request), Vec::new()).await;
+        match reply.map_err(sql_error)?.0 {
+            StoreReply::Sql(SqlReply::Failed(error)) => Err(error),
+            StoreReply::Sql(reply) => Ok(reply),
+            _ => Err(sql_error(unexpected_reply())),
+        }
+    }
+}
+
+/// The SQL error that a component gets for a failed call, as on a real node.
+fn sql_error(error: CallError) -> SqlError {
+    let kind = match error.kind {
+        ErrorKind::NotLinked | ErrorKind::NotAllowed => SqlErrorKind::Refused,
+        ErrorKind::Unreachable | ErrorKind::Deadline => SqlErrorKind::Unavailable,
+        ErrorKind::Overloaded => SqlErrorKind::Busy,
+        ErrorKind::Trapped | ErrorKind::Cancelled | ErrorKind::Internal => SqlErrorKind::Other,
+    };
+    SqlError::new(kind, error.message)
+}
+
+impl SqlDatabase for DatabaseClient {
+    fn run<'a>(
+        &'a self,
+        _: &'a CallContext,
+        statement: SqlStatement,
+    ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
+        Box::pin(self.call(SqlOperation::Run(statement)))
+    }
+
+    fn begin<'a>(
+        &'a self,
+        _: &'a CallContext,
+    ) -> BoxFuture<'a, Result<Arc<dyn SqlTransaction>, SqlError>> {
+        Box::pin(async move {
+            let SqlReply::Begun { transaction: id, .. } = self.call(SqlOperation::Begin).await?
+            else {
+                return Err(sql_error(unexpected_reply()));
+            };
+            let (database, is_over) = (self.clone(), AtomicBool::new(false));
+            Ok(Arc::new(TransactionClient { database, id, is_over }) as Arc<dyn SqlTransaction>)
+        })
+    }
+}
+
+/// A transaction that a component has open. Dropping it sends a rollback.
+struct TransactionClient {
+    database: DatabaseClient,
+    id: u64,
+    is_over: AtomicBool,
+}
+
+impl SqlTransaction for TransactionClient {
+    fn run<'a>(
+        &'a self,
+        _: &'a CallContext,
+        statement: SqlStatement,
+    ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
+        Box::pin(self.database.call(SqlOperation::RunIn(self.id, statement)))
+    }
+
+    fn end<'a>(&'a self, _: &'a CallContext, commit: bool) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            let end = if commit { SqlOperation::Commit } else { SqlOperation::RollBack };
+            let ended = self.database.call(end(self.id)).await;
+            self.is_over.store(true, Ordering::Relaxed);
+            ended.map(drop)
+        })
+    }
+}
+
+impl Drop for TransactionClient {
+    fn drop(&mut self) {
+        if self.is_over.load(Ordering::Relaxed) {
+            return;
+        }
+        let DatabaseClient { client, name } = &self.database;
+        let operation = SqlOperation::RollBack(self.id);
+        let request = StoreRequest::Sql(SqlRequest { database: name.clone(), operation });
+        let call = client.import_call(request, Vec::new());
+        client.queue.lock().push(HostCall::Detached(call));
+    }
+}
