@@ -232,9 +232,6 @@ const FORMER: &str = "former";
 /// The folder in a data folder for the files of back ends.
 pub const PROVIDERS: &str = "providers";
 
-/// The file beside an SQL database with the checksums of its pages.
-pub const SQL_CHECKSUMS: &str = "checksums";
-
 /// The folder in a data folder for providers that are processes. They write there as they like, so nobody else can
 /// copy it.
 pub const PROCESSES: &str = "processes";

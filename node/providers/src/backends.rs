@@ -1,12 +1,12 @@
 //! The registry of backends, and the code that backends of several contracts share: clients, TLS, the process supervisor
 //! and the fault suite.
 //!
-//! A new backend is a file in its contract's folder, a line in [`ALL`], and a line in the catalog for builds that lack it.
+//! A new backend is a file in its contract's folder, and two lines in the [`ContractEntry`] there.
 
 pub mod authorities;
 #[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
 pub(crate) mod broker_settings;
-mod catalog;
+pub(crate) mod catalog;
 #[cfg(test)]
 #[cfg(any(
     feature = "amqp",
@@ -16,7 +16,7 @@ mod catalog;
     feature = "redis"
 ))]
 mod component_conformance;
-mod embedded;
+pub(crate) mod embedded;
 #[cfg(any(feature = "openai", feature = "s3"))]
 pub(crate) mod http_pool;
 #[cfg(feature = "nats")]
@@ -24,7 +24,7 @@ pub(crate) mod nats;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 pub mod processes;
-mod shared_data;
+pub(crate) mod shared_data;
 #[cfg(any(
     feature = "amqp",
     feature = "mqtt",
@@ -43,65 +43,68 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::manifest::ProcessContract;
 use wattle_contracts::record::{Backend, Version};
 use wattle_mesh_net::Records;
+use wattle_runtime::{Actor, CallContext};
 
+use self::catalog::CatalogEntry;
 pub use self::catalog::is_known_to_0_2;
-pub use self::embedded::{check_files, count_entries, repair_files};
+use self::embedded::FileFormat;
+pub use self::embedded::{
+    DatabaseFormat, FileSnapshot, StoreFile, check_files, count_entries, repair_files,
+};
+use self::processes::client::Client;
 pub use self::shared_data::{can_share_data, shared_data_warnings};
-use super::blobstore::Containers;
-use super::inference::Models;
-use super::keyvalue::Store;
-use super::messaging::Broker;
-use super::sql::Databases;
+use super::blobstore::{self, Containers};
+use super::inference::{self, Models};
+use super::keyvalue::{self, Store};
+use super::messaging::{self, Broker};
+use super::sql::{self, Databases, Transactions};
 use crate::error::{BackendError, InvalidValue, SettingsError};
 
-/// Every kind of back end in this build.
-const ALL: &[Kind] = &[
-    #[cfg(feature = "amqp")]
-    crate::messaging::amqp::KIND,
-    #[cfg(feature = "files")]
-    crate::blobstore::files::KIND,
-    #[cfg(feature = "mqtt")]
-    crate::messaging::mqtt::KIND,
-    #[cfg(feature = "nats")]
-    crate::messaging::nats::KIND,
-    #[cfg(feature = "nats")]
-    crate::keyvalue::nats::KEY_VALUE,
-    #[cfg(feature = "onnx")]
-    crate::inference::onnx::KIND,
-    #[cfg(feature = "openai")]
-    crate::inference::openai::KIND,
-    #[cfg(feature = "postgres")]
-    crate::keyvalue::postgres::KIND,
-    #[cfg(feature = "postgres")]
-    crate::sql::postgres::SQL,
-    #[cfg(feature = "redis")]
-    crate::keyvalue::redis::KIND,
-    #[cfg(feature = "s3")]
-    crate::blobstore::s3::KIND,
-    #[cfg(feature = "sqlite")]
-    crate::sql::sqlite::KIND,
-];
+/// The contracts that backends serve.
+const CONTRACTS: [&ContractEntry; 5] =
+    [&blobstore::ENTRY, &inference::ENTRY, &keyvalue::ENTRY, &messaging::ENTRY, &sql::ENTRY];
 
-/// The kinds, by name, whose servers `apply` examines before it declares an app.
-const PREFLIGHTS: &[(&str, Preflight)] = &[
-    #[cfg(feature = "postgres")]
-    (crate::keyvalue::postgres::KIND.name, crate::keyvalue::stand_by::preflight),
-    #[cfg(feature = "redis")]
-    (crate::keyvalue::redis::KIND.name, crate::keyvalue::redis::preflight),
-];
+/// Everything that the shared code knows of a contract. Each contract's module has one.
+pub(crate) struct ContractEntry {
+    /// The contract as a manifest names it.
+    pub(crate) name: &'static str,
+    /// Its backends in this build.
+    pub(crate) kinds: &'static [Kind],
+    /// Its backends in any build.
+    pub(crate) catalog: &'static [CatalogEntry],
+    /// Creates the service of a backend that is a process.
+    pub(crate) process: fn(Arc<Client>) -> Service,
+    /// The files that its embedded backend keeps in a provider's folder.
+    pub(crate) files: Option<FileFormat>,
+}
+
+impl ContractEntry {
+    fn of(backend: &Backend) -> Option<&'static Self> {
+        CONTRACTS.into_iter().find(|contract| contract.name == backend.contract)
+    }
+
+    fn of_process(contract: ProcessContract) -> &'static Self {
+        match contract {
+            ProcessContract::Blobs => &blobstore::ENTRY,
+            ProcessContract::Inference => &inference::ENTRY,
+            ProcessContract::KeyValue => &keyvalue::ENTRY,
+            ProcessContract::Messaging => &messaging::ENTRY,
+            ProcessContract::Sql => &sql::ENTRY,
+        }
+    }
+}
 
 /// Fails only if a backend can never work with these settings, not if its server is unreachable.
-type Preflight = fn(&Settings) -> BoxFuture<'_, Result<(), SettingsError>>;
+pub(crate) type Preflight = fn(&Settings) -> BoxFuture<'_, Result<(), SettingsError>>;
 
 /// The contract of key-value stores.
 pub(crate) const KEY_VALUE: &str = "wasi:keyvalue";
 /// The contract of models.
-#[cfg(any(test, feature = "onnx", feature = "openai"))]
 pub(crate) const INFERENCE: &str = "wattle:inference";
 /// The contract of messages.
-#[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
 pub(crate) const MESSAGING: &str = "wattle:messaging";
 
 /// Why a back end takes no password from a manifest.
@@ -161,6 +164,24 @@ impl Service {
     }
 }
 
+/// The node's access to backends: it resolves their secrets, opens them and keeps them open.
+pub trait BackendSource: Sync {
+    /// The open `backend` of `provider`.
+    fn open_backend(
+        &self,
+        provider: &ComponentId,
+        backend: &Backend,
+    ) -> impl Future<Output = Result<Service, BackendError>> + Send;
+}
+
+/// The implementation of a provider on this node.
+pub enum LocalProvider<'a> {
+    /// A backend, as it is declared.
+    Backend(&'a Backend),
+    /// A component that exports the contract, with the context of the call.
+    Component(Arc<Actor>, CallContext),
+}
+
 /// Timeout of a health check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -185,14 +206,19 @@ pub(crate) struct Setting {
 pub type Settings = BTreeMap<String, String>;
 
 impl Kind {
+    /// The kinds in this build that serve the contract of `backend`.
+    fn serving(backend: &Backend) -> &'static [Self] {
+        ContractEntry::of(backend).map_or(&[], |contract| contract.kinds)
+    }
+
     /// The kind that `backend` names, if this build has it. Its settings are not checked.
     pub fn named(backend: &Backend) -> Option<&'static Self> {
-        catalog::find(ALL, backend).ok()
+        catalog::find(Self::serving(backend), backend).ok()
     }
 
     /// The kind that `backend` names, if its settings make sense; else why not.
     pub fn of(backend: &Backend) -> Result<&'static Self, SettingsError> {
-        let kind = catalog::find(ALL, backend)
+        let kind = catalog::find(Self::serving(backend), backend)
             .map_err(|missing| SettingsError::NoBackend(missing.into()))?;
         let setting = |name: &str| {
             let setting = kind.settings.iter().find(|setting| setting.name == name);
@@ -214,7 +240,10 @@ impl Kind {
 
     /// The check of its server before an app is declared, if it has one.
     pub fn preflight(&self) -> Option<Preflight> {
-        PREFLIGHTS.iter().find(|(name, _)| *name == self.name).map(|(_, preflight)| *preflight)
+        keyvalue::PREFLIGHTS
+            .iter()
+            .find(|(name, _)| *name == self.name)
+            .map(|(_, preflight)| *preflight)
     }
 
     /// The names of what can be set.
@@ -259,10 +288,11 @@ pub struct MadeOf {
     pub values: Option<Digest>,
 }
 
-/// The back ends that this node has connections to.
+/// The backends that this node has connections to, and the transactions that are open on them.
 #[derive(Default)]
 pub struct Backends {
     open: Mutex<Opened>,
+    transactions: Transactions,
 }
 
 /// What is open, by provider.
@@ -277,6 +307,11 @@ struct Connected {
 }
 
 impl Backends {
+    /// The open transactions of all providers that this node serves.
+    pub fn transactions(&self) -> &Transactions {
+        &self.transactions
+    }
+
     /// That of a provider, if it was open for this back end by the same records: then its secrets are the same, too.
     pub fn unchanged(
         &self,

@@ -9,19 +9,71 @@ pub(crate) mod process;
 #[cfg(feature = "s3")]
 pub(crate) mod s3;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{
     BlobOperation as Op, BlobReply, BlobRequest, ObjectId, ObjectInfo,
 };
 use wattle_contracts::record::Grant;
 use wattle_mesh_net::BodyStream;
+use wattle_node_storage::state::PLAIN_FILES;
 use wattle_runtime::{BlobAnswer, BlobData};
 
 pub use self::memory::MemoryContainers;
+use self::process::ProcessContainers;
+use crate::backends::catalog::CatalogEntry;
+use crate::backends::embedded::{FileFormat, StoreFile};
+use crate::backends::{BackendSource, ContractEntry, LocalProvider, Service};
 use crate::error::BackendError;
+
+pub(crate) const ENTRY: ContractEntry = ContractEntry {
+    name: "wasi:blobstore",
+    kinds: &[
+        #[cfg(feature = "files")]
+        files::KIND,
+        #[cfg(feature = "s3")]
+        s3::KIND,
+    ],
+    catalog: &[
+        CatalogEntry::embedded("files"),
+        CatalogEntry::new("s3", "endpoint region bucket style access_key secret_key").located_by(
+            |declared| {
+                let bucket = declared.setting("bucket").unwrap_or_default().to_owned();
+                let consequence = "share all containers of the same name in S3";
+                Some(declared.at("endpoint", bucket, consequence, "give each its own `bucket`"))
+            },
+        ),
+    ],
+    process: |client| Service::Blobs(Arc::new(ProcessContainers(client))),
+    files: Some(FileFormat {
+        classify: |names| match *names {
+            [PLAIN_FILES] => Some(BLOB),
+            [_, name] if format!("sha256:{name}").parse::<Digest>().is_ok() => Some(BLOB),
+            _ => None,
+        },
+        #[cfg(feature = "files")]
+        reader: Some(crate::backends::embedded::FolderReader {
+            is_format_of: |folder| folder.join(PLAIN_FILES).is_file(),
+            check: files::check,
+            repair: |_, folder, is_cancelled| files::repair(folder, is_cancelled),
+            count: files::count_objects,
+        }),
+        #[cfg(not(feature = "files"))]
+        reader: None,
+    }),
+};
+
+/// An object, or the description of a container.
+#[cfg(feature = "files")]
+const BLOB: StoreFile = StoreFile::Immutable(files::check_file);
+/// A build without the embedded backend can't read a blob, and accepts it.
+#[cfg(not(feature = "files"))]
+const BLOB: StoreFile = StoreFile::Immutable(|_, _| Ok(()));
 
 /// How many names are in one page of a list. So many of the longest ones fit into one message.
 pub(crate) const PAGE: usize = 1_000;
@@ -108,6 +160,27 @@ pub(crate) fn no_bytes(object: &str, size: u64, start: u64) -> BackendError {
     BackendError::Rejected(
         format!("`{object}` has {size} bytes: there are none from {start}").into(),
     )
+}
+
+/// Executes `request` on the node that serves `provider`.
+pub async fn serve(
+    backends: &impl BackendSource,
+    (provider, local): (&ComponentId, LocalProvider<'_>),
+    request: BlobRequest,
+    data: Option<BlobData>,
+) -> Result<BlobAnswer, CallError> {
+    let backend = match local {
+        LocalProvider::Backend(backend) => backend,
+        LocalProvider::Component(actor, context) => {
+            return actor.blobs(context, request, data).await;
+        }
+    };
+    let done = match backends.open_backend(provider, backend).await {
+        Ok(Service::Blobs(containers)) => handle(&*containers, request, data).await,
+        Ok(_) => Err(BackendError::other(format!("`{provider}` is no blob store"))),
+        Err(error) => Err(error),
+    };
+    Ok(done.unwrap_or_else(|error| BlobReply::Failed(error.to_string()).into()))
 }
 
 /// Does what `request` says. `data` is what came with it.
@@ -199,14 +272,6 @@ pub fn limited(data: BlobData, grant: &Grant) -> BlobData {
         Ok(part)
     });
     parts.boxed()
-}
-
-/// Checks the `file` of a blob, whose place is `path`. A build without that backend can't read it, and accepts it.
-#[cfg_attr(not(feature = "files"), allow(unused_variables, reason = "nothing can be checked"))]
-pub fn check_blob(file: std::fs::File, path: &std::path::Path) -> std::io::Result<()> {
-    #[cfg(feature = "files")]
-    files::check_file(file, path)?;
-    Ok(())
 }
 
 #[cfg(test)]

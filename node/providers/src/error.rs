@@ -7,7 +7,6 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{SqlError, SqlErrorKind};
 
 /// The backend's own error, or a description if it has none.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -22,6 +21,9 @@ pub enum BackendError {
     /// succeed. A write may have been applied.
     #[error("{0}")]
     Unreachable(Cause),
+    /// The data has moved to another node or provider. Nothing was done.
+    #[error("{0}")]
+    Moved(Cause),
     /// The server refused the login, or the user lacks a permission.
     #[error("{0}")]
     Denied(Cause),
@@ -57,10 +59,16 @@ impl BackendError {
         self.variant()(Box::new(Context { context: context.into(), error: self }))
     }
 
+    /// An unclassified failure with this `cause`.
+    pub fn other(cause: impl Into<Cause>) -> Self {
+        Self::Other(cause.into())
+    }
+
     /// The constructor of this error's variant.
     pub(crate) fn variant(&self) -> Variant {
         match self {
             Self::Unreachable(_) => Self::Unreachable,
+            Self::Moved(_) => Self::Moved,
             Self::Denied(_) => Self::Denied,
             Self::Misconfigured(_) => Self::Misconfigured,
             Self::Unsupported(_) => Self::Unsupported,
@@ -79,21 +87,6 @@ impl BackendError {
 struct Context {
     context: String,
     error: BackendError,
-}
-
-impl From<SqlError> for BackendError {
-    fn from(error: SqlError) -> Self {
-        let variant: Variant = match error.kind {
-            SqlErrorKind::Unavailable | SqlErrorKind::Busy => Self::Unreachable,
-            SqlErrorKind::Refused => Self::Denied,
-            SqlErrorKind::Constraint
-            | SqlErrorKind::Syntax
-            | SqlErrorKind::NoSuchTable
-            | SqlErrorKind::TooLarge => Self::Rejected,
-            SqlErrorKind::RolledBack | SqlErrorKind::Other => Self::Other,
-        };
-        variant(error.why.into())
-    }
 }
 
 /// A provider's declaration or secrets can't work. Retrying does not help until they are changed.
@@ -147,6 +140,12 @@ impl SettingsError {
     /// A `part` of the settings, such as the login, can't be used.
     pub fn unusable(part: impl Display, why: impl Display) -> Self {
         Self::Unusable(format!("{part}: {why}").into())
+    }
+}
+
+impl From<SettingsError> for BackendError {
+    fn from(error: SettingsError) -> Self {
+        Self::Misconfigured(error.into())
     }
 }
 

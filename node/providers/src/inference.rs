@@ -9,10 +9,32 @@ pub(crate) mod openai;
 mod process;
 
 use futures::future::BoxFuture;
+use tokio::time::{Instant, timeout_at};
 use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::Backend;
+use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_runtime::value::inference::{InferenceError, InferenceReply, InferenceRequest};
 
+use crate::backends::catalog::CatalogEntry;
+use crate::backends::{BackendSource, ContractEntry, INFERENCE, Service};
 use crate::error::BackendError;
+
+pub(crate) const ENTRY: ContractEntry = ContractEntry {
+    name: INFERENCE,
+    kinds: &[
+        #[cfg(feature = "onnx")]
+        onnx::KIND,
+        #[cfg(feature = "openai")]
+        openai::KIND,
+    ],
+    catalog: &[
+        CatalogEntry::new("onnx", "model name file pooling threads truncate"),
+        CatalogEntry::new("openai", "url api_key model embedding_model"),
+    ],
+    process: |client| Service::Inference(client),
+    files: None,
+};
 
 /// The contract by which components call it.
 pub const CONTRACT: &str = "wattle:inference/models";
@@ -32,6 +54,44 @@ pub trait Models: Send + Sync {
 
     /// Whether they can be used; why not, for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
+}
+
+/// Calls `function` of a provider's models, with encoded arguments and result. It is given up at `until`.
+pub async fn serve(
+    backends: &impl BackendSource,
+    (provider, backend): (&ComponentId, &Backend),
+    function: &str,
+    arguments: &[u8],
+    until: Instant,
+) -> Result<Vec<u8>, CallError> {
+    let (model, request) = InferenceRequest::read(function, arguments).map_err(|error| {
+        let message = format!("`{function}` of `{provider}`: {error}");
+        CallError::new(ErrorKind::Internal, message)
+    })?;
+    let done = async {
+        let models = match backends.open_backend(provider, backend).await {
+            Ok(Service::Inference(models)) => models,
+            Ok(_) => {
+                let why = format!("`{provider}` has no models");
+                return Err(InferenceError::Failed(why));
+            }
+            Err(error) => return Err(InferenceError::Failed(error.to_string())),
+        };
+        models.ask(&model, request).await
+    };
+    let late = |_| {
+        let why = "the model did not answer within the time of the call: ask for less, or raise `limits.time`";
+        Err(InferenceError::Failed(why.into()))
+    };
+    let answer = InferenceReply::write(&timeout_at(until, done).await.unwrap_or_else(late));
+    let (size, most) = (answer.len(), MAX_PAYLOAD);
+    if size <= most {
+        return Ok(answer);
+    }
+    let why = format!(
+        "the answer has {size} bytes, where {most} are allowed: pass fewer texts at a time"
+    );
+    Ok(InferenceReply::write(&Err(InferenceError::TooLarge(why))))
 }
 
 /// The error that a component gets for a call that failed on its way.

@@ -9,6 +9,7 @@
     feature = "redis"
 ))]
 pub(crate) mod conformance;
+mod embedded;
 #[cfg(feature = "nats")]
 pub(crate) mod nats;
 #[cfg(feature = "postgres")]
@@ -16,6 +17,7 @@ pub(crate) mod postgres;
 mod process;
 #[cfg(feature = "redis")]
 pub(crate) mod redis;
+mod serving;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 pub(crate) mod stand_by;
 
@@ -31,7 +33,53 @@ use wattle_contracts::record::Grant;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_net::BodyStream;
 
+pub use self::embedded::EmbeddedStore;
+pub use self::serving::{ServedStores, StoreBackend, StoreHost, StoreOutcome};
+use crate::backends::catalog::CatalogEntry;
+use crate::backends::{ContractEntry, KEY_VALUE, Preflight, Service};
 use crate::error::BackendError;
+
+pub(crate) const ENTRY: ContractEntry = ContractEntry {
+    name: KEY_VALUE,
+    kinds: &[
+        #[cfg(feature = "nats")]
+        nats::KEY_VALUE,
+        #[cfg(feature = "postgres")]
+        postgres::KIND,
+        #[cfg(feature = "redis")]
+        redis::KIND,
+    ],
+    catalog: &[
+        CatalogEntry::new(
+            "nats",
+            "url username password token authority certificate key bucket replicas",
+        )
+        .located_by(|declared| {
+            let domain = declared.setting("domain").unwrap_or_default();
+            let bucket = format!("{domain}/{}", declared.setting("bucket")?);
+            let consequence = "share their keys in NATS";
+            Some(declared.at("url", bucket, consequence, "give each its own `bucket`"))
+        }),
+        // Each row contains the app.
+        CatalogEntry::new("postgres", "url password table connections stand_by stand_by_age"),
+        CatalogEntry::new("redis", "url username password prefix stand_by stand_by_age")
+            .located_by(|declared| {
+                let prefix = format!("prefix {}", declared.expand(declared.setting("prefix")?));
+                let consequence = "share their keys in Redis";
+                Some(declared.at("url", prefix, consequence, "give each its own `prefix`"))
+            }),
+    ],
+    process: |client| Service::KeyValue(client),
+    files: None,
+};
+
+/// The kinds, by name, whose servers `apply` examines before it declares an app.
+pub(crate) const PREFLIGHTS: &[(&str, Preflight)] = &[
+    #[cfg(feature = "postgres")]
+    (postgres::KIND.name, stand_by::preflight),
+    #[cfg(feature = "redis")]
+    (redis::KIND.name, redis::preflight),
+];
 
 /// The contract under which operations travel.
 pub static CONTRACT: LazyLock<ContractId> =
@@ -42,7 +90,7 @@ const MAX_MESSAGE: usize = KeyValueRequest::MAX_VALUES
     + KeyValueRequest::MAX_KEYS * (KeyValueRequest::MAX_KEY + 16)
     + 1024;
 
-/// A key-value store outside of the mesh.
+/// The backend of one key-value store.
 pub trait Store: Send + Sync {
     /// Does what `request` says.
     fn handle(&self, request: KeyValueRequest) -> BoxFuture<'_, KeyValueReply>;

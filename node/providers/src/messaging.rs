@@ -21,7 +21,34 @@ use tokio::sync::mpsc;
 use wattle_contracts::id::{Subject, SubjectPattern};
 use wattle_contracts::message::MessageId;
 
+use crate::backends::catalog::CatalogEntry;
+use crate::backends::{ContractEntry, MESSAGING, Service};
 use crate::error::BackendError;
+
+pub(crate) const ENTRY: ContractEntry = ContractEntry {
+    name: MESSAGING,
+    kinds: &[
+        #[cfg(feature = "amqp")]
+        amqp::KIND,
+        #[cfg(feature = "mqtt")]
+        mqtt::KIND,
+        #[cfg(feature = "nats")]
+        nats::KIND,
+    ],
+    catalog: &[
+        CatalogEntry::new("amqp", "url username password authority certificate key vhost exchange"),
+        CatalogEntry::new("mqtt", "url username password authority certificate key").located_by(
+            |declared| {
+                let client = declared.setting("client_id")?.to_owned();
+                let consequence = "disconnect each other from the MQTT broker";
+                Some(declared.at("url", client, consequence, "give each its own `client_id`"))
+            },
+        ),
+        CatalogEntry::new("nats", "url username password token authority certificate key stream"),
+    ],
+    process: |client| Service::Messaging(client),
+    files: None,
+};
 
 pub use self::report::{DropReason, Report};
 

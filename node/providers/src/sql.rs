@@ -1,16 +1,17 @@
-//! `wattle:sql` on the node that serves a provider: the backend trait, and the open transactions.
+//! `wattle:sql`: the backend trait, the calling and the serving end, and the open transactions.
 
 mod answer;
 mod component;
 #[cfg(test)]
 pub(crate) mod conformance;
 mod control;
+mod files;
 mod managed;
-#[cfg(not(feature = "sqlite"))]
-mod no_sqlite;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 mod process;
+mod routed;
+mod serving;
 #[cfg(feature = "sqlite")]
 pub(crate) mod sqlite;
 mod transactions;
@@ -22,20 +23,48 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
-use crate::error::BackendError;
+use crate::backends::catalog::CatalogEntry;
+use crate::backends::{ContractEntry, Service};
+use crate::error::{BackendError, Variant};
 
 pub use self::answer::Answer;
 pub use self::component::ComponentDatabases;
 pub use self::managed::Managed;
-#[cfg(not(feature = "sqlite"))]
-pub use self::no_sqlite::{SqlSnapshot, check_sql_copy};
+pub use self::routed::{DatabaseLink, RoutedDatabase};
+pub use self::serving::ServedDatabases;
 #[cfg(feature = "sqlite")]
-pub use self::sqlite::{MemoryDatabases, SqlEnvironment, SqlSnapshot, check_sql_copy};
+pub use self::sqlite::{MemoryDatabases, SqlEnvironment};
 pub use self::transactions::{Owner, Transactions, is_over};
 
 /// The contract under which operations travel.
 pub static CONTRACT: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wattle", "sql", "database"));
+
+pub(crate) const ENTRY: ContractEntry = ContractEntry {
+    name: "wattle:sql",
+    kinds: &[
+        #[cfg(feature = "postgres")]
+        postgres::SQL,
+        #[cfg(feature = "sqlite")]
+        sqlite::KIND,
+    ],
+    catalog: &[
+        CatalogEntry::embedded("sqlite"),
+        CatalogEntry::new("postgres", "url password connections prepared_statements").located_by(
+            |declared| {
+                let consequence = "share a database in PostgreSQL";
+                Some(declared.at(
+                    "url",
+                    String::new(),
+                    consequence,
+                    "name another database in `url`",
+                ))
+            },
+        ),
+    ],
+    process: |client| Service::Sql(client),
+    files: Some(files::FORMAT),
+};
 
 /// The databases of one provider. Whoever drops what they return before it is done gives the work up.
 pub trait Databases: Send + Sync {
@@ -74,4 +103,19 @@ pub fn failed(error: CallError) -> SqlError {
         ErrorKind::Trapped | ErrorKind::Cancelled | ErrorKind::Internal => SqlErrorKind::Other,
     };
     SqlError::new(kind, error.message)
+}
+
+impl From<SqlError> for BackendError {
+    fn from(error: SqlError) -> Self {
+        let variant: Variant = match error.kind {
+            SqlErrorKind::Unavailable | SqlErrorKind::Busy => Self::Unreachable,
+            SqlErrorKind::Refused => Self::Denied,
+            SqlErrorKind::Constraint
+            | SqlErrorKind::Syntax
+            | SqlErrorKind::NoSuchTable
+            | SqlErrorKind::TooLarge => Self::Rejected,
+            SqlErrorKind::RolledBack | SqlErrorKind::Other => Self::Other,
+        };
+        variant(error.why.into())
+    }
 }

@@ -15,10 +15,12 @@ mod snapshot;
 pub use artifacts::{ArtifactStore, StoreArtifactError};
 pub use copy::{DatabaseSnapshot, check_database_copy};
 pub use damage::{ARTIFACTS, DATABASE, IsCancelled, KnownDamage, damage_seen, note_damage};
-pub(crate) use database::catch_damage;
-pub use database::{DamagedPage, Database};
+pub use database::Database;
+pub(crate) use database::{DamagedPage, catch_damage};
 pub use keyvalue::Access;
-pub use keyvalue::{Departure, Handoff, KeyOf, KeyValueTables, Outside, Row, Sender, StoreAway};
+pub use keyvalue::{
+    Departure, Handoff, KeyOf, KeyValueTables, Outside, Row, Sender, StoreAway, StoreReadError,
+};
 pub use messages::MessageTables;
 pub use provider_files::{PLAIN_FILES, ProviderFiles};
 pub use records::RecordTable;

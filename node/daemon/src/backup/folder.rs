@@ -120,7 +120,7 @@ impl Folder {
             path.iter().next().is_none_or(|first| own.iter().any(|name| first == *name))
         };
         let mut found = files::list(&self.root, &|path| !is_own_folder(path))?;
-        found.retain(|file| Kind::of(file) != Kind::Other);
+        found.retain(|file| !matches!(Kind::of(file), Kind::Other));
         Ok(found)
     }
 

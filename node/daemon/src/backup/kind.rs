@@ -1,30 +1,23 @@
 //! The kinds of files in a data folder, and the check of a copy of each.
 
-use std::fs::File;
 use std::path::Path;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::key::SigningKey;
-use wattle_node_local::data_dir::{self, CERTIFICATE, NODE_KEY, PROVIDERS, SQL_CHECKSUMS};
+use wattle_node_local::data_dir::{self, CERTIFICATE, NODE_KEY, PROVIDERS};
 use wattle_node_local::input::credential_file;
-use wattle_node_providers::blobstore::check_blob;
-use wattle_node_providers::sql::check_sql_copy;
-use wattle_node_storage::state::{PLAIN_FILES, check_database_copy};
+use wattle_node_providers::backends::StoreFile;
+use wattle_node_storage::state::check_database_copy;
 
 /// The node's database in a data folder.
 pub(super) const DATABASE: &str = "state.redb";
 
-/// The file in the folder of an SQL database.
-pub(super) const SQL_FILE: &str = "data.sqlite";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(super) enum Kind {
     Database,
-    Sql,
-    /// The log, shared memory or checksums of an SQL database. They are not copied, but created again.
-    SqlSideFile,
-    Blob,
+    /// A file of an embedded backend.
+    Store(StoreFile),
     /// A component file, with the digest in its name.
     Artifact(Digest),
     Key,
@@ -43,11 +36,9 @@ impl Kind {
             [DATABASE] => Self::Database,
             [NODE_KEY] | ["former", _, NODE_KEY] => Self::Key,
             [CERTIFICATE] => Self::Certificate,
-            [PROVIDERS, _, _, _, SQL_FILE] => Self::Sql,
-            [PROVIDERS, _, _, _, name] if name.starts_with("data.sqlite-") => Self::SqlSideFile,
-            [PROVIDERS, _, _, _, SQL_CHECKSUMS] => Self::SqlSideFile,
-            [PROVIDERS, _, _, _, PLAIN_FILES] => Self::Blob,
-            [PROVIDERS, _, _, _, _, name] if digest(name).is_some() => Self::Blob,
+            [PROVIDERS, _, _, _, ref names @ ..] => {
+                StoreFile::of(names).map_or(Self::Other, Self::Store)
+            }
             ["artifacts", name] if name.ends_with(".set-aside") => Self::Note,
             ["artifacts", name] => {
                 name.strip_suffix(".wasm").and_then(digest).map_or(Self::Other, Self::Artifact)
@@ -61,17 +52,14 @@ impl Kind {
     pub(super) fn check(self, copy: &Path) -> Result<()> {
         match self {
             Self::Database => check_database_copy(copy)?,
-            Self::Sql => check_sql_copy(copy)?,
-            Self::Blob => {
-                check_blob(File::open(copy)?, copy).map_err(|_| anyhow!("its header is invalid"))?
-            }
+            Self::Store(file) => file.check_copy(copy)?,
             Self::Artifact(named) => {
                 let is_intact = super::files::has_digest(copy, named);
                 ensure!(is_intact, "its content does not match the digest in its name");
             }
             Self::Key => _ = node_of_key(copy)?,
             Self::Certificate => _ = data_dir::certificate_in(&credential_file(copy)?)?,
-            Self::SqlSideFile | Self::Note | Self::Other => {}
+            Self::Note | Self::Other => {}
         }
         Ok(())
     }
@@ -80,7 +68,7 @@ impl Kind {
     pub(super) fn remedy(self) -> &'static str {
         match self {
             Self::Artifact(_) => "delete it, and the node fetches it again when it is needed",
-            Self::Database | Self::Sql | Self::Blob => "run wattle store check",
+            Self::Database | Self::Store(_) => "run wattle store check",
             _ => "restore it from a backup",
         }
     }

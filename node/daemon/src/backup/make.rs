@@ -1,26 +1,25 @@
 //! Makes a backup.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_node_api::Progress;
-use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS, SQL_CHECKSUMS};
-use wattle_node_providers::blobstore::check_blob;
-use wattle_node_providers::sql::SqlSnapshot;
+use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS};
+use wattle_node_providers::backends::{DatabaseFormat, FileSnapshot, StoreFile};
 use wattle_node_storage::state::{BlobSnapshot, Database, DatabaseSnapshot};
 
 use super::OnProgress;
 use super::files::{self, unless_missing};
 use super::folder::Folder;
-use super::kind::{DATABASE, Kind, SQL_FILE, node_of_key};
+use super::kind::{DATABASE, Kind, node_of_key};
 use super::marker::{Manifest, Marker};
 use super::owner::Owner;
 
-/// Number of names in the path of an SQL database's folder: `providers/APP/PROVIDER/DATABASE`.
-const SQL_FOLDER_DEPTH: usize = 4;
+/// Number of names in the path of the folder of a backend's database: `providers/APP/PROVIDER/DATABASE`.
+const DATABASE_FOLDER_DEPTH: usize = 4;
 
 /// Backs up a data folder on which no node runs, and returns the node's id.
 pub fn make_of_stopped(data: &Path, to: &Path, on_progress: &mut OnProgress<'_>) -> Result<NodeId> {
@@ -137,22 +136,26 @@ impl Staging<'_> {
     fn copy_all(&mut self, database: &Database, on_progress: &mut OnProgress<'_>) -> Result<()> {
         let root = self.data_dir.root();
         let (blobs, begun) = BlobSnapshot::take(&self.data_dir.providers(), || {
-            anyhow::Ok((begin_sql_snapshots(root)?, DatabaseSnapshot::begin(database)?))
+            anyhow::Ok((begin_snapshots(root)?, DatabaseSnapshot::begin(database)?))
         });
         let (databases, rows) = begun?;
 
         // Databases first: their files grow for as long as a snapshot is open.
         let count = databases.len();
-        for (done, (file, snapshot)) in databases.into_iter().enumerate() {
+        for (done, (file, copy_to)) in databases.into_iter().enumerate() {
             let mut on_step = || on_progress(Progress::of_files(done, count));
             on_step()?;
-            self.add_database(&file, |to| snapshot.copy_to(to, &mut on_step))?;
+            self.add_database(&file, |to| copy_to(to, &mut on_step))?;
         }
         let mut on_rows = |done, of| on_progress(Progress { files: false, done, of });
         self.add_database(Path::new(DATABASE), |to| rows.copy_to(to, &mut on_rows))?;
 
-        let is_database =
-            |path: &Path| matches!(Kind::of(path), Kind::Database | Kind::Sql | Kind::SqlSideFile);
+        let is_database = |path: &Path| {
+            matches!(
+                Kind::of(path),
+                Kind::Database | Kind::Store(StoreFile::Database(_) | StoreFile::Side(_))
+            )
+        };
         // A repair sets damaged databases aside in `.damaged` and `state.redb.damaged`.
         let listed = files::list(root, &|path| {
             is_database(path) || path.as_os_str().as_encoded_bytes().ends_with(b".damaged")
@@ -215,9 +218,9 @@ impl Staging<'_> {
             Some(reused) => reused,
             None => (&staged, files::copy(source, &staged)?),
         };
-        if Kind::of(file) == Kind::Blob {
+        if let Kind::Store(StoreFile::Immutable(check)) = Kind::of(file) {
             // Only the original has checksums. Damage from before the copy was made is still there.
-            check_blob(source.try_clone()?, file)?;
+            check(source.try_clone()?, file)?;
         }
         check(file, copy)?;
         self.files.insert(file.to_owned(), digest);
@@ -246,22 +249,27 @@ fn check(file: &Path, copy: &Path) -> Result<()> {
     kind.check(copy).map_err(|why| anyhow!("it is damaged ({why:#}): {}", kind.remedy()))
 }
 
-/// Begins a read transaction on every SQL database in the data folder `root`.
-fn begin_sql_snapshots(root: &Path) -> Result<Vec<(PathBuf, SqlSnapshot)>> {
+/// Takes a snapshot of every database of a backend in the data folder `root`.
+fn begin_snapshots(root: &Path) -> Result<Vec<(PathBuf, FileSnapshot)>> {
+    // A side file without its database shows that the database is lost, which must fail the backup.
+    let format_of = |path: &Path| match Kind::of(path) {
+        Kind::Store(StoreFile::Database(format)) => Some(format),
+        Kind::Store(StoreFile::Side(format)) => format,
+        _ => None,
+    };
     // Writers are waiting, so this must not visit the blobs.
     let is_elsewhere = |path: &Path| match path.iter().count() {
         0 => false,
-        1..=SQL_FOLDER_DEPTH => !path.starts_with(PROVIDERS),
-        _ => !path.ends_with(SQL_FILE) && !path.ends_with(SQL_CHECKSUMS),
+        1..=DATABASE_FOLDER_DEPTH => !path.starts_with(PROVIDERS),
+        _ => format_of(path).is_none(),
     };
-    // Checksums without a database show that its file is lost, which must fail the backup.
-    let found = files::list(root, &is_elsewhere)?.into_iter();
-    let found = found.filter(|file| matches!(Kind::of(file), Kind::Sql | Kind::SqlSideFile));
-    let found: BTreeSet<PathBuf> = found.map(|file| file.with_file_name(SQL_FILE)).collect();
-    let begin = |file: PathBuf| {
+    let found = files::list(root, &is_elsewhere)?.into_iter().filter_map(|file| {
+        format_of(&file).map(|format| (file.with_file_name(format.file), format))
+    });
+    let begin = |(file, format): (PathBuf, &DatabaseFormat)| {
         let path = root.join(&file);
-        let snapshot = SqlSnapshot::begin(&path);
+        let snapshot = (format.snapshot)(&path);
         Ok((file, snapshot.with_context(|| format!("can't read {}", path.display()))?))
     };
-    found.into_iter().map(begin).collect()
+    found.collect::<BTreeMap<_, _>>().into_iter().map(begin).collect()
 }

@@ -11,6 +11,7 @@ use wattle_mesh_net::gossip::skip_statement_numbers;
 use wattle_mesh_net::{WallClock, oldest_known_version};
 use wattle_node_api::Progress;
 use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY};
+use wattle_node_providers::backends::StoreFile;
 use wattle_node_storage::state::{Database, MessageTables};
 
 use super::OnProgress;
@@ -120,7 +121,9 @@ fn entries(folder: &Folder, on_damage: OnDamage) -> Result<Vec<Entry>> {
              restores the files that are there"
         ),
         Some(Marker::Unlisted | Marker::Unreadable(_)) => {
-            let found = files::list(root, &|path| Kind::of(path) == Kind::SqlSideFile)?;
+            let is_side_file =
+                |path: &Path| matches!(Kind::of(path), Kind::Store(StoreFile::Side(_)));
+            let found = files::list(root, &is_side_file)?;
             found.into_iter().map(|file| (file, None)).collect()
         }
         Some(Marker::Restoring(_)) => bail!("{shown} is no backup, but an unfinished restore"),

@@ -16,7 +16,7 @@ use wattle_contracts::provider::{
 };
 use wattle_contracts::record::Backend;
 use wattle_node_local::data_dir::{BACKUP, DataDir};
-use wattle_node_providers::backends::{self, Service, Settings};
+use wattle_node_providers::backends::{self, Service, Settings, StoreFile};
 use wattle_node_providers::blobstore::Containers;
 use wattle_node_providers::sql::Databases;
 use wattle_node_storage::state::{Database, KeyValueTables, ProviderFiles};
@@ -165,6 +165,10 @@ fn artifact() -> String {
 
 fn files_in(folder: &Path) -> Vec<PathBuf> {
     files::list(folder, &|_| false).unwrap()
+}
+
+fn is_blob(file: &Path) -> bool {
+    matches!(Kind::of(file), Kind::Store(StoreFile::Immutable(_)))
 }
 
 fn truncate(file: &Path) {
@@ -352,7 +356,7 @@ fn damage_in_the_data_folder_fails_the_backup_and_spares_the_previous_one() {
     assert!(error.contains("three/data.sqlite") && error.contains("damaged"), "{error}");
     fs::remove_dir_all(broken.parent().unwrap()).unwrap();
 
-    let blob = files_in(site.data()).into_iter().find(|file| Kind::of(file) == Kind::Blob);
+    let blob = files_in(site.data()).into_iter().find(|file| is_blob(file));
     for file in [artifact().into(), blob.unwrap()].map(|file| site.data().join(file)) {
         let intact = fs::read(&file).unwrap();
         truncate(&file);
@@ -367,7 +371,7 @@ fn damage_in_the_data_folder_fails_the_backup_and_spares_the_previous_one() {
 fn a_flipped_bit_in_a_blob_or_a_lost_database_does_not_reach_the_backup() {
     let site = Site::new();
     site.back_up();
-    let is_object = |file: &PathBuf| Kind::of(file) == Kind::Blob && !file.ends_with("container");
+    let is_object = |file: &PathBuf| is_blob(file) && !file.ends_with("container");
     let blob = site.data().join(files_in(site.data()).into_iter().find(is_object).unwrap());
     let mut bytes = fs::read(&blob).unwrap();
     *bytes.last_mut().unwrap() ^= 1;

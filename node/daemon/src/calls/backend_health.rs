@@ -13,6 +13,7 @@ use wattle_contracts::record::{App, Backend, ProviderKind, ProviderSpec};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, WallClock};
+use wattle_node_providers::error::BackendError;
 
 use super::node::Node;
 use super::outage::Outage;
@@ -34,10 +35,15 @@ impl BackendHealth {
     }
 
     /// Records the outcome of a check that started at `now`. Returns whether the status has changed.
-    fn note(&self, provider: &ComponentId, now: UnixMillis, outcome: Result<(), String>) -> bool {
+    fn note(
+        &self,
+        provider: &ComponentId,
+        now: UnixMillis,
+        outcome: Result<(), BackendError>,
+    ) -> bool {
         let mut outages = self.locked();
         let known = outages.remove(provider);
-        let Err(why) = outcome else {
+        let Err(why) = outcome.map_err(|error| error.to_string()) else {
             if known.is_some() {
                 tracing::info!(%provider, "its backend is healthy again");
             }
@@ -149,7 +155,7 @@ async fn keep_checking(node: Arc<Node>, provider: ComponentId, backend: Backend)
         } else {
             Ok(())
         };
-        if node.backend_health().note(&provider, now, outcome.map_err(|error| error.to_string())) {
+        if node.backend_health().note(&provider, now, outcome) {
             node.wake_scheduler();
         }
         sleep(CHECK_INTERVAL).await;
@@ -165,7 +171,7 @@ mod tests {
         let (health, provider) =
             (BackendHealth::default(), "shop/carts".parse::<ComponentId>().unwrap());
         let note = |millis, outcome: Result<(), &str>| {
-            health.note(&provider, UnixMillis(millis), outcome.map_err(Into::into))
+            health.note(&provider, UnixMillis(millis), outcome.map_err(BackendError::other))
         };
         assert!(!note(0, Ok(())));
         assert!(note(5_000, Err("refused")));

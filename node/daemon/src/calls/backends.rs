@@ -12,39 +12,38 @@ use wattle_contracts::record::{App, Backend, ProviderKind, ProviderSpec, Version
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_net::Records;
-use wattle_node_providers::backends::{Kind, MadeOf, Service, Settings, in_time};
-use wattle_node_providers::error::BackendError;
+use wattle_node_providers::backends::{BackendSource, Kind, MadeOf, Service, Settings, in_time};
+use wattle_node_providers::error::{BackendError, SettingsError};
 
 use super::node::Node;
 use crate::apps::values_digest;
 
-impl Node {
-    /// The connection to a back end, re-created where its settings or secrets have changed.
-    pub(super) async fn open_backend(
+impl BackendSource for Node {
+    /// The connection is created again if its settings or secrets have changed.
+    async fn open_backend(
         &self,
         provider: &ComponentId,
         backend: &Backend,
-    ) -> Result<Service, String> {
+    ) -> Result<Service, BackendError> {
         // Each operation comes by here, and mostly nothing has changed since the last one.
-        let records = self.mesh_started().map_err(|error| error.message)?.records();
+        let records =
+            self.mesh_started().map_err(|error| BackendError::other(error.message))?.records();
         if let Some(open) = self.backends().unchanged(provider, backend, &records) {
             return Ok(open);
         }
         // In a box: each operation's future would have room for it.
         Box::pin(self.open_changed_backend(provider, backend, records)).await
     }
+}
 
+impl Node {
     /// Opens a backend and runs its health check, both within the timeout of a check.
     pub(super) async fn check_backend(
         &self,
         provider: &ComponentId,
         backend: &Backend,
     ) -> Result<(), BackendError> {
-        in_time(async {
-            let service = self.open_backend(provider, backend).await;
-            service.map_err(|why| BackendError::Other(why.into()))?.check().await
-        })
-        .await
+        in_time(async { self.open_backend(provider, backend).await?.check().await }).await
     }
 
     /// [`Self::open_backend`], where `records` are others than the last time.
@@ -53,12 +52,11 @@ impl Node {
         provider: &ComponentId,
         backend: &Backend,
         records: Arc<Records>,
-    ) -> Result<Service, String> {
+    ) -> Result<Service, BackendError> {
         let is_process = backend.name == Process::BACKEND;
         let secrets: BTreeMap<String, Version> = match is_process {
             true => self.secret_versions(provider),
-            false => self
-                .setting_versions(provider, Kind::of(backend).map_err(|error| error.to_string())?),
+            false => self.setting_versions(provider, Kind::of(backend)?),
         };
         let from_node = match self.values_for(provider, backend, &secrets).await {
             Ok(values) => values,
@@ -85,19 +83,16 @@ impl Node {
         let mut settings = self.with_secrets(provider, backend, from_node, &of.secrets).await?;
         if let Some(digest) = ModelFolder::digest(backend) {
             let file =
-                self.model_file(provider, backend, digest).await.map_err(|why| why.to_string())?;
+                self.model_file(provider, backend, digest).await.map_err(BackendError::other)?;
             settings.insert(ModelFolder::MODEL.to_owned(), file.display().to_string());
         }
         let service = match is_process {
-            true => self
-                .open_process(provider, backend, settings)
-                .await
-                .map_err(|why| why.to_string())?,
+            true => {
+                self.open_process(provider, backend, settings).await.map_err(BackendError::other)?
+            }
             false => {
                 let files = self.provider_files().of(provider);
-                Kind::of(backend)
-                    .and_then(|kind| kind.open(provider, &files, &settings))
-                    .map_err(|error| error.to_string())?
+                Kind::of(backend)?.open(provider, &files, &settings)?
             }
         };
         self.backends().insert(provider.clone(), of, &records, service.clone());
@@ -117,13 +112,15 @@ impl Node {
         backend: &Backend,
         from_node: Settings,
         put: &BTreeMap<String, Version>,
-    ) -> Result<Settings, String> {
+    ) -> Result<Settings, BackendError> {
         let mut settings: Settings = backend.settings.clone();
         settings.extend(from_node);
         for name in put.keys() {
-            let Some(value) = self.secret_of(provider, name).await? else { continue };
-            let value = wattle_node_local::input::secret_text(&value)
-                .map_err(|why| format!("secret `{provider}/{name}`: {why}"))?;
+            let value = self.secret_of(provider, name).await.map_err(BackendError::other)?;
+            let Some(value) = value else { continue };
+            let value = wattle_node_local::input::secret_text(&value).map_err(|why| {
+                BackendError::other(why).context(format!("secret `{provider}/{name}`"))
+            })?;
             settings.insert(name.clone(), value.trim_end_matches(['\r', '\n']).to_owned());
         }
         Ok(settings)
@@ -135,7 +132,7 @@ impl Node {
         &self,
         provider: &ComponentId,
         spec: &ProviderSpec,
-    ) -> Result<(), String> {
+    ) -> Result<(), SettingsError> {
         let Ok(backend) = self.served_backend(provider, spec) else { return Ok(()) };
         let Ok(kind) = Kind::of(backend) else { return Ok(()) };
         let Some(preflight) = kind.preflight() else { return Ok(()) };
@@ -143,7 +140,7 @@ impl Node {
         // A secret that is missing now is reported once the app is declared.
         let from_node = self.values_for(provider, backend, &put).await.unwrap_or_default();
         match self.with_secrets(provider, backend, from_node, &put).await {
-            Ok(settings) => preflight(&settings).await.map_err(|error| error.to_string()),
+            Ok(settings) => preflight(&settings).await,
             Err(_) => Ok(()),
         }
     }
@@ -154,7 +151,7 @@ impl Node {
         provider: &ComponentId,
         backend: &Backend,
         put: &BTreeMap<String, Version>,
-    ) -> Result<Settings, String> {
+    ) -> Result<Settings, BackendError> {
         let wanted = backend.secrets.iter().filter(|(name, _)| !put.contains_key(name.as_str()));
         let wanted: BTreeMap<_, _> = wanted.map(|(name, of)| (name.clone(), of.clone())).collect();
         if wanted.is_empty() {
@@ -162,8 +159,10 @@ impl Node {
         }
         let (values, app) = (Arc::clone(self.values()), provider.app.clone());
         let read =
-            spawn_blocking(move || values.settings(&app, &wanted).map_err(|why| why.to_string()));
-        read.await.map_err(|error| format!("can't read the values of this node: {error}"))?
+            spawn_blocking(move || values.settings(&app, &wanted).map_err(BackendError::other));
+        read.await.map_err(|error| {
+            BackendError::other(error).context("can't read the values of this node")
+        })?
     }
 
     /// Leaves the back ends alone whose secrets were replaced on this node: the next request connects with the new ones.

@@ -16,14 +16,14 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::links::Target as Link;
 use wattle_mesh_core::routing::RemoteNode;
 use wattle_mesh_net::{BodyStream, Reply};
-use wattle_node_providers::backends::Service;
-use wattle_node_providers::blobstore::{body_of, data_of, handle, limited};
+use wattle_node_providers::backends::LocalProvider;
+use wattle_node_providers::blobstore::{body_of, data_of, limited, serve};
 use wattle_runtime::{BlobAnswer, BlobData, CallContext, MovingDeadline};
 
 use super::contract;
 use super::grants::AuthorizedCall;
 use super::node::Node;
-use super::provider_calls::{Route, Server, encode, unreadable_request, wire_error};
+use super::provider_calls::{Route, encode, unreadable_request, wire_error};
 
 /// How long nothing of an object may move that is written on another node: its component may compute, and a server may
 /// take long to put the parts together.
@@ -69,7 +69,7 @@ impl Node {
         }
         let to = match route {
             Route::Local(server) => {
-                return self.use_containers(provider, server, request, data).await;
+                return serve(self, (provider, server), request, data).await;
             }
             Route::Remote(to) => to,
         };
@@ -135,33 +135,11 @@ impl Node {
         })
     }
 
-    /// Does what `request` says with containers of a provider, from this node.
-    async fn use_containers(
-        &self,
-        provider: &ComponentId,
-        server: Server<'_>,
-        request: BlobRequest,
-        data: Option<BlobData>,
-    ) -> Result<BlobAnswer, CallError> {
-        let backend = match server {
-            Server::Backend(backend) => backend,
-            Server::Component(actor, context) => return actor.blobs(context, request, data).await,
-        };
-        let done = match self.open_backend(provider, backend).await {
-            Ok(Service::Blobs(containers)) => {
-                handle(&*containers, request, data).await.map_err(|error| error.to_string())
-            }
-            Ok(_) => Err(format!("`{provider}` is no blob store")),
-            Err(why) => Err(why),
-        };
-        Ok(done.unwrap_or_else(|why| BlobReply::Failed(why).into()))
-    }
-
     /// Answers an operation that has come from another node.
     pub(super) async fn serve_containers(
         &self,
         authorized: &AuthorizedCall,
-        server: Server<'_>,
+        server: LocalProvider<'_>,
         header: CallHeader,
         payload: Bytes,
         body: Option<BodyStream>,
@@ -183,7 +161,7 @@ impl Node {
                     self.authorize_request_ingress(authorized, route, &asked, 0)?
                 };
                 let data = body.map(|body| limited(data_of(body), &link.options.grant));
-                self.use_containers(provider, server, request, data).await?
+                serve(self, (provider, server), request, data).await?
             }
             Err(why) => BlobReply::Failed(why.to_string()).into(),
         };

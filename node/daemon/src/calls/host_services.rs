@@ -13,6 +13,7 @@ use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind};
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::Target as Link;
+use wattle_mesh_core::routing::ServingNode;
 use wattle_node_providers::http::http_client::{self, NoResponse};
 use wattle_node_providers::http::http_message::{self, OUTGOING};
 use wattle_node_providers::http::outgoing;
@@ -24,6 +25,7 @@ use wattle_runtime::{
 use super::import_route::LinkedImport;
 use super::messaging::Publication;
 use super::node::Node;
+use super::provider_calls::without_home;
 use super::{keyvalue, spans, sql};
 use crate::telemetry::{end_span, trace_context};
 
@@ -234,7 +236,7 @@ impl Node {
         let ProviderKind::HttpClient { hosts } = &spec.kind else {
             return Err(HttpOutError::NotFound);
         };
-        if self.carries(&spec.on) && self.answers(desired, link) {
+        if self.serving_node(desired, link, without_home(spec), true) == ServingNode::Local {
             let sent = self.http_client().send(request, hosts, timeouts).await;
             return sent.map_err(|error| match error {
                 NoResponse::NotAllowed(denial) => {

@@ -22,7 +22,7 @@ use super::grants::AuthorizedCall;
 use super::node::Node;
 use super::node_selection::not_running;
 use super::operator_calls::wave_here;
-use super::provider_calls::Provided;
+use super::provider_calls::{Provided, without_home};
 use super::questions::is_question;
 use super::sleeping::in_turn;
 use crate::telemetry::end_span;
@@ -246,7 +246,7 @@ impl Node {
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         let provider = &header.route.target;
-        if !self.carries(&spec.on) {
+        if !self.serves_call(without_home(spec)) {
             let message = format!("`{provider}` is not served by this node");
             return Err(CallError::new(ErrorKind::Unreachable, message));
         }

@@ -11,17 +11,16 @@ use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, Encoding, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
-use wattle_contracts::record::{AccessRequest, ProviderKind, ProviderSpec};
+use wattle_contracts::record::{AccessRequest, ProviderSpec};
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::links::Target as Link;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_core::routing::{RemoteNode, ServingNode};
-use wattle_node_providers::keyvalue::{CONTRACT, granted};
+use wattle_node_providers::keyvalue::{CONTRACT, StoreBackend, StoreOutcome, granted};
 use wattle_runtime::{CallContext, KeyValue, KeyValueError};
 
 use self::component::ComponentStore;
-use self::serving::{Outcome, StoreData};
 pub(super) use self::traced::traced;
 use super::node::Node;
 use super::provider_calls::encode;
@@ -50,7 +49,7 @@ pub(super) fn open(
         let (node, source) = (Weak::clone(weak), source.clone());
         return Ok(Arc::new(ComponentStore { node, source, target: provider }));
     };
-    if !matches!(spec.kind, ProviderKind::Backend(_)) {
+    if StoreBackend::of(spec).has_home() {
         let no_home = || not_linked(format!("`{provider}` has no home yet"));
         node.check_home(link, spec.node.ok_or_else(no_home)?)?;
     }
@@ -104,17 +103,19 @@ impl LinkedStore {
             Ok(Target::Provider(spec)) => (spec, true),
             _ => (&self.spec, false),
         };
-        let data = StoreData::of(spec);
-        let call = data.call(spec, spec.node.or(self.spec.node)).ok_or_else(|| {
+        let backend = StoreBackend::of(spec);
+        let call = backend.call(spec, spec.node.or(self.spec.node)).ok_or_else(|| {
             CallError::new(ErrorKind::NotLinked, format!("`{provider}` has no home yet"))
         })?;
         let (to, request) = match node.serving_node(desired, link, call, is_declared) {
             ServingNode::Remote(to) => (to, request),
-            ServingNode::Local => match node.ask_store(provider, data, request).await? {
-                Outcome::Reply(reply) => return Ok(granted(reply, &link.options.grant)),
-                // This call waits for the new home, as one from another node does.
-                Outcome::Moved(request) => (RemoteNode::Home(node.id()), request),
-            },
+            ServingNode::Local => {
+                match node.served_stores().handle(provider, backend, request).await? {
+                    StoreOutcome::Reply(reply) => return Ok(granted(reply, &link.options.grant)),
+                    // This call waits for the new home, as one from another node does.
+                    StoreOutcome::Moved(request) => (RemoteNode::Home(node.id()), request),
+                }
+            }
         };
         // In a box, as are all ways to other nodes: each operation's future would have room for them.
         let reply = Box::pin(node.forward_to_store(to, link, context, &request)).await?;

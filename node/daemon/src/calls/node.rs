@@ -22,7 +22,6 @@ use wattle_node_local::data_dir::{self, DataDir};
 use wattle_node_providers::backends::Backends;
 use wattle_node_providers::backends::processes::{Processes, as_own_users};
 use wattle_node_providers::http::http_client::HttpClient;
-use wattle_node_providers::sql::Transactions;
 use wattle_node_storage::audit::Audit;
 use wattle_node_storage::state::{
     ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles, RecordTable,
@@ -67,7 +66,6 @@ pub(crate) struct Node {
     backend_health: BackendHealth,
     processes: Processes,
     brokers: Brokers,
-    transactions: Transactions,
     audit: Arc<Audit>,
     logs: Arc<Logs>,
     telemetry: Telemetry,
@@ -177,7 +175,6 @@ impl Node {
             backend_health: BackendHealth::default(),
             processes: Processes::new(process_publishers, data_dir.processes(as_own_users())),
             brokers: Brokers::default(),
-            transactions: Transactions::default(),
             audit,
             logs: Arc::new(Logs::open(&data_dir.logs())),
             telemetry,
@@ -307,11 +304,6 @@ impl Node {
     /// How this node is doing with brokers of messages.
     pub(crate) fn brokers(&self) -> &Brokers {
         &self.brokers
-    }
-
-    /// The open transactions in the databases that this node serves.
-    pub(super) fn transactions(&self) -> &Transactions {
-        &self.transactions
     }
 
     /// The files that back ends keep here.

@@ -19,6 +19,7 @@ use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::Target as Link;
 use wattle_mesh_core::routing::{LocalNode, ProviderCall, RemoteNode, ServingNode};
 use wattle_mesh_net::{BodyStream, Reply};
+use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::{self, in_parts, whole};
 use wattle_node_providers::sql;
 use wattle_runtime::{Actor, CallContext};
@@ -30,15 +31,9 @@ use super::node::Node;
 use super::node_selection::not_running;
 use super::retry::RetryableCall;
 
-/// The implementation of a provider on this node.
-pub(super) enum Server<'a> {
-    Backend(&'a Backend),
-    Component(Arc<Actor>, CallContext),
-}
-
 /// The route of one call.
 pub(super) enum Route<'a> {
-    Local(Server<'a>),
+    Local(LocalProvider<'a>),
     Remote(RemoteNode),
 }
 
@@ -115,6 +110,11 @@ impl Provided {
     }
 }
 
+/// A call of a provider that keeps no data in the mesh, such as an HTTP client or a broker.
+pub(super) fn without_home(spec: &ProviderSpec) -> ProviderCall<'_> {
+    ProviderCall { home: None, ..ProviderCall::to(spec) }
+}
+
 /// The context for a component of this node that the one of `context` calls.
 pub(super) fn nested(context: &CallContext) -> CallContext {
     CallContext { depth: context.depth.saturating_add(1), ..context.clone() }
@@ -156,9 +156,11 @@ impl Node {
             (ProviderCall { pinned, ..call }, backend.is_some() || actor.is_some());
         match (self.serving_node(desired, link, call, is_available), backend, actor) {
             (ServingNode::Remote(to), ..) => Ok(Route::Remote(to)),
-            (ServingNode::Local, Some(backend), _) => Ok(Route::Local(Server::Backend(backend))),
+            (ServingNode::Local, Some(backend), _) => {
+                Ok(Route::Local(LocalProvider::Backend(backend)))
+            }
             (ServingNode::Local, None, Some(actor)) => {
-                Ok(Route::Local(Server::Component(actor, nested(context))))
+                Ok(Route::Local(LocalProvider::Component(actor, nested(context))))
             }
             // The call is pinned to this node, and the component has stopped since.
             (ServingNode::Local, None, None) => {
@@ -259,11 +261,11 @@ impl Node {
         let provider = &header.route.target;
         match &spec.kind {
             kind if kind.is_sql() => {
-                let server = Server::Backend(self.served_backend(provider, spec)?);
+                let server = LocalProvider::Backend(self.served_backend(provider, spec)?);
                 self.serve_databases(authorized, server, header, payload, body).await
             }
             kind if kind.is_blob_store() => {
-                let server = Server::Backend(self.served_backend(provider, spec)?);
+                let server = LocalProvider::Backend(self.served_backend(provider, spec)?);
                 self.serve_containers(authorized, server, header, payload, body).await
             }
             kind if kind.is_inference() => {
@@ -292,11 +294,11 @@ impl Node {
                 self.serve_component_store(authorized, (actor, context), call).await
             }
             Provided::Databases => {
-                let server = Server::Component(actor, context);
+                let server = LocalProvider::Component(actor, context);
                 self.serve_databases(authorized, server, header, payload, body).await
             }
             Provided::Containers => {
-                let server = Server::Component(actor, context);
+                let server = LocalProvider::Component(actor, context);
                 self.serve_containers(authorized, server, header, payload, body).await
             }
             Provided::Messages => {

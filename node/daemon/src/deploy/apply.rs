@@ -203,7 +203,7 @@ impl Node {
                 let declared = manifest.providers.get(name);
                 let (line, column) = declared.map(|declared| declared.position).unwrap_or_default();
                 let (file, provider) = (request.file.clone(), name.clone());
-                ApplyError::Provider { file, line, column, provider, why }
+                ApplyError::Provider { file, line, column, provider, why: why.to_string() }
             })
         });
         futures::future::try_join_all(checks).await.map(drop)

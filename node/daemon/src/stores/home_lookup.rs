@@ -97,7 +97,7 @@ impl Node {
     ) -> Option<ComponentId> {
         let home = self.mesh()?.present(home);
         if home == self.id() {
-            return self.switched_here(store);
+            return self.served_stores().switched_to(store);
         }
         if !self.answers_transfers(home) {
             return None;

@@ -3,9 +3,9 @@
 use anyhow::Result;
 use wattle_contracts::id::ComponentId;
 use wattle_node_api::{StoreInfo, StoreState};
-use wattle_node_local::store_report::{Damage, StoreSize};
+use wattle_node_local::store_report::StoreSize;
 use wattle_node_providers::backends::count_entries;
-use wattle_node_storage::state::{DamagedPage, Handoff, note_damage};
+use wattle_node_storage::state::{Handoff, StoreReadError, note_damage};
 
 use crate::apps::home_in;
 use crate::calls::Node;
@@ -24,9 +24,7 @@ impl Node {
                 continue;
             }
             let (size, damaged) = match tables.size(&name).await {
-                Err(error) if error.is::<DamagedPage>() || error.is::<Damage>() => {
-                    (StoreSize::default(), true)
-                }
+                Err(StoreReadError::Damaged(_)) => (StoreSize::default(), true),
                 size => (size?, known_damage.contains_key(&store)),
             };
             let handoff = tables.handoff(&name)?;

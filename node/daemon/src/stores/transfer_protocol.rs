@@ -168,14 +168,16 @@ impl Node {
             }
             Transfer::StartEmpty => return Ok(Answer::Is(self.can_start_empty(store).await?)),
             Transfer::Home => return Ok(Answer::Home(self.knows_home(store).await?)),
-            Transfer::SwitchedTo => return Ok(Answer::SwitchedTo(self.switched_here(store))),
+            Transfer::SwitchedTo => {
+                return Ok(Answer::SwitchedTo(self.served_stores().switched_to(store)));
+            }
             Transfer::Operate { session, request } => {
                 self.check_session(session, store, from)?;
-                return Ok(Answer::Reply(self.ask_served_store(store, request).await?));
+                return Ok(Answer::Reply(self.served_stores().execute(store, request).await?));
             }
             Transfer::Keys { session, from: next } => {
                 self.check_session(session, store, from)?;
-                return Ok(Answer::Keys(self.keys_of_served_store(store, next).await?));
+                return Ok(Answer::Keys(self.served_stores().keys(store, next).await?));
             }
         }
         Ok(Answer::Done)

@@ -9,12 +9,15 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 
-use super::{PROVIDERS, SQL_CHECKSUMS, read_lines, replace_file};
+use super::{PROVIDERS, read_lines, replace_file};
 
 const FILE: &str = "formats";
 
 /// The first line. Version 0.2 keeps it, but after its own lines, which shows that it has used the folder.
 const CHECKSUMS: &str = "checksums";
+
+/// The file beside an SQL database with the checksums of its pages, which version 0.2 leaves outdated.
+const SQL_CHECKSUMS: &str = "checksums";
 
 /// What this version writes, and the newest that it reads.
 const OWN: [(&str, u32); 13] = [

@@ -1,41 +1,80 @@
-//! Checks, repairs and counts the stores that a node keeps in files: SQL databases and blob containers.
+//! The stores that a node keeps in files. Checks, repairs, counts and backups find each format in the table of contracts.
 //!
-//! Each function takes the folder of one store, and blocks.
+//! Everything here blocks.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use wattle_node_local::store_report::Damage;
 use wattle_node_storage::state::IsCancelled;
 
-/// One kind of folder in a store.
-struct Format {
-    is_format_of: fn(&Path) -> bool,
-    check: fn(&str, &Path, &IsCancelled) -> Result<Vec<Damage>>,
-    repair: fn(&str, &Path, &IsCancelled) -> Result<()>,
-    count: fn(&Path) -> Result<u64>,
+use super::CONTRACTS;
+
+/// The files of an embedded backend. A store has a folder for each database or container.
+pub(crate) struct FileFormat {
+    /// Recognizes a file by its path below such a folder. It works in every build.
+    pub(crate) classify: fn(&[&str]) -> Option<StoreFile>,
+    /// `None` in a build without the backend.
+    pub(crate) reader: Option<FolderReader>,
 }
 
-const FORMATS: &[Format] = &[
-    #[cfg(feature = "files")]
-    Format {
-        is_format_of: |folder| folder.join(wattle_node_storage::state::PLAIN_FILES).is_file(),
-        check: crate::blobstore::files::check,
-        repair: |_, folder, is_cancelled| crate::blobstore::files::repair(folder, is_cancelled),
-        count: crate::blobstore::files::count_objects,
-    },
-    #[cfg(feature = "sqlite")]
-    Format {
-        is_format_of: crate::sql::sqlite::is_database,
-        check: crate::sql::sqlite::check,
-        repair: crate::sql::sqlite::repair,
-        count: crate::sql::sqlite::count_rows,
-    },
-];
+/// The operations on the folder of one database or container.
+pub(crate) struct FolderReader {
+    pub(crate) is_format_of: fn(&Path) -> bool,
+    pub(crate) check: fn(&str, &Path, &IsCancelled) -> Result<Vec<Damage>>,
+    pub(crate) repair: fn(&str, &Path, &IsCancelled) -> Result<()>,
+    pub(crate) count: fn(&Path) -> Result<u64>,
+}
+
+/// A file of a store, classified by the way a backup copies it.
+#[derive(Clone, Copy)]
+pub enum StoreFile {
+    /// It changes in place, and is copied from a snapshot.
+    Database(&'static DatabaseFormat),
+    /// It belongs to a database and is not copied, but created again. With a format, it proves that the database exists.
+    Side(Option<&'static DatabaseFormat>),
+    /// It never changes once it has its name. The function checks such a file, given its path.
+    Immutable(fn(File, &Path) -> io::Result<()>),
+}
+
+/// The backup of a file that changes in place.
+pub struct DatabaseFormat {
+    /// The name of the file.
+    pub file: &'static str,
+    /// Takes a snapshot of the file at this path.
+    pub snapshot: fn(&Path) -> Result<FileSnapshot>,
+    pub(crate) check_copy: fn(&Path) -> Result<()>,
+}
+
+/// Copies a snapshot to a new file. An error of the callback, which is called at each step, aborts the copy.
+pub type FileSnapshot = Box<dyn FnOnce(&Path, &mut dyn FnMut() -> Result<()>) -> Result<()>>;
+
+impl StoreFile {
+    /// Classifies the file with the path `names` below the folder of a database or container.
+    pub fn of(names: &[&str]) -> Option<Self> {
+        formats().find_map(|format| (format.classify)(names))
+    }
+
+    /// Checks the content of `copy`, a file of this kind that is not in use.
+    pub fn check_copy(self, copy: &Path) -> Result<()> {
+        match self {
+            Self::Database(format) => (format.check_copy)(copy),
+            Self::Side(_) => Ok(()),
+            Self::Immutable(check) => {
+                check(File::open(copy)?, copy).map_err(|_| anyhow!("its header is invalid"))
+            }
+        }
+    }
+}
+
+fn formats() -> impl Iterator<Item = &'static FileFormat> {
+    CONTRACTS.into_iter().filter_map(|contract| contract.files.as_ref())
+}
 
 /// The databases and containers of a store.
-fn folders(root: &Path) -> Result<Vec<(PathBuf, &'static Format)>> {
+fn folders(root: &Path) -> Result<Vec<(PathBuf, &'static FolderReader)>> {
     let entries = match fs::read_dir(root) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -43,9 +82,10 @@ fn folders(root: &Path) -> Result<Vec<(PathBuf, &'static Format)>> {
     let mut folders = Vec::new();
     for entry in entries {
         let folder = entry?.path();
-        match FORMATS.iter().find(|format| (format.is_format_of)(&folder)) {
+        let mut readers = formats().filter_map(|format| format.reader.as_ref());
+        match readers.find(|format| (format.is_format_of)(&folder)) {
             Some(format) => folders.push((folder, format)),
-            None if FORMATS.len() < 2 => {
+            None if formats().any(|format| format.reader.is_none()) => {
                 bail!("this build of Wattle can't read {}", folder.display())
             }
             // Drafts, and what is being created.

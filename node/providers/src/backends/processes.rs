@@ -27,11 +27,10 @@ use rustix::process::geteuid;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio_util::task::TaskTracker;
 use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
-use wattle_contracts::manifest::{Process, ProcessContract};
+use wattle_contracts::manifest::Process;
 
 use self::client::Client;
-use super::{Service, Settings};
-use crate::blobstore::process::ProcessContainers;
+use super::{ContractEntry, Service, Settings};
 
 /// Takes a line for the provider's log: its level, its context, and the line.
 pub type Log = Arc<dyn Fn(&str, &str, &str) + Send + Sync>;
@@ -105,20 +104,13 @@ impl Processes {
             known.signed = Some((program.digest, program.publisher));
             Arc::clone(&known.turn)
         };
-        let contract = program.process.contract;
+        let service = ContractEntry::of_process(program.process.contract).process;
         let (client, supervisor) = Client::new(program, self.root.clone());
         self.tasks.spawn(async move {
             let _turn = turn.lock_owned().await;
             supervisor.run().await;
         });
-        let client = Arc::new(client);
-        match contract {
-            ProcessContract::KeyValue => Service::KeyValue(client),
-            ProcessContract::Sql => Service::Sql(client),
-            ProcessContract::Blobs => Service::Blobs(Arc::new(ProcessContainers(client))),
-            ProcessContract::Inference => Service::Inference(client),
-            ProcessContract::Messaging => Service::Messaging(client),
-        }
+        service(Arc::new(client))
     }
 
     /// The program that `provider` was last started with here, and who has signed it.

@@ -5,18 +5,53 @@ use std::collections::BTreeSet;
 use wattle_contracts::id::{AppName, ComponentId, LocalName};
 use wattle_contracts::record::{App, Backend, ProviderKind};
 
+use super::catalog::CatalogEntry;
+
 /// Ports that a URL may leave out.
 const DEFAULT_PORTS: [&str; 9] =
     [":80", ":443", ":1883", ":4222", ":5432", ":6379", ":8883", ":5671", ":5672"];
 
 /// The place of a provider's data, as far as its manifest shows it.
-struct Location {
+pub(crate) struct Location {
     /// Empty if the manifest names no server: it may be a secret.
     servers: BTreeSet<String>,
     /// The name within the server. Empty if the provider uses the whole server or database.
     name: String,
     consequence: &'static str,
     remedy: &'static str,
+}
+
+/// Finds the data of a provider; `None` if its default prefix or name, which contains the app, keeps that apart.
+pub(crate) type Locate = fn(&DeclaredBackend<'_>) -> Option<Location>;
+
+/// The backend of a provider, as its app declares it.
+pub(crate) struct DeclaredBackend<'a> {
+    app: &'a AppName,
+    name: &'a LocalName,
+    backend: &'a Backend,
+}
+
+impl DeclaredBackend<'_> {
+    pub(crate) fn setting(&self, name: &str) -> Option<&str> {
+        self.backend.settings.get(name).map(String::as_str)
+    }
+
+    /// Replaces the placeholders in a prefix.
+    pub(crate) fn expand(&self, prefix: &str) -> String {
+        prefix.replace("{app}", self.app.as_str()).replace("{provider}", self.name.as_str())
+    }
+
+    /// The data `name` on the servers in the setting `url`.
+    pub(crate) fn at(
+        &self,
+        url: &str,
+        name: String,
+        consequence: &'static str,
+        remedy: &'static str,
+    ) -> Location {
+        let servers = self.setting(url).map(servers).unwrap_or_default();
+        Location { servers, name, consequence, remedy }
+    }
 }
 
 /// A warning for each provider of the `declared` apps that shares data with one of the `providers` of `app`.
@@ -66,38 +101,8 @@ fn located<'k>(
     kind: &'k ProviderKind,
 ) -> Option<(ComponentId, &'k Backend, Location)> {
     let ProviderKind::Backend(backend) = kind else { return None };
-    let set = |setting: &str| backend.settings.get(setting).map(String::as_str);
-    let expand =
-        |prefix: &str| prefix.replace("{app}", app.as_str()).replace("{provider}", name.as_str());
-    let at = |url: &str, name: String, consequence, remedy| {
-        let servers = set(url).map(servers).unwrap_or_default();
-        Location { servers, name, consequence, remedy }
-    };
-    // Default prefixes and names contain the app, and so does each row of a key-value store in PostgreSQL.
-    let location = match (backend.contract.as_str(), backend.name.as_str()) {
-        ("wasi:keyvalue", "redis") => {
-            let prefix = format!("prefix {}", expand(set("prefix")?));
-            at("url", prefix, "share their keys in Redis", "give each its own `prefix`")
-        }
-        ("wasi:keyvalue", "nats") => {
-            let bucket = format!("{}/{}", set("domain").unwrap_or_default(), set("bucket")?);
-            at("url", bucket, "share their keys in NATS", "give each its own `bucket`")
-        }
-        ("wasi:blobstore", "s3") => {
-            let bucket = set("bucket").unwrap_or_default().to_owned();
-            let consequence = "share all containers of the same name in S3";
-            at("endpoint", bucket, consequence, "give each its own `bucket`")
-        }
-        ("wattle:sql", "postgres") => {
-            let consequence = "share a database in PostgreSQL";
-            at("url", String::new(), consequence, "name another database in `url`")
-        }
-        ("wattle:messaging", "mqtt") => {
-            let consequence = "disconnect each other from the MQTT broker";
-            at("url", set("client_id")?.to_owned(), consequence, "give each its own `client_id`")
-        }
-        _ => return None,
-    };
+    let locate = CatalogEntry::of(backend)?.locate?;
+    let location = locate(&DeclaredBackend { app, name, backend })?;
     Some((ComponentId::new(app.clone(), name.clone()), &**backend, location))
 }
 

@@ -24,12 +24,13 @@ use tokio::runtime::Handle;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_contracts::record::Backend;
 
-pub(crate) use self::check::{check, count_rows, is_database, repair};
-pub use self::copy::{SqlSnapshot, check_sql_copy};
+pub(super) use self::check::{check, count_rows, is_database, repair};
+pub(super) use self::copy::{SqlSnapshot, check_sql_copy};
 pub use self::memory::{MemoryDatabases, SqlEnvironment};
 use self::pool::{InUse, Pool};
 use crate::backends::{Kind, Service};
 use crate::error::BackendError;
+use crate::sql::files::{CHECKSUMS, FILE};
 use crate::sql::{Databases, Transaction};
 
 pub(crate) const KIND: Kind = Kind {
@@ -38,9 +39,6 @@ pub(crate) const KIND: Kind = Kind {
     settings: &[],
     open: |_, files, _| Ok(Service::Sql(Arc::new(SqliteDatabases::new(files)))),
 };
-
-/// The file in a database's folder. SQLite puts others beside it.
-const FILE: &str = "data.sqlite";
 
 /// How many databases a provider may have: a component makes one by opening it.
 const MAX_DATABASES: usize = 100;

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use self::batch::{Haste, Queued};
 use self::file::DatabaseFile;
 pub(crate) use self::file::SharedLosses;
-pub use self::verified::DamagedPage;
+pub(crate) use self::verified::DamagedPage;
 pub(crate) use self::verified::catch_damage;
 use super::reserve::Reserve;
 

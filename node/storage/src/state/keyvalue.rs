@@ -2,6 +2,7 @@
 //! home on this node.
 
 mod departure;
+mod error;
 mod guard;
 mod handoff;
 mod list;
@@ -24,6 +25,7 @@ use super::database::SharedLosses;
 use super::{Database, catch_damage};
 
 pub use self::departure::Departure;
+pub use self::error::StoreReadError;
 pub(super) use self::guard::HANDOFFS;
 pub use self::guard::KeyOf;
 pub use self::handoff::{Access, Handoff, Sender, StoreAway};

@@ -1,6 +1,6 @@
 //! One moment across all stores of a node, for backups.
 //!
-//! A change of an SQL database or a blob becomes visible while a [`StoreWrite`] is held. [`BlobSnapshot::take`] pauses
+//! A change of a backend's files becomes visible while a [`StoreWrite`] is held. [`BlobSnapshot::take`] pauses
 //! those changes while the caller begins its read transactions. Blobs have no transactions, so from then on a writer
 //! preserves the original of each file before it replaces or deletes it.
 
@@ -94,7 +94,7 @@ impl Originals {
 }
 
 impl BlobSnapshot {
-    /// Takes a snapshot of the blobs below `root`. No blob and no SQL database changes while `meanwhile` runs.
+    /// Takes a snapshot of the blobs below `root`. No backend's files change while `meanwhile` runs.
     pub fn take<T>(root: &Path, meanwhile: impl FnOnce() -> T) -> (Self, T) {
         let originals = Arc::new(Originals { root: root.to_owned(), state: Mutex::default() });
         let mut snapshots = SNAPSHOTS.write().unwrap_or_else(PoisonError::into_inner);

@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{ComponentId, Digest, Labels, SubjectPattern};
 use wattle_contracts::record::Backend;
 use wattle_mesh_net::{Mesh, Messenger, WallClock};
-use wattle_node_providers::backends::Service;
+use wattle_node_providers::backends::{BackendSource as _, Service};
+use wattle_node_providers::error::BackendError;
 use wattle_node_providers::messaging::{Broker, Incoming, MAX_INCOMING, Report, Session};
 
 use super::history::History;
@@ -86,7 +87,8 @@ impl Keeper {
         let mut delay = FIRST_RETRY_DELAY;
         while let Some(broker) = self.end.run_until_cancelled(self.open_in_turn()).await {
             let begun = Instant::now();
-            let Err(why) = async { self.serve(broker?, &intake).await }.await else { continue };
+            let Err(error) = async { self.serve(broker?, &intake).await }.await else { continue };
+            let why = error.to_string();
             if self.node.brokers().note_away(provider, WallClock::default().now(), why.clone()) {
                 tracing::warn!(%provider, why, "not connected to a broker; trying again");
             }
@@ -102,15 +104,15 @@ impl Keeper {
         self.withdraw();
     }
 
-    async fn open(&self) -> Result<Arc<dyn Broker>, String> {
+    async fn open(&self) -> Result<Arc<dyn Broker>, BackendError> {
         match self.node.open_backend(&self.provider, &self.purpose.backend).await? {
             Service::Messaging(broker) => Ok(broker),
-            _ => Err(format!("`{}` is not a message broker", self.provider)),
+            _ => Err(BackendError::other(format!("`{}` is not a message broker", self.provider))),
         }
     }
 
     /// Opens the backend, once this node may connect.
-    async fn open_in_turn(&self) -> Result<Arc<dyn Broker>, String> {
+    async fn open_in_turn(&self) -> Result<Arc<dyn Broker>, BackendError> {
         let broker = self.open().await?;
         if !broker.is_exclusive() {
             return Ok(broker);
@@ -121,13 +123,13 @@ impl Keeper {
     }
 
     /// Serves one connection, until it fails or this node ends it.
-    async fn serve(&self, broker: Arc<dyn Broker>, intake: &Intake) -> Result<(), String> {
+    async fn serve(&self, broker: Arc<dyn Broker>, intake: &Intake) -> Result<(), BackendError> {
         let (incoming, mut received) = mpsc::channel(MAX_INCOMING);
         let session = self.session(&broker, incoming, &intake.report);
         // A stopping node takes no more messages, and still publishes.
         let (stop, drained) = (self.node.stopping().child_token(), CancellationToken::new());
         let take_in = async {
-            intake.run(&mut received, &stop).await.map_err(|error| error.to_string())?;
+            intake.run(&mut received, &stop).await.map_err(BackendError::other)?;
             drained.cancel();
             pending().await
         };
@@ -140,7 +142,7 @@ impl Keeper {
             sleep(FLUSH_TIME).await;
         };
         let outcome = tokio::select! {
-            ended = broker.serve(session) => Err(ended.to_string()),
+            ended = broker.serve(session) => Err(ended),
             failed = take_in => failed,
             () = hand_over => {
                 // It may have connected meanwhile.

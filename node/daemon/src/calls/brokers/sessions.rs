@@ -16,6 +16,7 @@ use super::history::History;
 use super::removal;
 use super::session::{Keeper, Purpose, session_name};
 use crate::calls::node::Node;
+use crate::calls::provider_calls::without_home;
 use crate::pace::Pace;
 
 /// Interval between checks for changes that are not records: this node's labels, and its turn in an update.
@@ -72,7 +73,9 @@ impl Sessions {
         let mut wanted = BTreeMap::new();
         for app in desired.apps() {
             let brokers = app.providers.iter().filter(|(_, spec)| spec.kind.is_broker());
-            for (name, spec) in brokers.filter(|(_, spec)| self.node.carries(&spec.on)) {
+            for (name, spec) in
+                brokers.filter(|(_, spec)| self.node.serves_call(without_home(spec)))
+            {
                 let provider = ComponentId::new(app.name.clone(), name.clone());
                 let Some(backend) = removal::backend(app, &provider).cloned() else { continue };
                 // Unlike `app` during an update, these are the same on all nodes, which share the subscriptions.

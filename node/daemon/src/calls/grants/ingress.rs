@@ -184,7 +184,7 @@ impl Node {
     /// The same route to the provider that has the data of its target, a store of this node that was switched. The links of
     /// such a store lead there, and a caller may not have heard of that yet.
     fn switched_route(&self, route: &CallRoute) -> Option<CallRoute> {
-        let target = self.switched_here(&route.target)?;
+        let target = self.served_stores().switched_to(&route.target)?;
         Some(CallRoute { target, ..route.clone() })
     }
 
@@ -250,7 +250,7 @@ impl Node {
         let mut links =
             desired.links_between(caller, contract, &route.target, self.now()).peekable();
         if links.peek().is_none()
-            && let Some(switched) = self.switched_here(&route.target)
+            && let Some(switched) = self.served_stores().switched_to(&route.target)
         {
             links = desired.links_between(caller, contract, &switched, self.now()).peekable();
         }

@@ -39,7 +39,7 @@ impl StoreEnd for ProviderStore {
         let request = KeyValueRequest { bucket: bucket.into(), operation: what };
         Box::pin(async move {
             let reply = match self.elsewhere {
-                None => self.node.ask_served_store(&self.store, request).await?,
+                None => self.node.served_stores().execute(&self.store, request).await?,
                 Some((node, session)) => {
                     match self.ask_node(node, &Transfer::Operate { session, request }).await? {
                         Answer::Reply(reply) => reply,
@@ -57,7 +57,7 @@ impl StoreEnd for ProviderStore {
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage>> {
         Box::pin(async move {
             let Some((node, session)) = self.elsewhere else {
-                return Ok(self.node.keys_of_served_store(&self.store, from).await?);
+                return Ok(self.node.served_stores().keys(&self.store, from).await?);
             };
             match self.ask_node(node, &Transfer::Keys { session, from }).await? {
                 Answer::Keys(page) => Ok(page),

@@ -23,14 +23,14 @@ impl Node {
     ) -> Result<StoreSession> {
         let desired = self.fresh_desired_state();
         ensure!(
-            self.serves_store(&desired, store),
+            self.served_stores().serves(&desired, store),
             "`{store}` is not served by this node; ask again"
         );
         ensure!(
-            !self.keyvalue().is_leaving(&self.handoff_name(store)),
+            !self.keyvalue().is_leaving(&self.served_stores().handoff_name(store)),
             "`{store}` is being moved or copied"
         );
-        if let Some(other) = self.switched_here(store) {
+        if let Some(other) = self.served_stores().switched_to(store) {
             let links = desired.links_to(store);
             ensure!(
                 links == 0,
@@ -41,7 +41,7 @@ impl Node {
                 tokio::time::sleep_until(self.started() + until.elapsed()).await;
             }
             // Nobody calls it any more, and what it has is older than the copy that comes.
-            self.keyvalue().forget(&self.handoff_name(store)).await?;
+            self.keyvalue().forget(&self.served_stores().handoff_name(store)).await?;
         }
         match self.store_sessions().open(store.clone(), request.by) {
             Some(session) => Ok(session),
@@ -58,7 +58,7 @@ impl Node {
         let CopyStore { to, node, session, delete, switch } = request;
         let desired = self.fresh_desired_state();
         ensure!(
-            self.serves_store(&desired, from),
+            self.served_stores().serves(&desired, from),
             "`{from}` is not served by this node; ask again"
         );
         ensure!(!self.store_sessions().is_used(from), "something is copied into `{from}` just now");
@@ -67,7 +67,7 @@ impl Node {
             false => Some((node, session)),
         };
         let (status, lines) = mpsc::channel(STATUS_LINES);
-        match self.switched_here(from) {
+        match self.served_stores().switched_to(from) {
             // Only the links were not changed yet.
             Some(there) if there == to && switch => {
                 let (count, not_compared) = (CopyCount::default(), None);

@@ -123,7 +123,7 @@ impl Copy {
     /// Looks for what the second store alone has. The apps must not find that there after a switch.
     async fn compare(&mut self) -> Result<()> {
         let CopyTask { node, from, to, deletes, switches } = &self.task;
-        let (tables, name) = (node.keyvalue(), node.handoff_name(from));
+        let (tables, name) = (node.keyvalue(), node.served_stores().handoff_name(from));
         if *switches {
             // From here on, it takes note of what is written.
             // What was under way then has ended before anything is read.
@@ -170,10 +170,13 @@ impl Copy {
         let CopyTask { node, from, to, .. } = &self.task;
         let desired = node.fresh_desired_state();
         ensure!(
-            node.alone_serves(&desired, from) && node.serves_store(&desired, to),
+            node.alone_serves(&desired, from) && node.served_stores().serves(&desired, to),
             "its app, or the nodes that serve it, have changed meanwhile; ask again"
         );
-        ensure!(node.switched_here(to).is_none(), "`{to}` was switched itself; ask again");
+        ensure!(
+            node.served_stores().switched_to(to).is_none(),
+            "`{to}` was switched itself; ask again"
+        );
         ensure!(self.held_until.is_some_and(|until| Instant::now() < until), too_slow());
         self.departure()?.switch(to.clone()).await
     }

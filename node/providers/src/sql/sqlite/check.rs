@@ -8,12 +8,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use rusqlite::{Connection, Error, ErrorCode, ffi};
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
-use wattle_node_local::data_dir::{SQL_CHECKSUMS, make_private_folder};
+use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_local::store_report::Damage;
 use wattle_node_storage::state::{IsCancelled, note_damage};
 
 use super::checksums::PageChecksums;
-use super::{FILE, vfs};
+use super::{CHECKSUMS, FILE, vfs};
 
 /// The folder of a store into which a repair moves damaged databases.
 const SET_ASIDE: &str = ".damaged";
@@ -42,7 +42,7 @@ pub(super) fn is_damage(error: &Error) -> bool {
 }
 
 pub(crate) fn is_database(folder: &Path) -> bool {
-    [FILE, SQL_CHECKSUMS].iter().any(|file| folder.join(file).is_file())
+    [FILE, CHECKSUMS].iter().any(|file| folder.join(file).is_file())
 }
 
 fn connect(folder: &Path) -> Result<Connection> {

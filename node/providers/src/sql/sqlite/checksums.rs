@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use wattle_node_local::data_dir::{SQL_CHECKSUMS, open_private};
+use wattle_node_local::data_dir::open_private;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::log::{self, FRAME_BYTES, FRAME_HEADER_BYTES, LOG_HEADER_BYTES};
@@ -24,7 +24,7 @@ const ENTRY_BYTES: u64 = 8;
 pub(super) struct PageChecksums(File);
 
 fn path_of(database: &Path) -> PathBuf {
-    database.with_file_name(SQL_CHECKSUMS)
+    database.with_file_name(super::CHECKSUMS)
 }
 
 fn entry_offset(offset: u64) -> u64 {

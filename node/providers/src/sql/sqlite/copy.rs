@@ -18,11 +18,11 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAGES_PER_STEP: i32 = 4096;
 
 /// An open read transaction. The database's log can't be truncated until it is dropped.
-pub struct SqlSnapshot(Connection);
+pub(crate) struct SqlSnapshot(Connection);
 
 impl SqlSnapshot {
     /// Opens the database `file` and begins a read transaction on it.
-    pub fn begin(file: &Path) -> Result<Self> {
+    pub(crate) fn begin(file: &Path) -> Result<Self> {
         // Verifies each page against its checksum.
         let connection = super::vfs::connect(file)?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
@@ -34,7 +34,7 @@ impl SqlSnapshot {
     }
 
     /// Copies the snapshot to the new file `to`. An error of `on_step` aborts the copy.
-    pub fn copy_to(self, to: &Path, on_step: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+    pub(crate) fn copy_to(self, to: &Path, on_step: &mut dyn FnMut() -> Result<()>) -> Result<()> {
         drop(open_private(to)?);
         let mut copy = open(to)?;
         // An exclusive lock needs no shared memory, which network file systems lack.
@@ -57,7 +57,7 @@ impl SqlSnapshot {
 }
 
 /// Runs SQLite's integrity check on a database that is not in use.
-pub fn check_sql_copy(file: &Path) -> Result<()> {
+pub(crate) fn check_sql_copy(file: &Path) -> Result<()> {
     // SQLite takes an empty file for an empty database. A copy has at least its first page.
     ensure!(file.metadata()?.len() > 0, "it is empty");
     let connection = open(file)?;

@@ -5,7 +5,6 @@ use std::fs::File;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use rusqlite::Connection;
-use wattle_node_local::data_dir::SQL_CHECKSUMS;
 use wattle_node_storage::state::IsCancelled;
 
 use super::log::{FRAME_BYTES, LOG_HEADER_BYTES};
@@ -39,7 +38,7 @@ fn create(folder: &Path) -> Connection {
 fn copy_of(from: &Path, root: &Path) -> PathBuf {
     let to = root.join("default");
     fs::create_dir_all(&to).unwrap();
-    for file in [FILE, LOG, SQL_CHECKSUMS].into_iter().filter(|file| from.join(file).exists()) {
+    for file in [FILE, LOG, super::CHECKSUMS].into_iter().filter(|file| from.join(file).exists()) {
         fs::copy(from.join(file), to.join(file)).unwrap();
     }
     to
@@ -78,7 +77,7 @@ async fn a_flipped_bit_in_a_database_is_an_error_and_one_in_its_checksums_is_har
     let mut rng = SmallRng::seed_from_u64(1);
     for round in 0..40 {
         let folder = copy_of(&sound, &root.path().join(round.to_string()));
-        let file = folder.join(if round < 5 { SQL_CHECKSUMS } else { FILE });
+        let file = folder.join(if round < 5 { super::CHECKSUMS } else { FILE });
         let size = if (5..10).contains(&round) {
             100
         } else {

@@ -25,7 +25,7 @@ use crate::state::note_damage;
 /// other read too.
 #[derive(Debug, thiserror::Error)]
 #[error("the data is damaged on the disk (state.redb, at byte {offset}); see: wattle store check")]
-pub struct DamagedPage {
+pub(crate) struct DamagedPage {
     offset: u64,
 }
 

@@ -7,9 +7,9 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Result, bail};
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 
-use super::KeyValueTables;
 use super::guard::KeyOf;
 use super::transfer::following;
+use super::{KeyValueTables, StoreReadError};
 
 /// How many bytes the keys of one page have together: an answer has to fit into one payload
 /// between nodes.
@@ -108,9 +108,12 @@ impl KeyValueTables {
         Ok(KeyValueReply::Keys(keys, None))
     }
 
-    /// Some keys of all buckets, in order, from the first after `after`; none after the last. Fails with a
-    /// [`StoreAway`](super::StoreAway) where this node does not answer for the store.
-    pub async fn keys_after(&self, store: &str, after: Option<KeyOf>) -> Result<Vec<KeyOf>> {
+    /// Some keys of all buckets, in order, from the first after `after`; none after the last.
+    pub async fn keys_after(
+        &self,
+        store: &str,
+        after: Option<KeyOf>,
+    ) -> Result<Vec<KeyOf>, StoreReadError> {
         self.admit(store).await?;
         let store = store.to_owned();
         self.read_much(move |tables| {
@@ -133,6 +136,7 @@ impl KeyValueTables {
             Ok(keys)
         })
         .await
+        .map_err(StoreReadError::from)
     }
 }
 

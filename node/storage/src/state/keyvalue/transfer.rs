@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use wattle_node_local::store_report::StoreSize;
 
 use super::guard::KeyOf;
-use super::{KeyValueTables, VALUES, WritableValues, spacer};
+use super::{KeyValueTables, StoreReadError, VALUES, WritableValues, spacer};
 use crate::state::{DamagedPage, catch_damage};
 
 /// A part ends after so many bytes of keys and values.
@@ -77,7 +77,7 @@ impl KeyValueTables {
     }
 
     /// How much there is of `store`.
-    pub async fn size(&self, store: &str) -> Result<StoreSize> {
+    pub async fn size(&self, store: &str) -> Result<StoreSize, StoreReadError> {
         let store = store.to_owned();
         self.read_much(move |tables| {
             let mut size = StoreSize::default();
@@ -94,6 +94,7 @@ impl KeyValueTables {
             Ok(size)
         })
         .await
+        .map_err(StoreReadError::from)
     }
 
     /// Whether there is anything of `store`.

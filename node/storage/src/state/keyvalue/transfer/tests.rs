@@ -154,7 +154,7 @@ async fn a_write_that_waits_for_a_switch_is_one_of_the_other_store_and_a_restart
     let away = host.ask(Op::Get("k".into())).await.unwrap_err();
     assert_eq!(away, StoreAway::Switched(other.clone()));
     let away = host.tables.keys_after(NAME, None).await.unwrap_err();
-    assert_eq!(away.downcast::<StoreAway>().unwrap(), StoreAway::Switched(other));
+    assert!(matches!(away, StoreReadError::Away(StoreAway::Switched(to)) if to == other));
     // What is copied into it finds an empty store.
     host.tables.forget(NAME).await.unwrap();
     assert_eq!(host.ask(Op::Get("k".into())).await, Ok(KeyValueReply::Value(None)));

@@ -1,0 +1,236 @@
+//! The stores that a node serves: picks the backend of each, and follows a store that was switched to another one.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
+use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec};
+use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::routing::ProviderCall;
+use wattle_node_storage::state::{Handoff, KeyValueTables, Outside, StoreAway};
+
+use super::embedded::{EmbeddedStore, Handled};
+use super::{KeyPage, Store};
+use crate::backends::{BackendSource, Service};
+use crate::error::BackendError;
+
+/// Maximum length of a chain of switched stores that is followed.
+const MAX_SWITCHES: usize = 8;
+
+/// The backend that a store is declared with.
+#[derive(Clone, Copy)]
+pub struct StoreBackend<'d>(Option<&'d Backend>);
+
+impl<'d> StoreBackend<'d> {
+    /// The backend of the store that `spec` declares.
+    pub fn of(spec: &'d ProviderSpec) -> Self {
+        match &spec.kind {
+            ProviderKind::Backend(backend) => Self(Some(backend)),
+            _ => Self(None),
+        }
+    }
+
+    /// Whether the data is on one node, the store's home.
+    pub fn has_home(self) -> bool {
+        self.0.is_none()
+    }
+
+    /// A call of the store; `None` if it needs a `home` and has none yet.
+    pub fn call(self, spec: &'d ProviderSpec, home: Option<NodeId>) -> Option<ProviderCall<'d>> {
+        // During an update, any other store can carry the home of the embedded one that replaces it.
+        let home = if self.has_home() { Some(home?) } else { None };
+        Some(ProviderCall { home, ..ProviderCall::to(spec) })
+    }
+}
+
+/// The outcome of a component's request to a store of this node.
+pub enum StoreOutcome {
+    /// The store has executed the request.
+    Reply(KeyValueReply),
+    /// The store is moving to another node, or has moved. The request was not executed.
+    Moved(KeyValueRequest),
+}
+
+/// The node that serves stores.
+pub trait StoreHost: BackendSource {
+    /// Its embedded stores, and its notes on moves and switches of any store.
+    fn tables(&self) -> &KeyValueTables;
+
+    /// The apps in force.
+    fn desired_state(&self) -> Arc<DesiredState>;
+
+    /// Whether it serves `call` when that arrives from another node.
+    fn accepts(&self, call: ProviderCall<'_>) -> bool;
+
+    /// Whether it is the home of `store` by its latest records.
+    fn is_home_of(&self, store: &ComponentId) -> bool;
+}
+
+/// The stores of a node: embedded ones whose home it is, and those outside of the mesh that it may reach.
+pub struct ServedStores<'a, H>(pub &'a H);
+
+impl<H> Clone for ServedStores<'_, H> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<H> Copy for ServedStores<'_, H> {}
+
+impl<'a, H: StoreHost> ServedStores<'a, H> {
+    /// Whether this node answers for `store`.
+    pub fn serves(self, desired: &DesiredState, store: &ComponentId) -> bool {
+        self.served(desired, store).is_ok()
+    }
+
+    fn served<'d>(
+        self,
+        desired: &'d DesiredState,
+        store: &ComponentId,
+    ) -> Result<StoreBackend<'d>, CallError> {
+        match desired.target(store)? {
+            Target::Provider(spec) if spec.kind.is_key_value() => self.backend(store, spec),
+            _ => Err(unreachable(format!("`{store}` is no key-value store"))),
+        }
+    }
+
+    /// The backend of `store`, which `spec` declares. Fails if this node does not serve it.
+    pub fn backend<'d>(
+        self,
+        store: &ComponentId,
+        spec: &'d ProviderSpec,
+    ) -> Result<StoreBackend<'d>, CallError> {
+        let backend = StoreBackend::of(spec);
+        if backend.call(spec, spec.node).is_some_and(|call| self.0.accepts(call)) {
+            return Ok(backend);
+        }
+        Err(unreachable(format!("`{store}` is not served by this node")))
+    }
+
+    /// Executes a component's `request` in `store`, or in the store that it was switched to.
+    pub async fn handle(
+        self,
+        store: &ComponentId,
+        backend: StoreBackend<'_>,
+        request: KeyValueRequest,
+    ) -> Result<StoreOutcome, CallError> {
+        match self.try_handle(store, backend, request).await {
+            Ok(reply) => Ok(StoreOutcome::Reply(reply)),
+            Err((StoreAway::Switched(to), request)) => {
+                self.execute(&to, request).await.map(StoreOutcome::Reply)
+            }
+            // The caller may have come by older records than this node has now.
+            Err((away, request)) if away == StoreAway::Moving || !self.0.is_home_of(store) => {
+                Ok(StoreOutcome::Moved(request))
+            }
+            Err((away, _)) => Err(not_served(store, &away)),
+        }
+    }
+
+    /// Executes `request` in `store`, or in the store that it was switched to. A store that has moved is an error.
+    ///
+    /// In a box: calls of components come here only after a switch, and their futures would have room for this one.
+    pub fn execute<'s>(
+        self,
+        store: &'s ComponentId,
+        mut request: KeyValueRequest,
+    ) -> BoxFuture<'s, Result<KeyValueReply, CallError>>
+    where
+        'a: 's,
+    {
+        Box::pin(async move {
+            let mut store = store.clone();
+            for _ in 0..MAX_SWITCHES {
+                let desired = self.0.desired_state();
+                let backend = self.served(&desired, &store)?;
+                match self.try_handle(&store, backend, request).await {
+                    Ok(reply) => return Ok(reply),
+                    Err((StoreAway::Switched(to), again)) => (store, request) = (to, again),
+                    Err((away, _)) => return Err(not_served(&store, &away)),
+                }
+            }
+            Err(unreachable(format!("`{store}` was switched more than {MAX_SWITCHES} times")))
+        })
+    }
+
+    async fn try_handle(
+        self,
+        store: &ComponentId,
+        backend: StoreBackend<'_>,
+        request: KeyValueRequest,
+    ) -> Handled {
+        let tables = self.0.tables();
+        let Some(backend) = backend.0 else {
+            return EmbeddedStore::new(tables, store).try_handle(request).await;
+        };
+        let failed = |why: &dyn Display| KeyValueReply::Failed(why.to_string());
+        // The embedded store does the same on its writer thread.
+        let _writing = match tables.admit_outside(store, &request).await {
+            Ok(Outside::Ask(writing)) => writing,
+            Ok(Outside::Switched(to)) => {
+                return Ok(self.execute(&to, request).await.unwrap_or_else(|error| failed(&error)));
+            }
+            Err(error) => return Ok(KeyValueReply::Failed(format!("{error:#}"))),
+        };
+        Ok(match self.connect(store, backend).await {
+            Ok(store) => store.handle(request).await,
+            Err(error) => failed(&error),
+        })
+    }
+
+    async fn connect(
+        self,
+        store: &ComponentId,
+        backend: &Backend,
+    ) -> Result<Arc<dyn Store>, BackendError> {
+        match self.0.open_backend(store, backend).await? {
+            Service::KeyValue(store) => Ok(store),
+            _ => Err(BackendError::other(format!("`{store}` is no key-value store"))),
+        }
+    }
+
+    /// Some keys of all buckets of `store`: the first ones, or those after the cursor `from`.
+    pub async fn keys(
+        self,
+        store: &ComponentId,
+        from: Option<String>,
+    ) -> Result<KeyPage, CallError> {
+        let failed = |error| match error {
+            BackendError::Moved(why) => not_served(store, &why),
+            error => CallError::new(ErrorKind::Internal, format!("`{store}`: {error}")),
+        };
+        let desired = self.0.desired_state();
+        let opened: Arc<dyn Store + '_> = match self.served(&desired, store)?.0 {
+            Some(backend) => self.connect(store, backend).await.map_err(failed)?,
+            None => Arc::new(EmbeddedStore::new(self.0.tables(), store)),
+        };
+        opened.keys(from).await.map_err(failed)
+    }
+
+    /// The name under which this node notes that `store` is being copied, or was switched.
+    pub fn handoff_name(self, store: &ComponentId) -> String {
+        match self.0.desired_state().target(store) {
+            Ok(Target::Provider(spec)) if !spec.kind.is_stateful() => Outside::name(store),
+            _ => store.to_string(),
+        }
+    }
+
+    /// The store that answers instead of `store`, if that was switched on this node.
+    pub fn switched_to(self, store: &ComponentId) -> Option<ComponentId> {
+        match self.0.tables().handoff(&self.handoff_name(store)).ok()? {
+            Some(Handoff::Switched { to }) => Some(to),
+            _ => None,
+        }
+    }
+}
+
+fn unreachable(message: String) -> CallError {
+    CallError::new(ErrorKind::Unreachable, message)
+}
+
+fn not_served(store: &ComponentId, why: &dyn Display) -> CallError {
+    unreachable(format!("`{store}` is not served: {why}"))
+}

@@ -1,0 +1,89 @@
+//! Executes a request on the node that serves its provider.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::provider::{
+    SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest,
+};
+
+use super::{ComponentDatabases, Databases, Managed, Owner, Transactions};
+use crate::backends::{BackendSource, LocalProvider, Service};
+
+/// Maximum duration of a transaction, whose locks block others.
+const MAX_TRANSACTION_TIME: Duration = Duration::from_secs(30);
+
+/// The databases of all providers that a node serves.
+pub struct ServedDatabases<'a, B> {
+    /// The serving node.
+    pub node: NodeId,
+    /// Its backends.
+    pub backends: &'a B,
+    /// Its open transactions.
+    pub transactions: &'a Transactions,
+}
+
+impl<B: BackendSource> ServedDatabases<'_, B> {
+    /// Executes `request` for a component on some node. It is given up at `until`.
+    pub async fn execute(
+        self,
+        (node, component): (NodeId, &ComponentId),
+        (provider, local): (&ComponentId, LocalProvider<'_>),
+        request: SqlRequest,
+        until: Instant,
+    ) -> SqlReply {
+        let SqlRequest { database, operation } = request;
+        let owner = Owner {
+            node,
+            component: component.clone(),
+            provider: provider.clone(),
+            database: database.clone(),
+        };
+        let done = async {
+            let databases = self.open(provider, local).await?;
+            let (databases, transactions) = (Managed(&*databases), self.transactions);
+            match operation {
+                Op::Run(statement) => databases.run(&database, statement).await,
+                Op::Begin => {
+                    let begun = databases.begin(&database).await?;
+                    let until = until.min(Instant::now() + MAX_TRANSACTION_TIME);
+                    let transaction = transactions.insert(owner, begun, until)?;
+                    Ok(SqlReply::Begun { node: self.node, transaction })
+                }
+                Op::RunIn(id, statement) => transactions.run(id, &owner, statement).await,
+                Op::Commit(id) => transactions.end(id, &owner, true).await.map(|()| SqlReply::Done),
+                Op::RollBack(id) => {
+                    transactions.end(id, &owner, false).await.map(|()| SqlReply::Done)
+                }
+            }
+        };
+        let late = || {
+            let why = "the database did not answer within the time of the call: it may have done what was asked";
+            Err(SqlError::new(SqlErrorKind::Unavailable, why))
+        };
+        timeout_at(until, done).await.unwrap_or_else(|_| late()).unwrap_or_else(SqlReply::Failed)
+    }
+
+    async fn open(
+        &self,
+        provider: &ComponentId,
+        local: LocalProvider<'_>,
+    ) -> Result<Arc<dyn Databases>, SqlError> {
+        let opened = match local {
+            LocalProvider::Backend(backend) => self.backends.open_backend(provider, backend).await,
+            LocalProvider::Component(actor, context) => {
+                return Ok(Arc::new(ComponentDatabases { actor, context }));
+            }
+        };
+        match opened {
+            Ok(Service::Sql(databases)) => Ok(databases),
+            Ok(_) => {
+                let why = format!("`{provider}` has no SQL databases");
+                Err(SqlError::new(SqlErrorKind::Other, why))
+            }
+            Err(why) => Err(SqlError::new(SqlErrorKind::Unavailable, why.to_string())),
+        }
+    }
+}
