@@ -221,3 +221,32 @@ fn replicas_follow_a_growing_load_on_both_sides_of_a_partition_and_go_after_it()
     load(&mut mesh, 120, Duration::from_secs(2));
     assert_eq!(running(&mesh, 0..6), 1);
 }
+
+#[test]
+fn a_call_from_any_node_wakes_a_component_that_runs_nowhere() {
+    let web: ComponentId = "shop/web".parse().unwrap();
+    let (mut mesh, mut app) = (mesh(7, 3), shop());
+    for spec in app.components.values_mut() {
+        spec.range = Some(ReplicaRange { cooldown_millis: 5_000, ..ReplicaRange::new(0, 2) });
+    }
+    assert!(mesh.edit(0, RecordKey::App(app.name.clone()), RecordBody::of_app(app)));
+    let call = CallPlan {
+        from: None,
+        to: Some(web.clone()),
+        contract: "wattle:any".parse().unwrap(),
+        function: "serve".into(),
+        bytes: 100,
+        arguments: None,
+        time: Duration::from_secs(10),
+    };
+    for caller in 0..3 {
+        run(&mut mesh, 90);
+        assert!((0..3).all(|node| mesh.running(node).is_empty()));
+        mesh.take_seen();
+        assert!(mesh.call(caller, &call));
+        run(&mut mesh, 10);
+        let is_answer =
+            |what: &SimEvent| matches!(what, SimEvent::CallEnded { outcome: Ok(()), .. });
+        assert!(mesh.take_seen().iter().any(|one| is_answer(&one.what)), "from node {caller}");
+    }
+}

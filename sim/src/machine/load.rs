@@ -36,10 +36,18 @@ struct Measured {
 }
 
 impl LoadReporter {
-    /// A call of `component` begins. Whether it is to be counted until it ends.
-    pub(super) fn begun(&mut self, component: &ComponentId) -> bool {
-        let measured = self.components.get_mut(component);
-        measured.map(|measured| measured.begun += 1).is_some()
+    /// A call of `component` begins.
+    pub(super) fn begun(&mut self, component: &ComponentId, cx: &mut Cx<'_>) {
+        if let Some(measured) = self.components.get_mut(component) {
+            measured.begun += 1;
+        }
+        self.plan(cx);
+    }
+
+    fn plan(&mut self, cx: &mut Cx<'_>) {
+        if !std::mem::replace(&mut self.is_planned, true) {
+            cx.wake(cx.now.plus(MEASURE_INTERVAL), Wake::Measure);
+        }
     }
 }
 
@@ -55,9 +63,11 @@ impl Machine {
                 self.load.components.insert(id, Measured { capacity, ..known });
             }
         }
-        if !self.load.components.is_empty() && !self.load.is_planned {
-            self.load.is_planned = true;
-            cx.wake(cx.now.plus(MEASURE_INTERVAL), Wake::Measure);
+        // An idle node with fixed replicas has nothing to report until a call begins.
+        let is_busy =
+            self.serving.targets().next().is_some() || !self.load.said.components.is_empty();
+        if is_busy || !self.load.components.is_empty() {
+            self.load.plan(cx);
         }
     }
 
@@ -75,14 +85,17 @@ impl Machine {
         }
         self.load.measurements += 1;
         if self.load.measurements.is_multiple_of(MEASUREMENTS_PER_REPORT) {
-            let busy = |(id, measured): (&ComponentId, &Measured)| {
-                let percent = u16::try_from(measured.meter.percent(cx.now)).unwrap_or(u16::MAX);
+            let busy = |id: &ComponentId| {
+                let percent =
+                    self.load.components.get(id).map_or(0, |one| one.meter.percent(cx.now));
+                let percent = u16::try_from(percent).unwrap_or(u16::MAX);
                 let calls = u16::try_from(self.serving.under_way(id)).unwrap_or(u16::MAX);
                 let busy_percent = percent.max(self.is_waited_for(id).into());
                 let load = ComponentLoad { calls, busy_percent };
                 (id.clone(), u32::from(load))
             };
-            let components = self.load.components.iter().map(busy).collect();
+            let components =
+                self.load.components.keys().chain(self.serving.targets()).map(busy).collect();
             let load = statement::Load { components, ..statement::Load::default() };
             if load != self.load.said {
                 self.load.said = load.clone();

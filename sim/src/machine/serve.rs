@@ -47,8 +47,7 @@ struct ArrivedCall {
 #[derive(Debug)]
 struct Executing {
     answers: Whom,
-    /// Whose load it is, where that decides how often the component runs.
-    counts_for: Option<ComponentId>,
+    target: ComponentId,
     result: Result<Output, ErrorKind>,
 }
 
@@ -66,8 +65,13 @@ pub(super) enum Whom {
 impl Serving {
     /// How many calls of `component` are executed.
     pub(super) fn under_way(&self, component: &ComponentId) -> u32 {
-        let its = self.executing.values().filter(|one| one.counts_for.as_ref() == Some(component));
-        u32::try_from(its.count()).unwrap_or(u32::MAX)
+        u32::try_from(self.targets().filter(|target| *target == component).count())
+            .unwrap_or(u32::MAX)
+    }
+
+    /// The target of each call that is being executed.
+    pub(super) fn targets(&self) -> impl Iterator<Item = &ComponentId> {
+        self.executing.values().map(|one| &one.target)
     }
 
     /// Nobody waits any more for what came over this connection.
@@ -231,11 +235,11 @@ impl Machine {
         input: &Input,
         cx: &mut Cx<'_>,
     ) {
-        let target = &header.route.target;
+        let target = header.route.target.clone();
         self.serving.next += 1;
         let (id, result) = (self.serving.next, Ok(Output::default()));
-        let counts_for = self.load.begun(target).then(|| target.clone());
-        self.serving.executing.insert(id, Executing { answers, counts_for, result });
+        self.load.begun(&target, cx);
+        self.serving.executing.insert(id, Executing { answers, target, result });
         cx.happens(SimEvent::Executed { call });
         if !self.begin_guest(id, header, input, cx) {
             self.make_up(id, header, cx);

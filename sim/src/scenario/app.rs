@@ -51,7 +51,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[Plan]) -> Result<App, AppErr
             limits: component.limits,
             adapters: Vec::new(),
             from_node: component.from_node,
-            // What waits for a component that is started fails here: so one that may run nowhere runs once in any case.
+            // Only calls wake a component here, and a scenario's load needs its caller to run: so it runs once in any case.
             range: component.range.map(|range| ReplicaRange { min: range.fixed(), ..range }),
             spread: component.spread,
         };
