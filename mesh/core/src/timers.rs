@@ -33,6 +33,8 @@ use wattle_contracts::id::{AppName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{App, TimerRun, TimerRuns};
 use wattle_contracts::trust::UnixMillis;
 
+use super::desired_state::DesiredState;
+use super::live_nodes::LiveNodes;
 use super::placement::{Candidate, rank};
 use super::time::Time;
 use members::Members;
@@ -111,6 +113,32 @@ impl Timers {
     /// Whether there is nothing to be run on any node, nor to be written.
     pub fn is_empty(&self) -> bool {
         self.timers.is_empty() && self.unwritten.is_empty()
+    }
+
+    /// Takes over the timers of the desired state.
+    pub fn handle_desired(&mut self, desired: &DesiredState, out: &mut Vec<Output>) {
+        let declared_at = |app: &App| Some(desired.version(&app.name)?.at.written());
+        self.handle_apps(desired.apps().filter_map(|app| Some((app, declared_at(app)?))), out);
+    }
+
+    /// Does what is due: call it after every other input, and no later than at [`Timers::next_deadline`]. `members` belong to
+    /// the mesh according to the records, and `serves_here` returns whether this node runs a component.
+    pub fn advance(
+        &mut self,
+        (now, wall): (Time, UnixMillis),
+        members: &BTreeSet<NodeId>,
+        nodes: &LiveNodes<'_>,
+        serves_here: impl Fn(&ComponentId) -> bool,
+        out: &mut Vec<Output>,
+    ) {
+        let me = self.me;
+        let alive: BTreeSet<NodeId> = nodes.ids().chain([me]).collect();
+        let members = members.union(&alive).copied().collect();
+        self.handle_members(now, &members, alive);
+        let runs_on = |node, id: &ComponentId| {
+            if node == me { serves_here(id) } else { nodes.runs(node, id) }
+        };
+        self.handle_timeout(now, wall, runs_on, out);
     }
 
     /// What is declared now: each app with the time at which it was.

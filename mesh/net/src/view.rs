@@ -8,6 +8,7 @@ use libp2p::Multiaddr;
 use wattle_contracts::audit::Head;
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::Declaration;
+use wattle_mesh_core::live_nodes::{LiveNode, LiveNodes};
 use wattle_mesh_core::routing::{Candidate, KnownNode, MeshView};
 
 use super::statement::{About, Load, Runs};
@@ -87,6 +88,18 @@ impl View {
     /// The nodes that are alive, this one included.
     pub fn alive(&self) -> impl Iterator<Item = &NodeView> {
         self.nodes.values().filter(|node| node.status == NodeStatus::Alive)
+    }
+
+    /// The nodes that are alive, in the form that the state machines of the node `me` take.
+    pub fn live_nodes(&self, me: NodeId) -> LiveNodes<'_> {
+        let nodes = self.alive().map(|node| LiveNode {
+            id: node.id,
+            labels: &node.about.labels,
+            runs: &node.runs,
+            load: Some(&node.load),
+            from_summary: node.from_summary,
+        });
+        LiveNodes::new(me, nodes)
     }
 
     /// How many other nodes this one has a connection to.

@@ -111,22 +111,12 @@ impl Driver {
         if self.timers.is_empty() {
             return;
         }
-        let view = self.mesh.view();
-        let me = self.node.id();
-        let alive: BTreeSet<NodeId> = view.alive().map(|node| node.id).chain([me]).collect();
-        let members = self.members.union(&alive).copied().collect();
-        let (now, mut out) = (self.node.now(), Vec::new());
-        self.timers.handle_members(now, &members, alive);
-        let running = self.node.running();
-        self.timers.handle_timeout(
-            now,
-            self.clock.now(),
-            |node, component| match node == me {
-                true => running.actor(component).is_some(),
-                false => {
-                    view.node(node).is_some_and(|node| node.runs.components.contains_key(component))
-                }
-            },
+        let (view, mut out) = (self.mesh.view(), Vec::new());
+        self.timers.advance(
+            (self.node.now(), self.clock.now()),
+            &self.members,
+            &view.live_nodes(self.node.id()),
+            |component| self.node.running().actor(component).is_some(),
             &mut out,
         );
         self.perform(out).await;
@@ -135,10 +125,7 @@ impl Driver {
     /// Takes over what is declared, and what others have run.
     async fn read_records(&mut self) {
         let mut out = Vec::new();
-        let desired = self.node.fresh_desired_state();
-        let apps =
-            desired.apps().filter_map(|app| Some((app, desired.version(&app.name)?.at.written())));
-        self.timers.handle_apps(apps, &mut out);
+        self.timers.handle_desired(&self.node.fresh_desired_state(), &mut out);
         if self.timers.is_empty() {
             return self.perform(out).await;
         }

@@ -6,17 +6,13 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{App, ComponentSpec};
-use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::placement;
-use wattle_mesh_core::rollout::{
-    Health, Outcome, Output, Progress, Surroundings, replicas_on_trial,
-};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::reconciler::{RolloutInputs, placed_on_trial};
+use wattle_mesh_core::rollout::{Outcome, Output, Progress};
 use wattle_mesh_core::time::Time;
-use wattle_mesh_core::timers::JOIN_TIME;
 use wattle_mesh_net::{Mesh, View, WallClock};
-use wattle_node_api::Status;
 
-use crate::calls::{Node, homes};
+use crate::calls::Node;
 
 /// Takes part in updates until `stop`.
 pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
@@ -70,22 +66,26 @@ async fn step(node: &Arc<Node>, mesh: &Mesh) -> Time {
 
 /// Tells the state machine how things are, and gives back what it wants done, and when it is to be asked next.
 fn advance(node: &Node, mesh: &Mesh, desired: &DesiredState) -> (Time, Vec<Output>) {
-    let mut out = Vec::new();
     if desired.updates().next().is_none() {
-        return (Time::NEVER, out);
+        return (Time::NEVER, Vec::new());
     }
     let (view, wall) = (mesh.view(), WallClock::default().now());
-    let surroundings = Surroundings {
-        placed: |id: &ComponentId, spec: &ComponentSpec| placed(node, &view, id, spec),
-        health: |id: &ComponentId| health(node, desired, id),
-        has_joined: has_joined(node, mesh, &view),
+    let inputs = RolloutInputs {
+        desired,
+        nodes: &view.live_nodes(node.id()),
+        replicas: &node.running().table(),
+        replica_count: &|id, spec| node.replicas().scaled(id, spec).replicas,
+        call_counts: &|id| {
+            let stats = node.running().actor(id).map(|actor| actor.stats()).unwrap_or_default();
+            (stats.calls, stats.failures)
+        },
+        is_only_member: &|| mesh.members(wall).iter().all(|member| *member == node.id()),
     };
-    let due = node.updates().with(|rollouts| {
-        let apps = desired.updates().map(|update| &update.declared);
-        rollouts.handle_timeout(node.now(), wall, apps, &surroundings, &mut out);
-        rollouts.next_deadline()
-    });
-    (due, out)
+    let has_joined = inputs.has_joined(node.now());
+    node.updates().with(|rollouts| {
+        let out = inputs.advance(rollouts, node.now(), wall, has_joined);
+        (rollouts.next_deadline(), out)
+    })
 }
 
 fn log(app: &AppName, outcome: &Outcome) {
@@ -107,36 +107,8 @@ pub(crate) fn placed(
     id: &ComponentId,
     spec: &ComponentSpec,
 ) -> Vec<NodeId> {
-    let running = view.alive().filter(|other| other.runs.components.contains_key(id)).count();
-    let replicas = replicas_on_trial(spec, node.replicas().scaled(id, spec).replicas, running);
-    placement::place(id, &spec.with_replicas(replicas), &homes(view)).nodes
-}
-
-/// How a component of a new version is doing here.
-fn health(node: &Node, desired: &DesiredState, id: &ComponentId) -> Health {
-    let takes = desired.update(&id.app).is_some_and(|update| update.takes(&id.name));
-    let Ok(Target::Component(spec)) = desired.target(id) else { return Health::Starting };
-    if !takes {
-        return Health::Starting;
-    }
-    let is_probed = desired.startup_check(id).is_none();
-    match node.running().actor(id).filter(|_| is_probed && node.running().is_current(id, spec)) {
-        Some(actor) => {
-            let stats = actor.stats();
-            Health::Running { calls: stats.calls, failures: stats.failures }
-        }
-        None => match node.running().status(id) {
-            Some(Status::Failed(why)) => Health::Failing(why),
-            _ => Health::Starting,
-        },
-    }
-}
-
-/// Whether this node has had the time to find the others, if there are any.
-fn has_joined(node: &Node, mesh: &Mesh, view: &View) -> bool {
-    let sees_others = view.alive().any(|other| other.id != node.id());
-    let is_alone = || mesh.members(WallClock::default().now()).iter().all(|one| *one == node.id());
-    sees_others || node.uptime() >= JOIN_TIME || is_alone()
+    let count = node.replicas().scaled(id, spec).replicas;
+    placed_on_trial(&view.live_nodes(node.id()), id, spec, count)
 }
 
 /// How far the update of `app` has come.

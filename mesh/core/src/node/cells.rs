@@ -11,6 +11,7 @@ use wattle_contracts::trust::UnixMillis;
 use super::{Host, Node, Output};
 use crate::cells::author::{Author, Current, draft};
 use crate::cells::{Cells, Config, Near, Plan};
+use crate::live_nodes::{LiveNode, LiveNodes};
 use crate::membership::{self, NodeStatus};
 use crate::redial::{Source, Target};
 use crate::statement::Runs;
@@ -214,6 +215,20 @@ impl<C: Copy + Ord> Node<C> {
     pub fn runs(&self, node: NodeId) -> Option<&Runs> {
         let said = || self.statements(node).map(|said| &said.runs);
         self.remote_member(node).map(RemoteMember::runs).or_else(said)
+    }
+
+    /// The nodes that are alive, of whatever cell, with their statements.
+    pub fn live_nodes(&self) -> LiveNodes<'_> {
+        static NOTHING: LazyLock<Runs> = LazyLock::new(Runs::default);
+        let alive = self.everybody().filter(|id| self.status(*id) == Some(NodeStatus::Alive));
+        let nodes = alive.map(|id| LiveNode {
+            id,
+            labels: self.labels(id),
+            runs: self.runs(id).unwrap_or(&NOTHING),
+            load: self.statements(id).and_then(|statements| statements.load.as_deref()),
+            from_summary: self.remote_member(id).is_some(),
+        });
+        LiveNodes::new(self.config.id, nodes)
     }
 
     /// What is to be done about the other cells, as things are.

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
-use wattle_mesh_core::placement::Assignment;
+use wattle_mesh_core::reconciler::{ReplicaStatus, ReplicaTable};
 use wattle_node_api::Status;
 use wattle_runtime::{Actor, Component};
 
 struct Entry {
     actor: Arc<Actor>,
-    spec: ComponentSpec,
+    spec: Arc<ComponentSpec>,
     since: SystemTime,
 }
 
@@ -58,7 +58,7 @@ impl Running {
     /// Whether `id` runs as `spec` says.
     pub(crate) fn is_current(&self, id: &ComponentId, spec: &ComponentSpec) -> bool {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
-        actors.get(id).is_some_and(|entry| entry.spec == *spec)
+        actors.get(id).is_some_and(|entry| *entry.spec == *spec)
     }
 
     /// What `id` runs, if it was made from the artifacts of `spec`, of which was verified that their publishers
@@ -81,7 +81,7 @@ impl Running {
     pub(crate) fn insert(&self, id: ComponentId, spec: ComponentSpec, actor: Arc<Actor>) {
         self.set_status(id.clone(), Status::Running);
         let mut actors = self.actors.write().unwrap_or_else(PoisonError::into_inner);
-        actors.insert(id, Entry { actor, spec, since: SystemTime::now() });
+        actors.insert(id, Entry { actor, spec: Arc::new(spec), since: SystemTime::now() });
         self.changes.fetch_add(1, Ordering::Release);
     }
 
@@ -89,30 +89,29 @@ impl Running {
         self.statuses.write().unwrap_or_else(PoisonError::into_inner).insert(id, status);
     }
 
-    /// Stops what is not among `assignments`, and says what that was.
-    pub(crate) fn retain(
-        &self,
-        assignments: &BTreeMap<ComponentId, Assignment>,
-    ) -> Vec<ComponentId> {
+    pub(crate) fn clear_status(&self, id: &ComponentId) {
+        self.statuses.write().unwrap_or_else(PoisonError::into_inner).remove(id);
+    }
+
+    /// Stops `id`, and returns whether it ran. Calls in flight are finished.
+    pub(crate) fn stop(&self, id: &ComponentId) -> bool {
         let mut actors = self.actors.write().unwrap_or_else(PoisonError::into_inner);
-        let stopped: Vec<(ComponentId, Entry)> =
-            actors.extract_if(|id, _| !assignments.contains_key(id)).collect();
-        let gone = stopped.iter().map(|(id, _)| id.clone()).collect();
-        let now = Instant::now();
-        let stopped = stopped.into_iter().map(|(id, entry)| (now, id, entry));
-        self.ending.lock().unwrap_or_else(PoisonError::into_inner).extend(stopped);
+        let Some(entry) = actors.remove(id) else { return false };
+        let stopped = (Instant::now(), id.clone(), entry);
+        self.ending.lock().unwrap_or_else(PoisonError::into_inner).push(stopped);
         self.changes.fetch_add(1, Ordering::Release);
-        let mut statuses = self.statuses.write().unwrap_or_else(PoisonError::into_inner);
-        statuses.retain(|id, status| match assignments.get(id) {
-            Some(Assignment::Run) => true,
-            // What was being started in its place is not, any more.
-            Some(Assignment::Keep) if actors.contains_key(id) => {
-                *status = Status::Running;
-                true
-            }
-            Some(Assignment::Keep) | None => false,
+        true
+    }
+
+    /// A snapshot of the replicas and their statuses, for the reconciler.
+    pub(crate) fn table(&self) -> ReplicaTable {
+        let serving = self.specs().into_iter().collect();
+        let statuses = self.statuses().into_iter().map(|(id, status)| match status {
+            Status::Starting => (id, ReplicaStatus::Starting),
+            Status::Running => (id, ReplicaStatus::Running),
+            Status::Failed(why) => (id, ReplicaStatus::Failed(why)),
         });
-        gone
+        ReplicaTable { serving, statuses: statuses.collect() }
     }
 
     /// Stops `id` because it may not run, and says whether that is news: it ran, or was refused for
@@ -129,24 +128,24 @@ impl Running {
     }
 
     /// Stopped components that still have calls under way.
-    pub(crate) fn ending(&self) -> Vec<(ComponentId, ComponentSpec)> {
+    pub(crate) fn ending(&self) -> Vec<(ComponentId, Arc<ComponentSpec>)> {
         let mut ending = self.ending.lock().unwrap_or_else(PoisonError::into_inner);
         ending
             .retain(|(at, _, entry)| entry.actor.in_flight() > 0 && at.elapsed() < MAX_DRAIN_TIME);
-        ending.iter().map(|(_, id, entry)| (id.clone(), entry.spec.clone())).collect()
+        ending.iter().map(|(_, id, entry)| (id.clone(), Arc::clone(&entry.spec))).collect()
     }
 
     /// What each component that runs was declared as.
-    pub(crate) fn specs(&self) -> Vec<(ComponentId, ComponentSpec)> {
+    pub(crate) fn specs(&self) -> Vec<(ComponentId, Arc<ComponentSpec>)> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
-        actors.iter().map(|(id, entry)| (id.clone(), entry.spec.clone())).collect()
+        actors.iter().map(|(id, entry)| (id.clone(), Arc::clone(&entry.spec))).collect()
     }
 
     /// The components that have values of this node as their configuration, and what each was declared as.
-    pub(crate) fn configured_here(&self) -> Vec<(ComponentId, ComponentSpec)> {
+    pub(crate) fn configured_here(&self) -> Vec<(ComponentId, Arc<ComponentSpec>)> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
         let here = actors.iter().filter(|(_, entry)| !entry.spec.from_node.config.is_empty());
-        here.map(|(id, entry)| (id.clone(), entry.spec.clone())).collect()
+        here.map(|(id, entry)| (id.clone(), Arc::clone(&entry.spec))).collect()
     }
 
     pub(crate) fn ids(&self) -> Vec<ComponentId> {

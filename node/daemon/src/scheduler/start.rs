@@ -1,4 +1,4 @@
-//! Fetches, compiles and probes a component. The scheduler then decides whether it still is to serve.
+//! Fetches, compiles and probes a component. The reconciler then decides whether it still is to serve.
 
 use std::sync::Arc;
 
@@ -6,13 +6,12 @@ use tokio::sync::Semaphore;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
-use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::rollout::StartupCheck;
+use wattle_mesh_core::reconciler::{START_RETRY_DELAY, StartRequest};
 use wattle_mesh_net::Mesh;
 use wattle_runtime::{Actor, ActorConfig};
 
 use super::probe::probe;
-use super::{RETRY_DELAY, values};
+use super::values;
 use crate::apps::ComponentConfig;
 use crate::calls::{MAX_INSTANCES_PER_COMPONENT, Node, NodeHostServices};
 use crate::deploy::{FailedSources, limits, obtain};
@@ -20,28 +19,9 @@ use crate::deploy::{FailedSources, limits, obtain};
 /// Maximum number of components that are fetched and compiled at once.
 const MAX_CONCURRENT_STARTS: usize = 4;
 
-/// A component as it is to run here, with the check that it must pass first.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Wanted {
-    pub(super) spec: ComponentSpec,
-    pub(super) check: Option<StartupCheck>,
-}
-
-impl Wanted {
-    pub(super) fn of(desired: &DesiredState, id: &ComponentId) -> Option<Self> {
-        let Ok(Target::Component(spec)) = desired.target(id) else { return None };
-        Some(Self { spec: spec.clone(), check: desired.startup_check(id).cloned() })
-    }
-
-    /// The id of the update that waits for this start.
-    pub(super) fn update(&self) -> Option<&str> {
-        self.check.as_ref()?.update.as_deref()
-    }
-}
-
 /// The result of a start.
 pub(super) enum Start {
-    Declared { id: ComponentId, wanted: Wanted, outcome: Result<Started, String> },
+    Declared { id: ComponentId, request: StartRequest, outcome: Result<Started, String> },
     Fallback { id: ComponentId, spec: ComponentSpec, started: Started },
 }
 
@@ -84,14 +64,14 @@ impl Starter {
         node: &Arc<Node>,
         mesh: &Mesh,
         id: ComponentId,
-        wanted: Wanted,
+        request: StartRequest,
     ) -> impl Future<Output = Start> + use<> {
         let (this, node, mesh) = (Arc::clone(self), Arc::clone(node), mesh.clone());
         async move {
             let outcome = async {
-                let config = values::wait_for(&node, &id, &wanted.spec).await;
-                let started = this.prepare(&node, &mesh, &id, &wanted.spec, config).await?;
-                if let Some(check) = &wanted.check {
+                let config = values::wait_for(&node, &id, &request.spec).await;
+                let started = this.prepare(&node, &mesh, &id, &request.spec, config).await?;
+                if let Some(check) = &request.check {
                     let probed = probe(&check.probe, &started.actor);
                     let passed = match check.update {
                         Some(_) => node.as_probed(&mesh, &id.app, probed).await,
@@ -102,7 +82,7 @@ impl Starter {
                 Ok(started)
             };
             let outcome = outcome.await;
-            Start::Declared { id, wanted, outcome }
+            Start::Declared { id, request, outcome }
         }
     }
 
@@ -127,7 +107,7 @@ impl Starter {
                         tracing::warn!(component = %id, why, "can't start the previous version")
                     }
                 }
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep(START_RETRY_DELAY).await;
             }
         }
     }

@@ -1,0 +1,84 @@
+//! Gives the rollouts the placement and the health of the components on trial.
+
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::ComponentSpec;
+use wattle_contracts::trust::UnixMillis;
+
+use super::ReplicaTable;
+use crate::desired_state::DesiredState;
+use crate::live_nodes::LiveNodes;
+use crate::placement::place;
+use crate::rollout::{Health, Output, Rollouts, Surroundings, replicas_on_trial};
+use crate::time::Time;
+use crate::timers::JOIN_TIME;
+
+/// The inputs of one step of the rollouts.
+pub struct RolloutInputs<'a> {
+    /// The desired state.
+    pub desired: &'a DesiredState,
+    /// The reports of all nodes that are alive.
+    pub nodes: &'a LiveNodes<'a>,
+    /// The replicas of this node.
+    pub replicas: &'a ReplicaTable,
+    /// The current replica count of a component.
+    pub replica_count: &'a dyn Fn(&ComponentId, &ComponentSpec) -> u32,
+    /// The number of calls of a replica of this node, and the number of those that failed.
+    pub call_counts: &'a dyn Fn(&ComponentId) -> (u64, u64),
+    /// Whether this node is the only member of the mesh.
+    pub is_only_member: &'a dyn Fn() -> bool,
+}
+
+impl RolloutInputs<'_> {
+    /// Whether this node has had the time to find the others, if there are any.
+    pub fn has_joined(&self, now: Time) -> bool {
+        self.nodes.ids().any(|node| node != self.nodes.me())
+            || now.elapsed() >= JOIN_TIME
+            || (self.is_only_member)()
+    }
+
+    /// Advances the updates of the desired state. The next step is due at [`Rollouts::next_deadline`].
+    pub fn advance(
+        &self,
+        rollouts: &mut Rollouts,
+        now: Time,
+        wall: UnixMillis,
+        has_joined: bool,
+    ) -> Vec<Output> {
+        let surroundings = Surroundings {
+            placed: |id: &ComponentId, spec: &ComponentSpec| {
+                placed_on_trial(self.nodes, id, spec, (self.replica_count)(id, spec))
+            },
+            health: |id: &ComponentId| self.health(id),
+            has_joined,
+        };
+        let (apps, mut out) = (self.desired.updates().map(|update| &update.declared), Vec::new());
+        rollouts.handle_timeout(now, wall, apps, &surroundings, &mut out);
+        out
+    }
+
+    /// The health of the new version of a component on this node.
+    fn health(&self, id: &ComponentId) -> Health {
+        let Self { desired, replicas, .. } = self;
+        let is_taken = desired.update(&id.app).is_some_and(|update| update.takes(&id.name));
+        if !is_taken || desired.digest(id).is_none() {
+            return Health::Starting;
+        }
+        if desired.startup_check(id).is_none() && replicas.is_current(desired, id) {
+            let (calls, failures) = (self.call_counts)(id);
+            return Health::Running { calls, failures };
+        }
+        replicas.failure(id).map_or(Health::Starting, |why| Health::Failing(why.into()))
+    }
+}
+
+/// The nodes that an update of a component goes through, if its current replica count is `count`.
+pub fn placed_on_trial(
+    nodes: &LiveNodes<'_>,
+    id: &ComponentId,
+    spec: &ComponentSpec,
+    count: u32,
+) -> Vec<NodeId> {
+    let running = nodes.ids().filter(|node| nodes.runs(*node, id)).count();
+    let replicas = replicas_on_trial(spec, count, running);
+    place(id, &spec.with_replicas(replicas), &nodes.candidates()).nodes
+}
