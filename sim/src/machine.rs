@@ -18,11 +18,10 @@ mod outputs;
 mod receive;
 mod record_replicator;
 mod requests;
+mod scheduler;
 mod serve;
 mod settings;
-mod share;
 mod shutdown;
-mod starting;
 mod stores;
 mod streams;
 mod ticks;
@@ -141,7 +140,8 @@ pub(crate) enum Wake {
     Tick(u64),
     RecordReplicator,
     Gossip,
-    Share,
+    Reconcile,
+    Compiled(u64),
     Messages,
     Call(u64),
     Attempt(u64),
@@ -185,8 +185,8 @@ pub(crate) struct Machine {
     desired: DesiredState,
     subscriptions: outbox::Subscriptions,
     meters: Meters,
-    share: share::Share,
-    load: load::LoadReporter,
+    scheduler: scheduler::SimScheduler,
+    load: load::SimLoad,
     calls: calls::Calls,
     streams: streams::Streams,
     serving: serve::Serving,
@@ -264,8 +264,8 @@ impl Machine {
             desired: DesiredState::default(),
             subscriptions: outbox::Subscriptions::default(),
             meters: Meters::default(),
-            share: share::Share::default(),
-            load: load::LoadReporter::default(),
+            scheduler: scheduler::SimScheduler::default(),
+            load: load::SimLoad::default(),
             calls: calls::Calls::default(),
             streams: streams::Streams::new(settings.broken),
             serving: serve::Serving::default(),
@@ -313,7 +313,8 @@ impl Machine {
                 self.gossip_round(cx);
                 cx.wake(cx.now.plus(self.settings.timing.gossip), Wake::Gossip);
             }
-            Wake::Share => self.changed = true,
+            Wake::Reconcile => self.changed = true,
+            Wake::Compiled(number) => self.compiled(number, cx),
             Wake::Messages => self.step_messages(cx),
             Wake::Call(id) => self.advance_call(id, cx),
             Wake::Attempt(id) => self.attempt_late(id, cx),
@@ -388,7 +389,7 @@ impl Machine {
     fn settle(&mut self, cx: &mut Cx<'_>) {
         self.perform_outputs(cx);
         while std::mem::take(&mut self.changed) {
-            self.settle_share(cx);
+            self.reconcile(cx);
             self.step_calls(cx);
             self.step_messages(cx);
             self.step_timers(cx);

@@ -49,11 +49,13 @@ pub enum Mutant {
     CutCalls,
     /// A node does not follow its peer's choice of a connection to drain, and keeps a drained one if that is the last.
     KeepDrained,
+    /// The reconciler's announcement omits the replicas that fail to start.
+    HideFailedStarts,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::SkipSync,
         Self::OlderWins,
         Self::ForgetTombstones,
@@ -75,5 +77,6 @@ impl Mutant {
         Self::RetryProcessed,
         Self::CutCalls,
         Self::KeepDrained,
+        Self::HideFailedStarts,
     ];
 }

@@ -5,6 +5,8 @@
 
 #[path = "mutants/calls.rs"]
 mod calls;
+#[path = "mutants/reconciler.rs"]
+mod reconciler;
 
 use wattle_sim::mutant::Mutant;
 use wattle_sim::{Options, Outcome, Scenario, run};
@@ -193,9 +195,9 @@ macro_rules! mutants {
         fn every_oracle_has_a_mutant_and_every_mutant_an_oracle() {
             let oracles: std::collections::BTreeSet<&str> = [$($oracle),*].into();
             assert_eq!(oracles, wattle_sim::oracle::NAMES.into());
-            // The mutants of calls have tests of their own.
+            // The mutants of calls and of the reconciler have tests of their own.
             let mutants: std::collections::BTreeSet<Mutant> =
-                [$(Mutant::$mutant),*].into_iter().chain(calls::MUTANTS).collect();
+                [$(Mutant::$mutant,)* Mutant::HideFailedStarts].into_iter().chain(calls::MUTANTS).collect();
             assert_eq!(mutants, Mutant::ALL.into());
         }
     };

@@ -139,7 +139,7 @@ impl Scheduler {
     fn decide(&mut self, desired: &DesiredState) -> Vec<ReconcileAction> {
         let Self { node, mesh, reconciler, load, .. } = self;
         let view = mesh.view();
-        node.departures().update(&view);
+        node.update_departures(&view);
         node.end_abandoned_transactions(&view);
         let now = node.now();
         let inputs = ReconcileInputs {

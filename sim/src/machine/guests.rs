@@ -126,8 +126,9 @@ impl Machine {
         job: &Job<'_>,
         cx: &mut Cx<'_>,
     ) -> bool {
-        let running = self.version_of(target);
-        let Some(spec) = self.spec_of(target, running).cloned() else { return false };
+        let serving = self.scheduler.replicas.serving.get(target).map(|spec| &**spec);
+        let declared = || self.desired.app(&target.app)?.components.get(&target.name);
+        let Some(spec) = serving.or_else(declared).cloned() else { return false };
         self.begin_version(ends, target, spec, job, cx)
     }
 

@@ -1,12 +1,11 @@
-//! Timers: which node runs them is decided in `mesh::core::timers`. Here stands what a real node's driver does around
-//! it.
+//! Drives the timers of `mesh::core`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{RecordKey, TimerRuns};
-use wattle_mesh_core::membership::NodeStatus;
+use wattle_mesh_core::live_nodes::LiveNodes;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::{Firing, Output, Timers};
 
@@ -47,10 +46,7 @@ impl TimerRunner {
 impl Machine {
     /// Takes over the timers that are declared.
     pub(super) fn declare_timers(&mut self) {
-        let desired = &self.desired;
-        let apps =
-            desired.apps().filter_map(|app| Some((app, desired.version(&app.name)?.at.written())));
-        self.timers.timers.handle_apps(apps, &mut self.timers.pending);
+        self.timers.timers.handle_desired(&self.desired, &mut self.timers.pending);
     }
 
     /// Nodes have written what they have run.
@@ -79,30 +75,15 @@ impl Machine {
         if self.timers.timers.is_empty() || self.is_stopping() {
             return;
         }
-        let is_alive = |node: &NodeId| self.node.status(*node) == Some(NodeStatus::Alive);
-        let mut alive: BTreeSet<NodeId> =
-            self.node.everybody().filter(is_alive).chain([self.me]).collect();
-        let mut members = (*self.members).clone();
-        if self.is_broken(Mutant::RunAlone) {
-            (alive, members) = ([self.me].into(), [self.me].into());
-        }
+        let (members, nodes) = if self.is_broken(Mutant::RunAlone) {
+            (&BTreeSet::new(), LiveNodes::new(self.me, []))
+        } else {
+            (&*self.members, self.node.live_nodes())
+        };
         let mut out = std::mem::take(&mut self.timers.pending);
-        // Taken out, so that it can look at the rest of the machine.
-        let mut timers = std::mem::replace(&mut self.timers.timers, Timers::new(self.me));
-        timers.handle_members(cx.now, &members, alive);
-        timers.handle_timeout(
-            cx.now,
-            cx.wall,
-            |node, component| match node == self.me {
-                true => self.runs(component),
-                false => {
-                    self.node.runs(node).is_some_and(|runs| runs.components.contains_key(component))
-                }
-            },
-            &mut out,
-        );
-        let due = timers.next_deadline();
-        self.timers.timers = timers;
+        let serves = |id: &_| self.scheduler.replicas.serving.contains_key(id);
+        self.timers.timers.advance((cx.now, cx.wall), members, &nodes, serves, &mut out);
+        let due = self.timers.timers.next_deadline();
         if due < self.timers.wakes {
             self.timers.wakes = due;
             cx.wake(due, Wake::Timers);

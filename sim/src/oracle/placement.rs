@@ -58,7 +58,9 @@ impl Oracle for Placement {
                 let on = running.get(&id).map(Vec::as_slice).unwrap_or_default();
                 let astray = on.iter().find(|number| !carry(number));
                 self.findings.checked();
-                if !(least..=most).contains(&on.len()) || astray.is_some() {
+                // The previous version serves on a node that is left behind, and another node has taken over its replica.
+                let replicas = on.iter().filter(|number| !is_behind(number)).count();
+                if !(least..=most).contains(&replicas) || astray.is_some() {
                     let wanted =
                         if least == most { least.to_string() } else { format!("{least}..{most}") };
                     let names: Vec<&str> = on.iter().map(|n| scene.mesh.name_of(*n)).collect();

@@ -8,10 +8,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::wire;
+use wattle_mesh_core::rollout::ProbeRequest;
 use wattle_runtime::http_heads;
 
 /// The longest body, in bytes. In a real mesh it may be of any length, as nobody holds all of it.
 pub(crate) const BODY: usize = 4 << 20;
+
+/// Encodes the request of a startup probe.
+pub(crate) fn pack_probe(probe: &ProbeRequest) -> Result<Arc<[u8]>, CallError> {
+    let request = http::Request::get(probe.uri()).header(http::header::HOST, probe.host.as_str());
+    let failed = |error: http::Error| CallError::new(ErrorKind::Internal, error.to_string());
+    pack_request(&request.body(Vec::new()).map_err(failed)?)
+}
 
 /// A request with its body, as bytes.
 pub(crate) fn pack_request(request: &Request<Vec<u8>>) -> Result<Arc<[u8]>, CallError> {
