@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
-use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_mesh_core::time::Time;
 
 use self::active_faults::ActiveFaults;
 use self::record::Recorder;
-pub use self::record::{Line, Sample, StatusChange};
+pub use self::record::{Line, Sample, SingleResponse, StatusChange};
 use self::timeline::{Act, Timeline};
 use crate::machine::{Fidelity, Settings};
 use crate::mutant::Mutant;
@@ -69,6 +69,12 @@ pub struct Outcome {
     pub counts: Counts,
     /// How many requests from outside had which status, where real components run.
     pub responses: BTreeMap<u16, u64>,
+    /// The responses of real components to requests with `at`, by the request's index in [`Scenario::load`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub single_responses: BTreeMap<usize, SingleResponse>,
+    /// The components that each node ran at the time of each request with `at`, and at the end.
+    #[serde(skip)]
+    pub placements: BTreeMap<Duration, Vec<Vec<ComponentId>>>,
     /// For how many times each node ran each timer.
     pub timers: BTreeMap<String, BTreeMap<String, u64>>,
     /// The apps whose new version has failed, each with the reason.
@@ -270,6 +276,7 @@ impl<'a> Run<'a> {
             self.first_breach();
         }
         self.recorder.sample(&mut self.mesh);
+        self.recorder.keep_placement(&self.mesh);
     }
 
     /// Asks the oracles. True if they have found the first breach now.
@@ -342,9 +349,19 @@ impl<'a> Run<'a> {
 
     fn load(&mut self, index: usize) {
         let Some(load) = self.scenario.load.get(index) else { return };
+        let Some(every) = load.every else {
+            self.recorder.keep_placement(&self.mesh);
+            let call = self.mesh.next_call_number();
+            timeline::do_load(&mut self.mesh, load);
+            // No call is made if all nodes of the load are down.
+            if self.mesh.next_call_number() > call {
+                self.recorder.single_requests.insert(call, index);
+            }
+            return;
+        };
         timeline::do_load(&mut self.mesh, load);
         let now = self.mesh.now();
-        let next = timeline::next_load(now, load, self.mesh.rng());
+        let next = timeline::next_load(now, every, self.mesh.rng());
         if next.elapsed() < load.until {
             self.timeline.put(next, Act::Load(index));
         }
@@ -371,6 +388,8 @@ impl<'a> Run<'a> {
             node_bytes: (0..self.mesh.len()).map(|n| self.mesh.bytes_of(n)).collect(),
             counts: self.recorder.counts,
             responses: self.recorder.responses,
+            single_responses: self.recorder.single_responses,
+            placements: self.recorder.placements,
             timers: self.recorder.timers,
             failed_updates: self.recorder.failed_updates,
             samples: self.recorder.samples,

@@ -93,13 +93,13 @@ pub struct Declared {
     pub on: NodeSet,
 }
 
-/// Something that is done again and again, each time on one of some nodes.
+/// An action that is done once or repeatedly, each time on one of some nodes.
 #[derive(Debug, Clone)]
 pub struct Load {
     /// On one of these.
     pub on: NodeSet,
-    /// So far apart, on average.
-    pub every: Duration,
+    /// The average interval, or `None` for a single action at `start`.
+    pub every: Option<Duration>,
     /// From when.
     pub start: Duration,
     /// Until when.

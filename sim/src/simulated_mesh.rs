@@ -168,8 +168,7 @@ pub(crate) fn address(node: NodeId) -> String {
 impl SimulatedMesh {
     /// A mesh of these nodes, all down, with links that are all so.
     pub fn new(seed: u64, plans: &[Plan], usual: Quality, settings: Settings) -> Self {
-        let key = |number| SigningKey::from_seed(seed_of(number)).ok().map(Arc::new);
-        let keys: Vec<Arc<SigningKey>> = (0..plans.len()).filter_map(key).collect();
+        let keys: Vec<Arc<SigningKey>> = Self::keys_of(plans.len()).map(Arc::new).collect();
         let ids: Vec<NodeId> = keys.iter().map(|key| NodeId::from_bytes(key.public())).collect();
         let id = |number: &usize| ids.get(*number).copied();
         let members: Arc<BTreeSet<NodeId>> = Arc::new(ids.iter().copied().collect());
@@ -222,10 +221,14 @@ impl SimulatedMesh {
         }
     }
 
+    /// The keys of the first nodes of every mesh. They follow from the nodes' numbers, and are not secret.
+    pub fn keys_of(count: usize) -> impl Iterator<Item = SigningKey> {
+        (0..count).filter_map(|number| SigningKey::from_seed(seed_of(number)).ok())
+    }
+
     /// The ids of the first nodes of every mesh.
     pub fn ids_of(count: usize) -> impl Iterator<Item = NodeId> {
-        let key = |number| SigningKey::from_seed(seed_of(number)).ok();
-        (0..count).filter_map(key).map(|key| NodeId::from_bytes(key.public()))
+        Self::keys_of(count).map(|key| NodeId::from_bytes(key.public()))
     }
 
     /// Lets time pass.

@@ -47,6 +47,11 @@ impl HttpConnection {
     pub async fn open(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).await;
         let stream = stream.unwrap_or_else(|error| panic!("can't connect to {address}: {error}"));
+        Self::over(stream).await
+    }
+
+    /// Uses a stream that is already connected.
+    pub async fn over(stream: TcpStream) -> Self {
         stream.set_nodelay(true).expect("a TCP socket sends at once if it is told");
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.expect("HTTP/1");
         tokio::spawn(connection);
@@ -55,9 +60,14 @@ impl HttpConnection {
 
     /// Asks for `path` at `host`.
     pub async fn get(&mut self, host: &str, path: &str) -> HttpAnswer {
+        self.request("GET", host, path).await
+    }
+
+    /// Sends a request without a body, and reads the whole response.
+    pub async fn request(&mut self, method: &str, host: &str, path: &str) -> HttpAnswer {
         let (body, pieces) = Pieces::new();
         drop(body);
-        let response = self.send("GET", host, path, pieces).await;
+        let response = self.send(method, host, path, pieces).await;
         let status = response.status().as_u16();
         let error = response.headers().get("wattle-error");
         let error = error.map(|kind| kind.to_str().expect("a kind is text").to_owned());

@@ -31,6 +31,7 @@ pub mod process;
 pub mod project;
 pub mod publisher;
 pub mod requirement;
+pub mod seeds;
 pub mod servers;
 pub mod steady;
 pub mod ui;

@@ -1,11 +1,16 @@
 //! A network of the test's own: network namespaces, each with a cable into one bridge. What that
 //! needs of the machine, [`networks`](crate::requirement::networks) asks for.
 
+use std::ffi::c_int;
+use std::fs::File;
 use std::net::Ipv4Addr;
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use tokio::net::TcpSocket;
 
 /// The port that nodes take where none is given.
 const NODE_PORT: u16 = 4747;
@@ -232,6 +237,22 @@ impl Place {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.namespace.0]).arg(program);
         command
+    }
+
+    /// A TCP socket in this namespace, with which the test reaches its loopback addresses.
+    #[allow(unsafe_code, reason = "a process for each request would double the processor time")]
+    pub fn tcp_socket(&self) -> TcpSocket {
+        unsafe extern "C" {
+            safe fn setns(namespace: RawFd, kind: c_int) -> c_int;
+        }
+        let namespace = File::open(Path::new("/var/run/netns").join(&self.namespace.0));
+        let namespace = namespace.expect("ip-netns(8) keeps a file for each namespace");
+        // Only this short-lived thread enters the namespace. The socket stays in it.
+        let create = move || {
+            assert_eq!(setns(namespace.as_raw_fd(), 0), 0);
+            TcpSocket::new_v4().unwrap()
+        };
+        std::thread::spawn(create).join().unwrap()
     }
 
     /// Pulls the cable.

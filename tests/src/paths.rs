@@ -4,7 +4,11 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 /// The `wattle` that was built with the tests: it lies beside the folder of their executables.
+/// `WATTLE_TEST_PROGRAM` names another one, such as the optimised one of `cargo xtask combine`.
 pub fn wattle() -> PathBuf {
+    if let Some(program) = env::var_os("WATTLE_TEST_PROGRAM") {
+        return program.into();
+    }
     let test = env::current_exe().expect("a test knows its own executable");
     let profile = test.parent().and_then(Path::parent).expect("a test lies in target/PROFILE/deps");
     let wattle = profile.join("wattle");

@@ -1,8 +1,10 @@
 //! What is kept of a run, for the report and for whoever looks for a cause.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use serde::Serialize;
+use wattle_contracts::id::{ComponentId, Digest};
 use wattle_mesh_core::rollout::Outcome as UpdateOutcome;
 use wattle_mesh_core::time::Time;
 
@@ -64,12 +66,25 @@ pub struct StatusChange {
     pub stands: &'static str,
 }
 
+/// The response to a request that is made once.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct SingleResponse {
+    /// The HTTP status.
+    pub status: u16,
+    /// The hash of the body, which is empty in the gateway's own error responses.
+    pub body: Digest,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Recorder {
     last: VecDeque<TimedEvent>,
     pub(super) counts: Counts,
     /// By status.
     pub(super) responses: BTreeMap<u16, u64>,
+    /// The index in the scenario's load of each request that is made once, by its call number.
+    pub(super) single_requests: BTreeMap<u64, usize>,
+    pub(super) single_responses: BTreeMap<usize, SingleResponse>,
+    pub(super) placements: BTreeMap<Duration, Vec<Vec<ComponentId>>>,
     /// By timer and node.
     pub(super) timers: BTreeMap<String, BTreeMap<String, u64>>,
     /// By app, in the eyes of the node that was the last to see it.
@@ -96,7 +111,12 @@ impl Recorder {
             SimEvent::CallBegan { .. } => counts.calls += 1,
             SimEvent::CallEnded { outcome: Ok(()), .. } => counts.answered += 1,
             SimEvent::Ran { .. } => counts.executed += 1,
-            SimEvent::Responded { status, .. } => *self.responses.entry(*status).or_default() += 1,
+            &SimEvent::Responded { call, status, body } => {
+                *self.responses.entry(status).or_default() += 1;
+                if let Some(index) = self.single_requests.remove(&call) {
+                    self.single_responses.insert(index, SingleResponse { status, body });
+                }
+            }
             SimEvent::TimerBegan { timer, .. } => {
                 let by_node = self.timers.entry(timer.to_string()).or_default();
                 *by_node.entry(mesh.name_of(event.node).to_owned()).or_default() += 1;
@@ -133,6 +153,11 @@ impl Recorder {
     fn fault(&mut self, event: &TimedEvent, text: &str, begins: bool) {
         let (at_micros, node) = (micros(event.at), event.node);
         self.faults.push(Line { at_micros, node, text: text.into(), begins: Some(begins) });
+    }
+
+    pub(super) fn keep_placement(&mut self, mesh: &SimulatedMesh) {
+        let running = (0..mesh.len()).map(|number| mesh.running(number));
+        self.placements.insert(mesh.now().elapsed(), running.collect());
     }
 
     pub(super) fn sample(&mut self, mesh: &mut SimulatedMesh) {

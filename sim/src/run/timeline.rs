@@ -48,7 +48,8 @@ impl Timeline {
             timeline.put(Time::since_start(declared.at), Act::Declare(index));
         }
         for (index, load) in scenario.load.iter().enumerate() {
-            let first = next_load(Time::since_start(load.start), load, rng);
+            let start = Time::since_start(load.start);
+            let first = load.every.map_or(start, |every| next_load(start, every, rng));
             if first.elapsed() < load.until {
                 timeline.put(first, Act::Load(index));
             }
@@ -107,8 +108,8 @@ impl Timeline {
 }
 
 /// When a load is due next: between half and one and a half of what is usual.
-pub(super) fn next_load(now: Time, load: &Load, rng: &mut Seeded) -> Time {
-    let micros = u64::try_from(load.every.as_micros()).unwrap_or(u64::MAX / 4).max(2);
+pub(super) fn next_load(now: Time, every: Duration, rng: &mut Seeded) -> Time {
+    let micros = u64::try_from(every.as_micros()).unwrap_or(u64::MAX / 4).max(2);
     now.plus(Duration::from_micros(rng.random_range(micros / 2..=micros + micros / 2)))
 }
 

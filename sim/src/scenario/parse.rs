@@ -230,7 +230,7 @@ impl Names<'_> {
         }
         let start = time_or(self.at, start, LOAD_FROM)?;
         let until = time_or(self.at, until, self.until)?.min(self.until);
-        Ok(Load { on, every: apart, start, until, what })
+        Ok(Load { on, every: Some(apart), start, until, what })
     }
 
     fn call(&self, raw: &RawCall) -> Result<Load, ScenarioError> {
@@ -262,11 +262,28 @@ impl Names<'_> {
         self.load(on, (&raw.every, &raw.start, &raw.until), LoadKind::Call(plan))
     }
 
-    fn request(&self, raw: &RawRequest) -> Result<Load, ScenarioError> {
+    fn request(&self, table: &Spanned<RawRequest>) -> Result<Load, ScenarioError> {
+        let raw = table.get_ref();
+        let Some(timing) = raw.at.as_ref().or(raw.every.as_ref()) else {
+            return Err(self.at.error(table.span(), "missing field `every`"));
+        };
         let apps = self.apps.iter().map(|declared| &declared.app);
-        let plan = request::plan(self.at, raw, apps)?;
+        let what = LoadKind::Request(request::plan(self.at, raw, timing, apps)?);
         let on = self.nodes.named_or_all(self.at, &raw.on)?;
-        self.load(on, (&raw.every, &raw.start, &raw.until), LoadKind::Request(plan))
+        if raw.at.is_none() {
+            return self.load(on, (timing, &raw.start, &raw.until), what);
+        }
+        if let Some(extra) = [&raw.every, &raw.start, &raw.until].into_iter().flatten().next() {
+            let message =
+                "a request with `at` is made once, and has no `every`, `start` or `until`";
+            return Err(self.at.error(extra.span(), message));
+        }
+        let start = time(self.at, timing)?;
+        if start >= self.until {
+            let message = format!("expected a time before {:?}, when the load ends", self.until);
+            return Err(self.at.error(timing.span(), message));
+        }
+        Ok(Load { on, every: None, start, until: self.until, what })
     }
 
     fn publish(&self, raw: &RawPublish) -> Result<Load, ScenarioError> {

@@ -30,7 +30,7 @@ pub(super) struct RawScenario {
     #[serde(default)]
     pub(super) call: Vec<RawCall>,
     #[serde(default)]
-    pub(super) request: Vec<RawRequest>,
+    pub(super) request: Vec<Spanned<RawRequest>>,
     #[serde(default)]
     pub(super) publish: Vec<RawPublish>,
     #[serde(default)]
@@ -156,7 +156,9 @@ pub(super) struct RawRequest {
     #[serde(default)]
     pub(super) headers: BTreeMap<Text, Text>,
     pub(super) body: Option<Text>,
-    pub(super) every: Text,
+    /// The time of a single request, instead of `every`.
+    pub(super) at: Option<Text>,
+    pub(super) every: Option<Text>,
     pub(super) deadline: Option<Text>,
     pub(super) start: Option<Text>,
     pub(super) until: Option<Text>,

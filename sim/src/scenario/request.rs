@@ -24,13 +24,14 @@ const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
 /// A host outside takes so long, if nothing else is said.
 const DEFAULT_RESPONSE_TIME: Duration = Duration::from_millis(50);
 
-/// The request that is made again and again, which one of the apps must have a route for.
+/// A request, for which one of the apps must have a route. Errors without a place of their own point at `timing`.
 pub(super) fn plan<'a>(
     at: Text<'_>,
     raw: &RawRequest,
+    timing: &Written,
     apps: impl Iterator<Item = &'a App> + Clone,
 ) -> Result<RequestPlan, ScenarioError> {
-    let all = || raw.every.span();
+    let all = || timing.span();
     let span = |text: &Option<Written>| text.as_ref().map_or_else(all, Spanned::span);
     let or = |text: &Option<Written>, usual: &str| {
         text.as_ref().map_or_else(|| usual.to_owned(), |text| text.get_ref().clone())

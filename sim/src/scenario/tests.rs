@@ -53,6 +53,23 @@ fn a_request_is_for_a_route_of_an_app() {
 }
 
 #[test]
+fn a_request_with_a_time_is_made_once_and_before_the_load_ends() {
+    let request = |timing: &str| {
+        read(&format!("{GOOD}[[request]]\nhost = \"shop.example\"\npath = \"/shop\"\n{timing}"))
+    };
+    let load = &request("at = \"90s\"").unwrap().load[0];
+    assert_eq!((load.start, load.every), (Duration::from_secs(90), None));
+    for (timing, line, part) in [
+        ("", 11, "missing field `every`"),
+        ("at = \"90s\"\nevery = \"1s\"", 15, "is made once"),
+        ("at = \"9min\"", 14, "a time before 540s"),
+    ] {
+        let error = request(timing).unwrap_err();
+        assert!(error.line == line && error.message.contains(part), "{error}");
+    }
+}
+
+#[test]
 fn an_error_says_where_it_is_and_what_was_expected() {
     for (more, place, part) in [
         ("colour = 1\n", "11:1", "unknown field `colour`"),

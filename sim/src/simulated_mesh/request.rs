@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Request;
+use http::{Method, Request};
 use wattle_contracts::call::CallError;
 
 use super::SimulatedMesh;
@@ -13,6 +13,7 @@ use crate::wasm::http::pack_request;
 /// A request as somebody outside plans it.
 #[derive(Debug, Clone)]
 pub struct RequestPlan {
+    method: Method,
     host: String,
     path: String,
     packed: Arc<[u8]>,
@@ -24,7 +25,18 @@ impl RequestPlan {
     pub fn new(request: &Request<Vec<u8>>, time: Duration) -> Result<Self, CallError> {
         let (uri, packed) = (request.uri(), pack_request(request)?);
         let host = uri.host().unwrap_or("").to_owned();
-        Ok(Self { host, path: uri.path().to_owned(), packed, time })
+        Ok(Self {
+            method: request.method().clone(),
+            host,
+            path: uri.path().to_owned(),
+            packed,
+            time,
+        })
+    }
+
+    /// The HTTP method.
+    pub fn method(&self) -> &Method {
+        &self.method
     }
 
     /// The host that it is for.
@@ -36,9 +48,19 @@ impl RequestPlan {
     pub fn path(&self) -> &str {
         &self.path
     }
+
+    /// The longest time until the response begins.
+    pub fn timeout(&self) -> Duration {
+        self.time
+    }
 }
 
 impl SimulatedMesh {
+    /// The number that events use for the next call or request from outside.
+    pub(crate) fn next_call_number(&self) -> u64 {
+        self.next_call + 1
+    }
+
     /// Makes a request at the gateway of a node. False if it is down or stops.
     pub fn request(&mut self, number: usize, what: &RequestPlan) -> bool {
         self.next_call += 1;

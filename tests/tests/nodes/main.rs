@@ -56,6 +56,7 @@ mod neighbours;
 mod networks;
 mod orphans;
 mod outgoing_http;
+mod parity;
 mod provider_settings;
 mod providers;
 mod publisher_rotation;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
-use crate::{command, guests, packages, paths, setup};
+use crate::seeded;
 
 /// Options of `cargo xtask combine`.
 #[derive(clap::Args)]
@@ -22,26 +22,5 @@ pub(crate) struct Options {
 
 /// Runs the sequences.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    ensure!(packages::is_root(), "the sequences need root, for their network namespaces");
-    setup::for_tests();
-    guests::run(&guests::Options::default())?;
-    let binary = if let Some(binary) = &options.binary {
-        binary.canonicalize()?
-    } else {
-        command::run(command::cargo().args(["build", "--release"]))?;
-        paths::target().join("release/wattle")
-    };
-    let mut test = command::cargo();
-    test.args([
-        "test",
-        "-p",
-        "wattle-tests",
-        "--test",
-        "nodes",
-        "combinations",
-        "--",
-        "--nocapture",
-    ]);
-    test.env("WATTLE_TEST_PROGRAM", binary).env("WATTLE_TEST_SEEDS", &options.seeds);
-    command::run(test.env("WATTLE_TEST_JOBS", options.jobs.to_string()))
+    seeded::run("combinations", &options.seeds, options.jobs, options.binary.as_deref())
 }

@@ -14,9 +14,11 @@ mod models;
 mod package;
 mod packages;
 mod page_scripts;
+mod parity;
 mod paths;
 mod programs;
 mod python_package;
+mod seeded;
 mod setup;
 mod skipped;
 mod test;
@@ -45,6 +47,8 @@ enum Verb {
     Test(test::Options),
     /// Run seeded sequences of updates, backups and faults on whole nodes; needs root
     Combine(combine::Options),
+    /// Run seeded schedules of faults on whole nodes and in the simulator, and compare; needs root
+    Parity(parity::Options),
     /// Measure, with the release profile
     Bench(bench::Options),
     /// Try any bytes on everything that reads what others wrote
@@ -71,6 +75,7 @@ fn run(verb: &Verb) -> Result<()> {
         Verb::Setup => setup::run(),
         Verb::Test(options) => test::run(options),
         Verb::Combine(options) => combine::run(options),
+        Verb::Parity(options) => parity::run(options),
         Verb::Bench(options) => bench::run(options),
         Verb::Fuzz(options) => fuzz::run(options),
         Verb::Package(options) => package::run(options),

@@ -1,16 +1,13 @@
 //! A machine with a network namespace and a clock of its own, whose node runs in the background.
 
-use std::ffi::c_int;
 use std::fs;
 use std::net::Ipv4Addr;
-use std::os::fd::{AsRawFd as _, RawFd};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpSocket;
 use wattle_tests::clock::Clock;
 use wattle_tests::command::{self, Answer};
 use wattle_tests::network::Place;
@@ -61,7 +58,8 @@ impl Machine {
 
     /// Runs a command that needs no node.
     pub(super) async fn run(&self, args: &[&str]) -> Answer {
-        command::run(self.prepare(Command::new(program()), &self.admin_home, args).into()).await
+        command::run(self.prepare(Command::new(paths::wattle()), &self.admin_home, args).into())
+            .await
     }
 
     /// Runs a command on this machine's node.
@@ -73,7 +71,7 @@ impl Machine {
     pub(super) async fn up(&mut self, flags: &[&str]) -> String {
         let data = self.data();
         let args = [&["up", "-d", "--data", data.to_str().unwrap()], flags].concat();
-        let up = self.prepare(self.place.command(&program()), &self.home, &args);
+        let up = self.prepare(self.place.command(&paths::wattle()), &self.home, &args);
         let answer = command::run(up.into()).await;
         // Also after a failure, which may leave the node running.
         if let Ok(socket) = tokio::net::UnixStream::connect(data.join("api.sock")).await {
@@ -96,9 +94,11 @@ impl Machine {
 
     /// Sends a request to the gateway of this machine.
     pub(super) async fn get(&self, app: &str, path: &str) -> Response {
+        let process = format!("/proc/{}/ns/net", self.node.unwrap());
+        assert!(Path::new(&process).exists(), "the node has ended by itself");
         let mut response = String::new();
         let exchange = async {
-            let socket = socket_beside(self.node.unwrap());
+            let socket = self.place.tcp_socket();
             let mut stream = socket.connect((Ipv4Addr::LOCALHOST, 8080).into()).await?;
             stream
                 .write_all(format!("GET {path} HTTP/1.0\r\nhost: {app}\r\n\r\n").as_bytes())
@@ -136,25 +136,4 @@ impl Drop for Machine {
             eprintln!("--- the end of the log of {}\n{end}\n---", self.name);
         }
     }
-}
-
-/// A TCP socket in the network namespace of a process.
-#[allow(unsafe_code, reason = "a process for each request would double the processor time")]
-fn socket_beside(process: Pid) -> TcpSocket {
-    unsafe extern "C" {
-        safe fn setns(namespace: RawFd, kind: c_int) -> c_int;
-    }
-    let namespace = fs::File::open(format!("/proc/{process}/ns/net"));
-    let namespace = namespace.expect("the node has not ended by itself");
-    // Only this short-lived thread enters the namespace. The socket stays in it.
-    let create = move || {
-        assert_eq!(setns(namespace.as_raw_fd(), 0), 0);
-        TcpSocket::new_v4().unwrap()
-    };
-    std::thread::spawn(create).join().unwrap()
-}
-
-/// The binary under test: `cargo xtask combine` names an optimised one.
-fn program() -> PathBuf {
-    std::env::var_os("WATTLE_TEST_PROGRAM").map_or_else(paths::wattle, PathBuf::from)
 }

@@ -1,0 +1,46 @@
+//! Runs a seeded test with many seeds, several at a time.
+
+use std::env;
+use std::ops::RangeInclusive;
+use std::sync::Mutex;
+use std::thread;
+
+/// Seeds to run, as `FIRST-LAST`.
+const SEEDS: &str = "WATTLE_TEST_SEEDS";
+
+/// Number of seeds that run at the same time.
+const JOBS: &str = "WATTLE_TEST_JOBS";
+
+/// Runs `test` with each of `seeds`, `jobs` at a time, and fails at the end if any has failed. The environment variables
+/// `WATTLE_TEST_SEEDS` and `WATTLE_TEST_JOBS` override both.
+pub fn run_each(seeds: RangeInclusive<u64>, jobs: usize, test: fn(u64)) {
+    let seeds = env::var(SEEDS).map_or(seeds, |text| {
+        let (first, last) = text.split_once('-').unwrap_or((&text, &text));
+        first.parse().unwrap()..=last.parse().unwrap()
+    });
+    let jobs = env::var(JOBS).map_or(jobs, |jobs| jobs.parse().unwrap());
+    let count = seeds.clone().count();
+    let (waiting, failed) = (Mutex::new(seeds), Mutex::new(Vec::new()));
+    let next = || waiting.lock().unwrap().next();
+    thread::scope(|scope| {
+        for _ in 0..jobs {
+            scope.spawn(|| {
+                while let Some(seed) = next() {
+                    // On a thread of its own, so that a failure ends no other seed.
+                    let thread = thread::Builder::new().name(format!("seed {seed}"));
+                    let passed = thread.spawn(move || test(seed)).unwrap().join().is_ok();
+                    println!("seed {seed}: {}", if passed { "passed" } else { "FAILED" });
+                    failed.lock().unwrap().extend((!passed).then_some(seed));
+                }
+            });
+        }
+    });
+    let failed = failed.into_inner().unwrap();
+    println!("{} of {count} seeds passed", count - failed.len());
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}; repeat one with {SEEDS}=SEED");
+}
+
+/// Runs the asynchronous part of one seed on the current thread.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
+}
