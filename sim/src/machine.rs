@@ -7,10 +7,8 @@
 
 mod authorize;
 mod calls;
-mod chitchat;
 mod connections;
 mod frame;
-mod gossip;
 mod guests;
 mod load;
 mod messages;
@@ -24,14 +22,12 @@ mod settings;
 mod shutdown;
 mod stores;
 mod streams;
-mod ticks;
 mod timers;
 mod updates;
 mod versions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::key::SigningKey;
@@ -51,10 +47,11 @@ use crate::mutant::Mutant;
 use crate::rng::Seeded;
 use crate::simulated_mesh::disk::{Kept, Op};
 use crate::simulated_mesh::event::SimEvent;
+use crate::simulated_mesh::gossip::{GossipTransport, StandInMessage};
+use crate::simulated_mesh::ticks::Ticks;
 use crate::wasm::{Guests, StoreServer};
 pub(crate) use calls::Calling;
 pub(crate) use frame::{Frame, answer_size};
-pub(crate) use gossip::Gossip as GossipMessage;
 pub(crate) use requests::Asking;
 pub use requests::OutsideHost;
 pub use settings::{Behaviour, Fidelity, GossipBy, Settings};
@@ -67,16 +64,18 @@ pub(crate) struct Cx<'a> {
     pub(crate) wall: UnixMillis,
     /// The clock of its outbox.
     pub(crate) age: outbox::OutboxTime,
+    /// The durable contents of its disk.
+    pub(crate) disk: &'a Kept,
     pub(crate) rng: &'a mut Seeded,
     pub(crate) out: &'a mut Vec<Effect>,
 }
 
 impl Cx<'_> {
-    fn happens(&mut self, what: SimEvent) {
+    pub(crate) fn happens(&mut self, what: SimEvent) {
         self.out.push(Effect::Happens(what));
     }
 
-    fn wake(&mut self, at: Time, what: Wake) {
+    pub(crate) fn wake(&mut self, at: Time, what: Wake) {
         self.out.push(Effect::Wake { at, what });
     }
 }
@@ -119,7 +118,7 @@ pub(crate) enum Effect {
 #[derive(Debug, Clone)]
 pub(crate) enum Payload {
     Control(wattle_contracts::control::Control),
-    Gossip(Arc<GossipMessage>),
+    Gossip(Arc<StandInMessage>),
     Call(Box<Frame>),
 }
 
@@ -149,7 +148,7 @@ pub(crate) enum Wake {
     Shutdown,
     Serve(u64),
     Handle(u64),
-    Settle(u64),
+    Settle,
     Guest(u64),
     Store(u64),
     Timers,
@@ -176,9 +175,7 @@ pub(crate) struct Machine {
     sequence: Sequence,
     /// Whom it has tried to reach, where nobody is tried twice.
     dialled: BTreeSet<Target>,
-    gossip: gossip::State,
-    /// chitchat, where it and not the stand-in carries the gossip.
-    chitchat_node: Option<chitchat::ChitchatNode>,
+    gossip: GossipTransport,
     replicator: Replicator<(), ()>,
     /// When the replicator is woken next.
     replicator_wakes: Time,
@@ -201,7 +198,7 @@ pub(crate) struct Machine {
     guests: Option<Box<Guests<guests::Ends>>>,
     /// Something that others go by has changed since it was last looked at.
     changed: bool,
-    ticks: ticks::Ticks,
+    ticks: Ticks,
 }
 
 /// Who a node is.
@@ -221,13 +218,12 @@ impl Machine {
     pub(crate) fn start(
         identity: Identity,
         settings: Arc<Settings>,
-        kept: &Kept,
         hints: &[String],
         cx: &mut Cx<'_>,
     ) -> Self {
         let Identity { id, key, members, labels, cell, known_peers, reads } = identity;
-        let tick = settings.timing.tick;
-        let first = cx.now.plus(spread(tick, cx.rng));
+        let (kept, tick) = (cx.disk, settings.timing.tick);
+        let first = cx.now.plus(cx.rng.up_to(tick));
         let node = Node::new(
             Config {
                 id,
@@ -252,13 +248,7 @@ impl Machine {
             sequence: Sequence::after(kept.said()),
             dialled: BTreeSet::new(),
             // As chitchat, which takes another life for another node: later, whatever the clock says.
-            gossip: gossip::State::new(
-                id,
-                UnixMillis(cx.wall.0.max(kept.said())),
-                settings.timing.gossip,
-            ),
-            chitchat_node: (settings.gossip && settings.gossip_by == GossipBy::Chitchat)
-                .then(|| chitchat::ChitchatNode::new(id)),
+            gossip: GossipTransport::new(id, UnixMillis(cx.wall.0.max(kept.said())), &settings),
             replicator,
             replicator_wakes: Time::NEVER,
             desired: DesiredState::default(),
@@ -278,22 +268,16 @@ impl Machine {
             stores: StoreServer::start(kept.stores()),
             guests: None,
             changed: true,
-            ticks: ticks::Ticks::new(first, tick),
+            ticks: Ticks::new(first, tick),
             settings,
         };
-        machine.load_records(kept, cx);
+        machine.load_records(cx);
         for address in hints {
             machine.node.add_hint(cx.now, Target::Address(address.clone()), [], Source::Flag);
         }
         machine.publish_about(cx);
         cx.wake(first, Wake::Tick(0));
-        if machine.chitchat_node.is_some() {
-            machine.chat_begins(cx);
-        } else if machine.settings.gossip {
-            let round = machine.settings.timing.gossip;
-            let first = cx.now.plus(spread(round, cx.rng));
-            cx.wake(first, Wake::Gossip);
-        }
+        machine.gossip.advance(&mut machine.node, cx);
         machine.settle(cx);
         machine
     }
@@ -301,18 +285,14 @@ impl Machine {
     /// Something that the machine asked to be woken for is due.
     pub(crate) fn wake(&mut self, what: Wake, cx: &mut Cx<'_>) {
         match what {
-            Wake::Tick(number) if self.is_tick(number) => {
+            Wake::Tick(number) if self.ticks.is_current(number) => {
                 self.tick(cx);
                 self.settle(cx);
-                return self.plan_next_tick(cx);
+                return self.ticks.plan(self.node.next_deadline(), cx);
             }
             Wake::Tick(_) => return,
             Wake::RecordReplicator => self.replicator_due(cx),
-            Wake::Gossip if self.chitchat_node.is_some() => self.chat_due(cx),
-            Wake::Gossip => {
-                self.gossip_round(cx);
-                cx.wake(cx.now.plus(self.settings.timing.gossip), Wake::Gossip);
-            }
+            Wake::Gossip => self.gossip.advance(&mut self.node, cx),
             Wake::Reconcile => self.changed = true,
             Wake::Compiled(number) => self.compiled(number, cx),
             Wake::Messages => self.step_messages(cx),
@@ -322,7 +302,7 @@ impl Machine {
             Wake::Shutdown => self.step_shutdown(cx),
             Wake::Serve(id) => self.executed(id, cx),
             Wake::Handle(id) => self.handle_next(id, cx),
-            Wake::Settle(id) => self.settle_again(id, cx),
+            Wake::Settle => self.settle_again(cx),
             Wake::Guest(id) => self.guest_due(id, cx),
             Wake::Store(id) => self.resume_store(id, false, cx),
             Wake::Timers => self.step_timers(cx),
@@ -349,12 +329,10 @@ impl Machine {
                 self.node.handle_hole_punch(cx.now, from, message, cx.rng);
             }
             Payload::Control(Control::Goodbye(statement)) => self.on_goodbye(from, *statement, cx),
-            // No gossip goes on between cells.
-            Payload::Control(Control::Gossip(_)) | Payload::Gossip(_)
-                if !self.node.is_near(from) => {}
-            Payload::Control(Control::Gossip(message)) => self.on_chat(from, message, cx),
+            Payload::Control(Control::Gossip(_)) | Payload::Gossip(_) => {
+                self.gossip.receive(from, payload, &mut self.node, cx);
+            }
             Payload::Control(_) => {}
-            Payload::Gossip(message) => self.on_gossip(from, &message, cx),
             Payload::Call(frame) => self.on_frame(from, connection, *frame, cx),
         }
         self.settle(cx);
@@ -396,17 +374,10 @@ impl Machine {
             self.step_updates(cx);
             self.perform_outputs(cx);
         }
-        self.plan_earlier_tick(cx);
+        self.ticks.bring_forward(|| self.node.next_deadline(), cx);
     }
 
     fn is_broken(&self, rule: Mutant) -> bool {
         self.settings.broken == Some(rule)
     }
-}
-
-/// A share of `interval`, so that not all nodes do the same at once.
-fn spread(interval: Duration, rng: &mut Seeded) -> Duration {
-    use rand::Rng as _;
-    let micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX);
-    Duration::from_micros(rng.random_range(0..=micros))
 }

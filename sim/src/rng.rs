@@ -1,6 +1,8 @@
 //! The one source of randomness of a run.
 
-use rand::RngCore;
+use std::time::Duration;
+
+use rand::{Rng as _, RngCore};
 
 /// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014):
 /// owned by this crate, so that a seed means the same run whatever version of `rand` is built in.
@@ -11,6 +13,12 @@ impl Seeded {
     /// The generator with this seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
+    }
+
+    /// A random duration of at most `interval`, so that not all nodes do the same at once.
+    pub fn up_to(&mut self, interval: Duration) -> Duration {
+        let micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX);
+        Duration::from_micros(self.random_range(0..=micros))
     }
 }
 

@@ -11,6 +11,7 @@ pub mod disk;
 pub mod event;
 pub mod fabric;
 mod faults;
+pub(crate) mod gossip;
 mod hostile;
 pub mod nodes;
 mod pipes;
@@ -18,6 +19,7 @@ mod plan;
 mod quic;
 mod request;
 mod slots;
+pub(crate) mod ticks;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -353,7 +355,17 @@ impl SimulatedMesh {
         let Some(machine) = node.machine.as_mut() else { return false };
         let mut out = std::mem::take(effects);
         let (local, wall) = (node.clocks.local(*now), node.clocks.wall(*now));
-        act(machine, &mut Cx { now: local, wall, age: node.clocks.age(*now), rng, out: &mut out });
+        act(
+            machine,
+            &mut Cx {
+                now: local,
+                wall,
+                age: node.clocks.age(*now),
+                disk: node.disk.kept(),
+                rng,
+                out: &mut out,
+            },
+        );
         self.perform(number, &mut out);
         self.effects = out;
         true
@@ -367,7 +379,7 @@ impl SimulatedMesh {
                 Effect::DialTogether { node } => self.dial_together(number, node),
                 Effect::Close { connection } => self.close(number, connection),
                 Effect::Write { ops, then } => self.write(number, ops, then),
-                Effect::Reload => self.reload(number),
+                Effect::Reload => _ = self.with(number, Machine::load_records),
                 Effect::Stop { restarts } => {
                     self.plan(self.now, number, ForNode::Stop { restarts })
                 }
@@ -403,19 +415,6 @@ impl SimulatedMesh {
         let reached = if told == now { now.plus(Duration::from_secs(60)) } else { due };
         self.plan(reached, number, ForNode::Synced(write));
         self.plan(told, number, ForNode::Written { then, is_done: true });
-    }
-
-    fn reload(&mut self, number: usize) {
-        let Self { nodes, rng, now, .. } = self;
-        let Some(node) = nodes.get_mut(number) else { return };
-        let Some(machine) = node.machine.as_mut() else { return };
-        let mut out = Vec::new();
-        let (local, wall) = (node.clocks.local(*now), node.clocks.wall(*now));
-        machine.load_records(
-            node.disk.kept(),
-            &mut Cx { now: local, wall, age: node.clocks.age(*now), rng, out: &mut out },
-        );
-        self.perform(number, &mut out);
     }
 
     fn plan(&mut self, at: Time, to: usize, what: ForNode) {

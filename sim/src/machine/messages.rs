@@ -10,8 +10,7 @@ use wattle_contracts::message::{DeliveryReply, Group, MessageId};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::outbox::{
     Action, CONTRACT, Candidate, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY,
-    Outbox, OutboxTime, Outcome, Reach, Refused, Sending, Settled, StoredMessage, by_preference,
-    call_header,
+    Outbox, OutboxTime, Outcome, Reach, Refused, Sending, Settled, by_preference, call_header,
 };
 use wattle_mesh_core::time::Time;
 
@@ -28,62 +27,18 @@ pub(crate) type Settling = (Group, u64, Settled);
 #[derive(Debug)]
 pub(super) struct Messages {
     outbox: Outbox,
-    /// The size of each body that is held.
-    sizes: BTreeMap<u64, usize>,
-    /// The bodies of those that somebody reads.
-    bodies: BTreeMap<u64, Body>,
     /// The components that wait until a message is kept.
     publishing: BTreeMap<u64, (u64, u64)>,
     wakes: Time,
-    next: u64,
-    /// What the disk refused to store, and will be asked again.
-    unsettled: BTreeMap<u64, Vec<Settling>>,
+    /// The settlements that the disk refused, for the next attempt.
+    unsettled: Vec<Settling>,
 }
 
 impl Messages {
     pub(super) fn load(kept: &Kept, config: Config, wall: UnixMillis) -> Self {
         let (next, messages, groups) = kept.messages();
-        let next = Outbox::next_sequence(next, wall);
-        let sizes = messages.iter().map(|message| (message.sequence, message.size)).collect();
-        let bodies = bodies(kept, &messages);
-        let outbox = Outbox::new(config, next, messages, groups);
-        let publishing = BTreeMap::new();
-        Self {
-            outbox,
-            sizes,
-            bodies,
-            publishing,
-            wakes: Time::NEVER,
-            next: 0,
-            unsettled: BTreeMap::new(),
-        }
-    }
-}
-
-/// The body of a message, and for how many groups it is kept still.
-#[derive(Debug)]
-struct Body {
-    bytes: Arc<[u8]>,
-    left: usize,
-}
-
-fn bodies(kept: &Kept, messages: &[StoredMessage]) -> BTreeMap<u64, Body> {
-    let body = |message: &StoredMessage| {
-        let bytes = Arc::clone(kept.bodies().get(&message.sequence)?);
-        Some((message.sequence, Body { bytes, left: message.groups.len() }))
-    };
-    messages.iter().filter_map(body).collect()
-}
-
-impl Messages {
-    /// A message has ended for one group more.
-    fn forget_body(&mut self, sequence: u64) {
-        if let Some(body) = self.bodies.get_mut(&sequence) {
-            body.left = body.left.saturating_sub(1);
-            if body.left == 0 {
-                self.bodies.remove(&sequence);
-            }
-        }
+        let outbox = Outbox::new(config, Outbox::next_sequence(next, wall), messages, groups);
+        Self { outbox, publishing: BTreeMap::new(), wakes: Time::NEVER, unsettled: Vec::new() }
     }
 }
 
@@ -142,14 +97,9 @@ impl Machine {
             return true;
         }
         self.messages.publishing.extend(asked_by.map(|asked_by| (sequence, asked_by)));
-        self.messages.sizes.insert(sequence, size);
         let (subject, taken) = (subject.clone(), cx.age);
         let mut ops = vec![Op::Keep { sequence, subject, size, taken, groups: set }];
-        if let Some(body) = body {
-            let (bytes, left) = (Arc::clone(&body), groups.len());
-            self.messages.bodies.insert(sequence, Body { bytes, left });
-            ops.push(Op::Body(sequence, body));
-        }
+        ops.extend(body.map(|body| Op::Body(sequence, body)));
         cx.out.push(Effect::Write { ops, then: Then::Kept { sequence, groups } });
         true
     }
@@ -163,10 +113,9 @@ impl Machine {
     ) {
         self.messages.outbox.written(sequence, is_done);
         let id = MessageId { publisher: self.me, sequence };
-        cx.happens(match is_done {
-            true => SimEvent::Published { id, groups },
-            false => SimEvent::PublishRefused,
-        });
+        let event =
+            if is_done { SimEvent::Published { id, groups } } else { SimEvent::PublishRefused };
+        cx.happens(event);
         if let Some(asked_by) = self.messages.publishing.remove(&sequence) {
             self.guest_published(asked_by, is_done.then_some(id), cx);
         }
@@ -207,12 +156,13 @@ impl Machine {
                 }
             }
         }
-        if !settled.is_empty() {
-            self.write_settled(settled, cx);
-        }
+        self.write_settled(settled, cx);
     }
 
-    fn write_settled(&mut self, settled: Vec<Settling>, cx: &mut Cx<'_>) {
+    fn write_settled(&self, settled: Vec<Settling>, cx: &mut Cx<'_>) {
+        if settled.is_empty() {
+            return;
+        }
         let op =
             |(group, sequence, how): &Settling| Op::Settle(group.clone(), *sequence, how.clone());
         let ops = settled.iter().map(op).collect();
@@ -226,9 +176,8 @@ impl Machine {
         cx: &mut Cx<'_>,
     ) {
         if !is_done {
-            self.messages.next += 1;
-            self.messages.unsettled.insert(self.messages.next, settled);
-            return cx.wake(cx.now.plus(DISK_RETRY_DELAY), Wake::Settle(self.messages.next));
+            self.messages.unsettled.extend(settled);
+            return cx.wake(cx.now.plus(DISK_RETRY_DELAY), Wake::Settle);
         }
         for (group, sequence, how) in settled {
             let name = match how {
@@ -236,9 +185,6 @@ impl Machine {
                 Settled::Expired => "expired",
                 Settled::Parked(_) => "parked",
             };
-            if name != "parked" {
-                self.messages.forget_body(sequence);
-            }
             let id = MessageId { publisher: self.me, sequence };
             cx.happens(SimEvent::Settled { group: group.clone(), id, how: name });
             self.messages.outbox.settled(&group, sequence, how);
@@ -247,22 +193,16 @@ impl Machine {
     }
 
     /// Writes down what is settled, however long the disk refuses.
-    pub(super) fn settle_again(&mut self, id: u64, cx: &mut Cx<'_>) {
-        if let Some(settled) = self.messages.unsettled.remove(&id) {
-            self.write_settled(settled, cx);
-        }
+    pub(super) fn settle_again(&mut self, cx: &mut Cx<'_>) {
+        let settled = std::mem::take(&mut self.messages.unsettled);
+        self.write_settled(settled, cx);
     }
 
     fn deliver(&mut self, sending: Sending, cx: &mut Cx<'_>) {
         let Some(component) = self.subscriptions.component(&sending.group).cloned() else {
             return self.outcome(sending, Refused::Unsubscribed.into(), cx);
         };
-        let sizes = &self.messages.sizes;
-        let bodies = &self.messages.bodies;
-        let body = |sequence: &u64| match bodies.get(sequence) {
-            Some(body) => (*sequence, body.bytes.to_vec()),
-            None => (*sequence, vec![0; sizes.get(sequence).copied().unwrap_or(0)]),
-        };
+        let body = |sequence: &u64| (*sequence, cx.disk.body(*sequence));
         let messages = sending.sequences.iter().map(body).collect();
         let delivery = sending.delivery(self.me, self.me, messages);
         if sending.node == self.me {

@@ -1,7 +1,6 @@
 //! What the state machine of a node wants done, done in the simulated world.
 
 use wattle_contracts::control::Control;
-use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_mesh_core::membership::{Change, reach};
@@ -33,7 +32,7 @@ impl Machine {
             Output::DialTogether { node, .. } => cx.out.push(Effect::DialTogether { node }),
             Output::Close(connection) => self.close(connection, cx),
             Output::Use { .. } | Output::SummaryRefused { .. } => {}
-            Output::Greet(peer) => self.greet(peer, cx),
+            Output::Greet(peer) => self.gossip.greet(peer, &mut self.node, cx),
             Output::Publish(report) if self.settings.gossip => {
                 self.publish_statement(reach::TOPIC, &report, cx);
             }
@@ -98,7 +97,7 @@ impl Machine {
     ) {
         let Some(statement) = self.sign_statement(topic, statement, cx) else { return };
         self.node.handle_statement(cx.now, statement.clone());
-        self.gossip_statement(cx.now, statement);
+        self.gossip.publish(cx.now, statement);
     }
 
     pub(super) fn publish_about(&mut self, cx: &mut Cx<'_>) {
@@ -122,10 +121,5 @@ impl Machine {
         let nodes = || self.node.membership().nodes();
         let alive = nodes().filter(|node| node.status() == NodeStatus::Alive);
         (nodes().count(), alive.count())
-    }
-
-    /// The nodes of this cell to which there is a connection, in the order of their ids.
-    pub(super) fn near_peers(&self) -> Vec<NodeId> {
-        self.node.near_peers().collect()
     }
 }

@@ -12,7 +12,7 @@ use wattle_mesh_core::time::Time;
 use super::versions::Readers;
 use super::{Cx, Effect, Machine, Then, Wake};
 use crate::mutant::Mutant;
-use crate::simulated_mesh::disk::{Kept, Op};
+use crate::simulated_mesh::disk::Op;
 use crate::simulated_mesh::event::SimEvent;
 
 impl Machine {
@@ -27,8 +27,8 @@ impl Machine {
     }
 
     /// Reads the records from the disk.
-    pub(crate) fn load_records(&mut self, kept: &Kept, cx: &mut Cx<'_>) {
-        let mut stored = kept.records();
+    pub(crate) fn load_records(&mut self, cx: &mut Cx<'_>) {
+        let mut stored = cx.disk.records();
         if self.is_broken(Mutant::ForgetTombstones) {
             stored.retain(|stored| !stored.record.is_tombstone());
         }

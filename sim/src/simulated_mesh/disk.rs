@@ -181,9 +181,12 @@ impl Kept {
         &self.versions
     }
 
-    /// The bodies of the messages that wait, by sequence.
-    pub fn bodies(&self) -> &BTreeMap<u64, Arc<[u8]>> {
-        &self.bodies
+    /// The body of a message that waits: zeros of its size, if it was published without one.
+    pub fn body(&self, sequence: u64) -> Vec<u8> {
+        match self.bodies.get(&sequence) {
+            Some(body) => body.to_vec(),
+            None => vec![0; self.messages.get(&sequence).map_or(0, |message| message.size)],
+        }
     }
 
     /// The data of the providers whose home this is.

@@ -30,9 +30,10 @@ impl SimulatedMesh {
         node.clocks.restart(now);
         let mut out = Vec::new();
         let (local, wall) = (node.clocks.local(now), node.clocks.wall(now));
-        let mut cx = Cx { now: local, wall, age: node.clocks.age(now), rng, out: &mut out };
-        let (identity, kept) = (Self::identity(node, *is_mixed), node.disk.kept());
-        let machine = Machine::start(identity, settings, kept, &node.hints, &mut cx);
+        let (age, disk) = (node.clocks.age(now), node.disk.kept());
+        let mut cx = Cx { now: local, wall, age, disk, rng, out: &mut out };
+        let machine =
+            Machine::start(Self::identity(node, *is_mixed), settings, &node.hints, &mut cx);
         node.machine = Some(Box::new(machine));
         let is_hostile = node.is_hostile;
         self.note(number, SimEvent::Started);

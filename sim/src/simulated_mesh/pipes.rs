@@ -10,7 +10,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::time::Time;
 
 use super::{Event, SimulatedMesh};
-use crate::machine::{Frame, GossipMessage, Payload};
+use crate::machine::{Frame, Payload};
 
 /// More messages than this do not wait for a connection that is stuck.
 const MAX_STALLED_MESSAGES: usize = 4096;
@@ -330,7 +330,7 @@ impl Payload {
     fn bytes(&self) -> Vec<u8> {
         let bytes = match self {
             Payload::Control(control) => wire::encode(control),
-            Payload::Gossip(message) => wire::encode::<GossipMessage>(message),
+            Payload::Gossip(message) => wire::encode(&**message),
             Payload::Call(frame) => match &**frame {
                 Frame::Request { id, header, body } => {
                     let CallHeader { time_left, trace, route, hops, relay } = header;

@@ -5,11 +5,13 @@
 //! an answer is put straight ([`straighten`]); and of a question whose answer would not hold
 //! everything, only so much is asked as fits, drawn from the run's own seed ([`fit`]).
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use chitchat::{Chitchat, ChitchatId, Deserializable, NodeState, Serializable as _};
 use rand::Rng;
+use zstd::zstd_safe::{CCtx, DCtx, get_error_name};
 
 /// The longest message, magic number and version, the kinds of messages, and how long a block is
 /// before it is compressed (chitchat 0.11: `lib.rs`, `message.rs`, `delta.rs`).
@@ -34,6 +36,12 @@ const MAX_VERSION: u8 = 2;
 const BLOCKS: usize = 64;
 /// What an operation weighs beside the texts in it: its kind, lengths, a version, a state.
 const OPERATION: usize = 16;
+
+thread_local! {
+    // Creating a context takes longer than a message does: zstd queries the processor's features, which traps in a VM.
+    static COMPRESSOR: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
+    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
 
 /// A node in a digest: heartbeat, garbage collected version, highest version.
 type Entry = [u64; 3];
@@ -132,22 +140,47 @@ impl<'a> Stale<'a> {
     }
 }
 
-/// The same message with the nodes in its delta in the order of their ids.
-pub(super) fn straighten(message: Vec<u8>) -> anyhow::Result<Vec<u8>> {
+/// Splits a message that has a delta into the bytes before the delta and its blocks.
+fn split_delta(message: &[u8]) -> anyhow::Result<Option<(&[u8], &[u8])>> {
     let mut rest = message.get(PROLOGUE + 1..).unwrap_or_default();
     match message.get(PROLOGUE) {
-        Some(&SYN_ACK) => drop(read_digest(&mut rest)?),
+        Some(&SYN_ACK) => {
+            for _ in 0..u16::deserialize(&mut rest)? {
+                ChitchatId::deserialize(&mut rest)?;
+                Entry::read(&mut rest)?;
+            }
+        }
         Some(&ACK) => {}
-        _ => return Ok(message),
+        _ => return Ok(None),
     }
-    let before = message.len() - rest.len();
-    let operations = unpack(rest)?;
+    Ok(message.split_at_checked(message.len() - rest.len()))
+}
+
+/// The same message without compression, so that the filter and chitchat need not each create a zstd context. `None` if it
+/// has no compressed delta, is malformed, or would be too long.
+pub(super) fn decompressed(message: &[u8]) -> Option<Vec<u8>> {
+    let (head, blocks) = split_delta(message).ok()??;
+    if blocks.first() != Some(&COMPRESSED) {
+        return None;
+    }
+    let mut bytes = head.to_vec();
+    for block in unpack(blocks).ok()?.chunks(BLOCK) {
+        write_block(PLAIN, block, &mut bytes).ok()?;
+    }
+    bytes.push(NO_MORE);
+    (bytes.len() <= MAX_MESSAGE).then_some(bytes)
+}
+
+/// The same message with the nodes in its delta in the order of their ids.
+pub(super) fn straighten(message: Vec<u8>) -> anyhow::Result<Vec<u8>> {
+    let Some((head, blocks)) = split_delta(&message)? else { return Ok(message) };
+    let operations = unpack(blocks)?;
     let mut by_node = by_node(&operations)?;
     if by_node.is_sorted_by(|one, other| one.0 <= other.0) {
         return Ok(message);
     }
     by_node.sort_by(|one, other| one.0.cmp(&other.0));
-    let mut bytes = message.get(..before).unwrap_or_default().to_vec();
+    let mut bytes = head.to_vec();
     let operations: Vec<u8> = by_node.iter().flat_map(|(_, part)| part.iter().copied()).collect();
     for block in operations.chunks(BLOCK) {
         pack(block, &mut bytes)?;
@@ -196,7 +229,13 @@ fn unpack(mut rest: &[u8]) -> anyhow::Result<Vec<u8>> {
         let block = rest.get(..length).context("a block that is cut short")?;
         rest = rest.get(length..).unwrap_or_default();
         match kind {
-            COMPRESSED => bytes.extend(zstd::bulk::decompress(block, usize::from(u16::MAX))?),
+            COMPRESSED => {
+                let mut plain = Vec::with_capacity(usize::from(u16::MAX));
+                DECOMPRESSOR
+                    .with_borrow_mut(|zstd| zstd.decompress(&mut plain, block))
+                    .map_err(|code| anyhow!(get_error_name(code)))?;
+                bytes.extend(plain);
+            }
             PLAIN => bytes.extend_from_slice(block),
             kind => bail!("a block of kind {kind}"),
         }
@@ -206,13 +245,16 @@ fn unpack(mut rest: &[u8]) -> anyhow::Result<Vec<u8>> {
 /// As chitchat packs a block: what would be longer compressed stays as it is.
 fn pack(block: &[u8], to: &mut Vec<u8>) -> anyhow::Result<()> {
     let mut room = vec![0; block.len()];
-    let (kind, packed) = match zstd::bulk::compress_to_buffer(block, &mut room, 0) {
-        Ok(length) => (COMPRESSED, room.get(..length).unwrap_or_default()),
-        Err(_) => (PLAIN, block),
-    };
+    match COMPRESSOR.with_borrow_mut(|zstd| zstd.compress(room.as_mut_slice(), block, 0)) {
+        Ok(length) => write_block(COMPRESSED, room.get(..length).unwrap_or_default(), to),
+        Err(_) => write_block(PLAIN, block, to),
+    }
+}
+
+fn write_block(kind: u8, block: &[u8], to: &mut Vec<u8>) -> anyhow::Result<()> {
     to.push(kind);
-    u16::try_from(packed.len())?.serialize(to);
-    to.extend_from_slice(packed);
+    u16::try_from(block.len())?.serialize(to);
+    to.extend_from_slice(block);
     Ok(())
 }
 

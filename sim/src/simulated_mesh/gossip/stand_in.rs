@@ -1,4 +1,4 @@
-//! What carries the statements of nodes about themselves where chitchat would be too slow.
+//! A gossip protocol for meshes in which chitchat would be too slow.
 //!
 //! A stand-in, not chitchat's own code, which [`super::chitchat`] runs. It exchanges as
 //! chitchat does (a digest, what is newer, what is newer the other way: van
@@ -15,15 +15,11 @@ use serde::Serialize;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::gossip::{Config, GossipBudget};
 use wattle_mesh_core::time::Time;
-use wattle_mesh_net::gossip::is_urgent;
 
-use super::{Cx, Effect, Machine, Payload};
-use crate::mutant::Mutant;
+use super::{GossipIo, PEERS};
+use crate::machine::Payload;
 
-/// With how many peers a node gossips in a round.
-const PEERS: usize = 3;
 /// Silence of so many usual intervals is taken for death.
 const PHI: u128 = 8;
 /// So many intervals are remembered, and the first guess counts as so many.
@@ -34,7 +30,7 @@ const NAME: usize = 106;
 
 /// A message of the stand-in.
 #[derive(Debug, Serialize)]
-pub(crate) enum Gossip {
+pub(crate) enum StandInMessage {
     Digest(BTreeMap<NodeId, Beat>),
     /// What is newer here, and what is wanted.
     Delta(Vec<Told>, BTreeMap<NodeId, Beat>),
@@ -65,11 +61,10 @@ fn plain<S: serde::Serializer>(
 }
 
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct StandIn {
     me: NodeId,
     round: Duration,
-    /// How often the node begins an exchange, be it chitchat's or the stand-in's.
-    pub(super) budget: GossipBudget,
+    is_started: bool,
     known: BTreeMap<NodeId, Known>,
     live: BTreeSet<NodeId>,
     dead: BTreeSet<NodeId>,
@@ -86,13 +81,12 @@ struct Known {
     sum: u128,
 }
 
-impl State {
+impl StandIn {
     pub(super) fn new(me: NodeId, wall: UnixMillis, round: Duration) -> Self {
         let own =
             Known { beat: Beat { life: wall.0, heart: 1, statements: 0 }, ..Known::default() };
         let (live, dead) = (BTreeSet::new(), BTreeSet::new());
-        let budget = GossipBudget::new(Config::with_rounds_of(round), Time::ZERO);
-        Self { me, round, budget, known: BTreeMap::from([(me, own)]), live, dead }
+        Self { me, round, is_started: false, known: BTreeMap::from([(me, own)]), live, dead }
     }
 
     fn digest(&self) -> BTreeMap<NodeId, Beat> {
@@ -181,89 +175,72 @@ impl Known {
     }
 }
 
-impl Machine {
-    /// Something that this node says of itself goes out with the next round.
-    pub(super) fn gossip_statement(&mut self, now: Time, statement: SignedStatement) {
-        if is_urgent(&statement.topic) {
-            self.gossip.budget.news(now);
-        }
-        if self.chitchat_node.is_some() {
-            return self.chitchat_statement(&statement);
-        }
-        if let Some(own) = self.gossip.known.get_mut(&self.me) {
+impl StandIn {
+    pub(super) fn publish(&mut self, statement: SignedStatement) {
+        if let Some(own) = self.known.get_mut(&self.me) {
             own.beat.statements += 1;
             own.statements
                 .insert(statement.topic.clone(), (own.beat.statements, Arc::new(statement)));
         }
     }
 
-    pub(super) fn gossip_round(&mut self, cx: &mut Cx<'_>) {
-        if let Some(own) = self.gossip.known.get_mut(&self.me) {
+    pub(super) fn advance(&mut self, io: &mut GossipIo<'_, '_>) {
+        let now = io.cx.now;
+        if !std::mem::replace(&mut self.is_started, true) {
+            let first = now.plus(io.cx.rng.up_to(self.round));
+            return io.advance_at(first);
+        }
+        if let Some(own) = self.known.get_mut(&self.me) {
             own.beat.heart += 1;
         }
-        let peers = self.near_peers();
-        let chosen = rand::seq::index::sample(cx.rng, peers.len(), PEERS.min(peers.len()));
-        let chosen: Vec<NodeId> =
-            chosen.into_iter().filter_map(|at| peers.get(at).copied()).collect();
-        let bytes = self.gossip.known.len() * NAME;
-        let chosen: Vec<NodeId> =
-            chosen.into_iter().filter(|_| self.gossip.budget.begin(cx.now, bytes)).collect();
+        let peers = io.peers();
+        let chosen = rand::seq::index::sample(io.cx.rng, peers.len(), PEERS.min(peers.len()));
+        let chosen = chosen.into_iter().filter_map(|at| peers.get(at).copied());
+        let bytes = self.known.len() * NAME;
+        let chosen: Vec<NodeId> = chosen.filter(|_| io.budget.begin(now, bytes)).collect();
         if !chosen.is_empty() {
-            let digest = Arc::new(Gossip::Digest(self.gossip.digest()));
-            for peer in chosen {
-                self.send_gossip(peer, Arc::clone(&digest), cx);
-            }
+            let digest = payload(StandInMessage::Digest(self.digest()));
+            chosen.into_iter().for_each(|peer| io.send(peer, digest.clone()));
         }
-        if self.gossip.judge(cx.now) {
-            let (live, dead) = (self.gossip.live.clone(), self.gossip.dead.clone());
-            self.node.handle_gossip(cx.now, (live, dead), [], cx.rng);
+        if self.judge(now) {
+            io.node.handle_gossip(now, (self.live.clone(), self.dead.clone()), [], io.cx.rng);
         }
+        io.advance_at(now.plus(self.round));
     }
 
-    /// A connection to this peer stands: gossip with it at once.
-    pub(super) fn greet(&mut self, peer: NodeId, cx: &mut Cx<'_>) {
-        if self.chitchat_node.is_some() {
-            return self.chat_greet(peer, cx);
-        }
-        if self.settings.gossip {
-            let digest = Arc::new(Gossip::Digest(self.gossip.digest()));
-            self.send_gossip(peer, digest, cx);
-        }
+    pub(super) fn greet(&self, peer: NodeId, io: &mut GossipIo<'_, '_>) {
+        io.send(peer, payload(StandInMessage::Digest(self.digest())));
     }
 
-    pub(super) fn on_gossip(&mut self, from: NodeId, message: &Gossip, cx: &mut Cx<'_>) {
+    pub(super) fn receive(
+        &mut self,
+        from: NodeId,
+        message: &StandInMessage,
+        io: &mut GossipIo<'_, '_>,
+    ) {
         match message {
-            Gossip::Digest(theirs) => {
-                let answer =
-                    Arc::new(Gossip::Delta(self.gossip.newer(theirs), self.gossip.digest()));
-                if self.is_broken(Mutant::Chatter) {
-                    let all: Vec<NodeId> = self.node.peers().collect();
-                    for peer in all.iter().cycle().take(all.len() * 5) {
-                        self.send_gossip(*peer, Arc::clone(&answer), cx);
-                    }
-                }
-                self.send_gossip(from, answer, cx);
+            StandInMessage::Digest(theirs) => {
+                io.reply(from, payload(StandInMessage::Delta(self.newer(theirs), self.digest())));
             }
-            Gossip::Delta(told, theirs) => {
-                self.take_told(told, cx);
-                let rest = self.gossip.newer(theirs);
+            StandInMessage::Delta(told, theirs) => {
+                self.report(told, io);
+                let rest = self.newer(theirs);
                 if !rest.is_empty() {
-                    self.send_gossip(from, Arc::new(Gossip::Rest(rest)), cx);
+                    io.send(from, payload(StandInMessage::Rest(rest)));
                 }
             }
-            Gossip::Rest(told) => self.take_told(told, cx),
+            StandInMessage::Rest(told) => self.report(told, io),
         }
     }
 
-    fn take_told(&mut self, told: &[Told], cx: &mut Cx<'_>) {
-        let statements = self.gossip.take(cx.now, told);
+    /// Takes in a delta, and passes its statements to the node.
+    fn report(&mut self, told: &[Told], io: &mut GossipIo<'_, '_>) {
+        let statements = self.take(io.cx.now, told);
         let statements = statements.iter().map(|statement| SignedStatement::clone(statement));
-        self.node.handle_statements(cx.now, statements, cx.rng);
+        io.node.handle_statements(io.cx.now, statements, io.cx.rng);
     }
+}
 
-    fn send_gossip(&self, to: NodeId, message: Arc<Gossip>, cx: &mut Cx<'_>) {
-        if let Some(connection) = self.node.connection(to) {
-            cx.out.push(Effect::Send { connection, payload: Payload::Gossip(message) });
-        }
-    }
+fn payload(message: StandInMessage) -> Payload {
+    Payload::Gossip(Arc::new(message))
 }

@@ -8,8 +8,8 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_net::gossip::{chitchat_config, synthetic};
 
 use super::*;
-use crate::machine::chitchat::server::Server;
 use crate::rng::Seeded;
+use crate::simulated_mesh::gossip::chitchat::server::Server;
 
 const ROUND: Duration = Duration::from_millis(500);
 
@@ -88,11 +88,22 @@ fn a_message_that_is_in_order_is_left_as_chitchat_made_it() {
     assert_eq!(straighten(syn.clone()).unwrap(), syn);
 }
 
+#[test]
+fn a_decompressed_message_means_the_same() {
+    let (compressed, _) = answer(30, 200, 1);
+    let plain = decompressed(&compressed).unwrap();
+    assert!(plain.len() > compressed.len());
+    let operations = |message: &[u8]| unpack(split_delta(message).unwrap().unwrap().1).unwrap();
+    assert_eq!(operations(&plain), operations(&compressed));
+    read(&plain);
+}
+
 proptest! {
     #[test]
     fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..4) {
         let message = [&[0x53, 0xb0, 0, kind], bytes.as_slice()].concat();
         let _ = straighten(message.clone());
+        let _ = decompressed(&message);
         let server = server(1);
         let _ = server.with(|c| fit(message, c, &mut Seeded::new(1)));
     }

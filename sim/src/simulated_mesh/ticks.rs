@@ -1,16 +1,15 @@
-//! When a node's clock strikes. A real node looks every so often whether anything is due; here that
-//! is worked out before, and the looks at which nothing would be done are left out. What is done is
-//! done at the same moments.
+//! The periodic tick of a node. A real node checks at each interval whether anything is due. The simulator skips the ticks at
+//! which nothing is, and runs the others at the same moments.
 
 use std::time::Duration;
 
 use wattle_mesh_core::time::Time;
 
-use super::{Cx, Machine, Wake};
+use crate::machine::{Cx, Wake};
 
-/// The looks of one node.
+/// The ticks of one node.
 #[derive(Debug)]
-pub(super) struct Ticks {
+pub(crate) struct Ticks {
     /// When the first was: the others are whole intervals after it.
     first: Time,
     every: Duration,
@@ -20,7 +19,7 @@ pub(super) struct Ticks {
 }
 
 impl Ticks {
-    pub(super) fn new(first: Time, every: Duration) -> Self {
+    pub(crate) fn new(first: Time, every: Duration) -> Self {
         Self { first, every, next: first, number: 0 }
     }
 
@@ -33,38 +32,28 @@ impl Ticks {
         let micros = u64::try_from(count.saturating_mul(every)).unwrap_or(u64::MAX);
         self.first.plus(Duration::from_micros(micros))
     }
-}
 
-impl Machine {
-    /// One of the planned looks; true unless an earlier one was planned since then.
-    pub(super) fn is_tick(&self, number: u64) -> bool {
-        self.ticks.number == number
+    /// Whether tick `number` is still planned, and was not replaced by an earlier one.
+    pub(crate) fn is_current(&self, number: u64) -> bool {
+        self.number == number
     }
 
-    /// After a look: when the next one is worth it.
-    pub(super) fn plan_next_tick(&mut self, cx: &mut Cx<'_>) {
-        let at = self.ticks.after(cx.now, self.node.next_deadline());
-        self.plan_tick_at(at, cx);
+    /// Plans the first tick at which the deadline `due` has passed.
+    pub(crate) fn plan(&mut self, due: Time, cx: &mut Cx<'_>) {
+        self.number += 1;
+        self.next = self.after(cx.now, due);
+        cx.wake(self.next, Wake::Tick(self.number));
     }
 
-    /// After anything else: perhaps earlier than was planned.
-    pub(super) fn plan_earlier_tick(&mut self, cx: &mut Cx<'_>) {
-        if self.ticks.next <= cx.now.plus(self.ticks.every) {
+    /// Brings the planned tick forward if the deadline has moved.
+    pub(crate) fn bring_forward(&mut self, deadline: impl FnOnce() -> Time, cx: &mut Cx<'_>) {
+        if self.next <= cx.now.plus(self.every) {
             return;
         }
-        let due = self.node.next_deadline();
-        if due < self.ticks.next {
-            let at = self.ticks.after(cx.now, due);
-            if at < self.ticks.next {
-                self.plan_tick_at(at, cx);
-            }
+        let due = deadline();
+        if due < self.next && self.after(cx.now, due) < self.next {
+            self.plan(due, cx);
         }
-    }
-
-    fn plan_tick_at(&mut self, at: Time, cx: &mut Cx<'_>) {
-        self.ticks.number += 1;
-        self.ticks.next = at;
-        cx.wake(at, Wake::Tick(self.ticks.number));
     }
 }
 
