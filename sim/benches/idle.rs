@@ -73,7 +73,7 @@ fn idle(cells: usize, each: usize) {
         "{nodes} nodes in {cells} cells, idle for {seconds} s of virtual time: a node sends {} bytes per \
          second (at most {}), of them gossip {}, records {}, other {}; {:.0} ms of a core per node and \
          minute, without encryption and system calls; of its own cell, a node knows, and holds to be alive, at least {:?}; \
-         {doors} nodes have connections to other cells",
+         {doors} nodes have connections to other cells, each of which carries {} bytes of records per second",
         each_sent.iter().sum::<u64>() / nodes as u64,
         each_sent.iter().max().unwrap(),
         per_node(planes.gossip - planes_before.gossip),
@@ -81,6 +81,8 @@ fn idle(cells: usize, each: usize) {
         per_node(planes.other - planes_before.other),
         worked.as_secs_f64() * 1000.0 * 60.0 / (nodes as u64 * seconds) as f64,
         known.iter().min().unwrap(),
+        (planes.records_between_cells - planes_before.records_between_cells)
+            / (mesh.links_between_cells().max(1) as u64 * seconds),
     );
     assert!(mesh.now() == Time::since_start(REST + WATCH));
 }

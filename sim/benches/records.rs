@@ -5,7 +5,9 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a bench that fails has failed")]
 
-use std::collections::BTreeSet;
+#[path = "../tests/common/mod.rs"]
+mod common;
+
 use std::time::{Duration, Instant};
 
 use wattle_contracts::control::RecordMessage;
@@ -16,17 +18,14 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 use wattle_mesh_core::records::{Limits, Output, Records, Stored};
 use wattle_mesh_core::time::Time;
-use wattle_sim::World;
-use wattle_sim::network::Links;
 use wattle_sim::rng::Seeded;
+use wattle_sim::{Scenario, Settings, SimulatedMesh};
 
-const SECOND: Duration = Duration::from_secs(1);
-const MILLI: Duration = Duration::from_millis(1);
+use crate::common::{MILLI, SECOND, put, times_to_fifty_nodes};
 
 fn main() {
     let only = std::env::args().skip(1).find(|argument| !argument.starts_with("--"));
-    let benches: [(&str, fn()); 4] =
-        [("spread", spread), ("halves", halves), ("idle", idle), ("split", split)];
+    let benches: [(&str, fn()); 3] = [("spread", spread), ("halves", halves), ("idle", idle)];
     for (name, bench) in benches {
         if only.as_ref().is_none_or(|only| name.contains(only.as_str())) {
             let begun = Instant::now();
@@ -36,39 +35,17 @@ fn main() {
     }
 }
 
-fn key(app: &str) -> RecordKey {
-    RecordKey::App(app.parse().unwrap())
-}
-
-fn holds(world: &World, number: usize, key: &RecordKey) -> bool {
-    world.records(number).is_some_and(|records| records.get(key).is_some())
-}
-
 /// A record put on one of 50 nodes: until it is seen on all. 20 ms on the way.
 fn spread() {
     // `WATTLE_RUNS=200` for a full measurement.
     let runs = std::env::var("WATTLE_RUNS").ok().and_then(|text| text.parse().ok());
     let runs: usize = runs.unwrap_or(100);
-    for (loss, limit) in [(0.0, 3), (0.3, 8)] {
-        let links = Links { latency: 20 * MILLI..=20 * MILLI, loss, duplication: 0.0 };
-        let mut times: Vec<Duration> = (0..runs as u64)
-            .map(|seed| {
-                let mut world = World::new(seed, 50, links.clone());
-                world.run_for(3 * SECOND);
-                world.run_until(SECOND, 60 * SECOND, World::agree).unwrap();
-                world.run_for(5 * SECOND);
-                world.declare(0, "fresh", true).unwrap();
-                let key = key("fresh");
-                let everywhere = |world: &mut World| (0..50).all(|n| holds(world, n, &key));
-                world.run_until(10 * MILLI, 120 * SECOND, everywhere).unwrap()
-            })
-            .collect();
-        times.sort();
+    for (percent, limit) in [(0, 3), (30, 8)] {
+        let times = times_to_fifty_nodes(percent * 10_000, runs);
         let at = |share: f64| times[((runs - 1) as f64 * share) as usize];
         println!(
-            "spread: put on one of 50 nodes, seen on all, {:.0} % loss, {runs} runs: p50 {:?}, p99 \
+            "spread: put on one of 50 nodes, seen on all, {percent} % loss, {runs} runs: p50 {:?}, p99 \
              {:?}, worst {:?} (limit at p99: {limit} rounds of 1 s): {}",
-            loss * 100.0,
             at(0.5),
             at(0.99),
             at(1.0),
@@ -159,90 +136,33 @@ fn halves() {
 
 /// What a mesh says in which nothing happens.
 fn idle() {
-    for (nodes, degree) in [(100, 100), (1_000, 60), (10_000, 20)] {
-        let links = Links::default();
-        let mut world = World::with(3, nodes, links, Limits::default(), degree);
-        world.run_for(3 * SECOND);
-        for number in 0..20 {
-            world.declare(number * nodes / 20, &format!("app-{number}"), true).unwrap();
-        }
-        let agreed = world.run_until(SECOND, 120 * SECOND, World::agree);
+    for (nodes, peers) in [(100, 100), (1_000, 120), (10_000, 40)] {
+        let text = format!(
+            "name = \"idle\"\nrun = \"1h\"\n[mesh]\nknown-peers = {peers}\n[[nodes]]\ngroup = \"n\"\ncount = {nodes}\n"
+        );
+        let scenario = Scenario::parse("idle.toml", &text, &|name| Err(name.into())).unwrap();
+        let settings = Settings { gossip: false, ..Settings::default() };
+        let mut mesh = SimulatedMesh::new(3, &scenario.nodes, scenario.usual, settings);
+        (0..nodes).for_each(|number| mesh.start(number));
+        mesh.run_for(10 * SECOND);
+        (0..20).for_each(|nth| _ = put(&mut mesh, nth * nodes / 20, &format!("k{nth}")));
+        mesh.run_for(SECOND);
+        let agreed = mesh.wait_for(SECOND, 120 * SECOND, SimulatedMesh::records_agree);
         // Rumours are told on for a few rounds.
-        world.run_for(10 * SECOND);
-        let (messages, bytes) = world.traffic();
-        let seconds = 20;
-        world.run_for(SECOND * seconds);
-        let (messages_after, bytes_after) = world.traffic();
+        mesh.run_for(10 * SECOND);
+        let (before, seconds) = (mesh.traffic(), 20);
+        mesh.run_for(SECOND * seconds);
+        let after = mesh.traffic();
         let per = |sum: u64| sum as f64 / (nodes as f64 * f64::from(seconds));
-        let rate = per(bytes_after - bytes);
+        let rate = per(after.records - before.records);
         println!(
-            "idle: {nodes} nodes, {} records, each with about {} peers (agreed: {agreed:?}): {:.2} \
+            "idle: {nodes} nodes, {} records, each with about {peers} peers (agreed: {agreed:?}): {:.2} \
              messages and {rate:.1} bytes per node and second (limit 200): {}",
-            world.records(0).map_or(0, |records| records.size().0),
-            if degree >= nodes { nodes - 1 } else { 2 * degree },
-            per(messages_after - messages),
+            mesh.records_size(0).0,
+            per(after.record_messages - before.record_messages),
             verdict(rate < 200.0)
         );
     }
-}
-
-const NODES: usize = 1_000;
-
-/// A mesh that is cut in half for a minute, in which both halves change a few records or many: the
-/// plane of records alone. The bench `split` has all planes.
-fn split() {
-    let seeds = 9..12u64;
-    for changes in [1, 10, 100] {
-        let (mut slowest, mut most) = (Duration::ZERO, 0.0f64);
-        for seed in seeds.clone() {
-            let (agreed, storm) = split_with(seed, changes);
-            (slowest, most) = (slowest.max(agreed), most.max(storm));
-        }
-        println!(
-            "split: {NODES} nodes cut in half for 60 s, {} changes on each side, the worst of {} seeds: \
-             records equal {slowest:?} after the heal (limit 3 s): {}; in a second at most {most:.1}x \
-             the messages of idle (limit 5): {}",
-            changes + 1,
-            seeds.clone().count(),
-            verdict(slowest <= 3 * SECOND),
-            verdict(most <= 5.0),
-        );
-    }
-}
-
-/// How long it took until all agreed, and how many times as many messages as idle there were.
-fn split_with(seed: u64, changes: usize) -> (Duration, f64) {
-    let mut world = World::with(seed, NODES, Links::default(), Limits::default(), 60);
-    world.run_for(3 * SECOND);
-    world.declare(0, "before", true).unwrap();
-    world.run_until(SECOND, 120 * SECOND, World::agree).unwrap();
-    world.run_for(10 * SECOND);
-    let rate = |world: &mut World, time: Duration| {
-        let (before, _) = world.traffic();
-        world.run_for(time);
-        (world.traffic().0 - before) as f64 / (NODES as f64 * time.as_secs_f64())
-    };
-    let idle = rate(&mut world, 10 * SECOND);
-    world.cut(&(0..NODES / 2).collect::<BTreeSet<usize>>());
-    world.run_for(5 * SECOND);
-    for change in 0..changes {
-        world.declare(change, &format!("left-{change}"), true).unwrap();
-        world.declare(NODES - 1 - change, &format!("right-{change}"), true).unwrap();
-    }
-    world.declare(0, "both", true).unwrap();
-    world.declare(NODES - 1, "both", true).unwrap();
-    world.run_for(55 * SECOND);
-    world.heal();
-    let (mut agreed, mut rates) = (None, Vec::new());
-    for step in 1..=50u32 {
-        rates.push(rate(&mut world, 200 * MILLI));
-        if agreed.is_none() && world.agree() {
-            agreed = Some(step * 200 * MILLI);
-        }
-    }
-    // In any whole second.
-    let worst = rates.windows(5).map(|second| second.iter().sum::<f64>() / 5.0).fold(0.0, f64::max);
-    (agreed.unwrap_or(Duration::MAX), worst / idle)
 }
 
 fn verdict(is_so: bool) -> &'static str {

@@ -142,15 +142,15 @@ impl std::fmt::Display for Healed {
 
 fn split(seed: u64, changes: usize) -> Healed {
     let (mut mesh, peers) = form(seed);
-    run(&mut mesh, 20 * SECOND);
+    mesh.run_for(20 * SECOND);
     let before = mesh.traffic();
-    run(&mut mesh, 20 * SECOND);
+    mesh.run_for(20 * SECOND);
     let idle = Rates::between(before, mesh.traffic(), 20 * SECOND);
 
     let halves = [NodeSet::of(0..NODES / 2), NodeSet::of(NODES / 2..NODES)];
     let [left, right] = halves;
     let cuts = [mesh.block(left.clone(), right.clone()), mesh.block(right, left)];
-    run(&mut mesh, 5 * SECOND);
+    mesh.run_for(5 * SECOND);
     for change in 0..changes - 1 {
         put(&mut mesh, change, &format!("left-{change}"));
         put(&mut mesh, NODES - 1 - change, &format!("right-{change}"));
@@ -158,8 +158,8 @@ fn split(seed: u64, changes: usize) -> Healed {
     // Of these two, one loses and goes into the history.
     put(&mut mesh, 0, "both");
     put(&mut mesh, NODES - 1, "both");
-    run(&mut mesh, 55 * SECOND);
-    assert!(!agree(&mut mesh), "the halves know nothing of each other");
+    mesh.run_for(55 * SECOND);
+    assert!(!mesh.records_agree(), "the halves know nothing of each other");
     assert!(!all_alive(&mesh, &peers), "and hold each other to be unreachable");
     mesh.take_seen();
 
@@ -169,13 +169,13 @@ fn split(seed: u64, changes: usize) -> Healed {
     let mut counts = vec![mesh.traffic()];
     let heal = mesh.now();
     for _ in 0..150 {
-        run(&mut mesh, STEP);
+        mesh.run_for(STEP);
         counts.push(mesh.traffic());
         let after = mesh.now().since(heal);
         let note = |slot: &mut Option<Duration>, holds: bool| {
             *slot = slot.filter(|_| holds).or(holds.then_some(after));
         };
-        note(&mut records, agree(&mut mesh));
+        note(&mut records, mesh.records_agree());
         note(&mut alive, all_alive(&mesh, &peers));
         note(&mut linked, all_linked(&mesh, &peers));
         mesh.take_seen();
@@ -214,27 +214,17 @@ fn form(seed: u64) -> (SimulatedMesh, Vec<BTreeSet<usize>>) {
     for (number, others) in peers.iter().enumerate() {
         others.iter().for_each(|other| mesh.discover(number, *other));
     }
-    run(&mut mesh, 20 * SECOND);
+    mesh.run_for(20 * SECOND);
     put(&mut mesh, 0, "before");
-    run(&mut mesh, 10 * SECOND);
-    assert!(agree(&mut mesh) && all_linked(&mesh, &peers) && all_alive(&mesh, &peers));
+    mesh.run_for(10 * SECOND);
+    assert!(mesh.records_agree() && all_linked(&mesh, &peers) && all_alive(&mesh, &peers));
     mesh.take_seen();
     (mesh, peers)
-}
-
-fn run(mesh: &mut SimulatedMesh, time: Duration) {
-    let end = mesh.now().plus(time);
-    mesh.run_until(end);
 }
 
 fn put(mesh: &mut SimulatedMesh, node: usize, name: &str) {
     let key = RecordKey::Config(format!("bench/split/{name}").parse().unwrap());
     assert!(mesh.edit(node, key, RecordBody::Config(Config { value: node.to_string() })));
-}
-
-fn agree(mesh: &mut SimulatedMesh) -> bool {
-    let roots: BTreeSet<_> = (0..NODES).map(|number| mesh.root_of(number)).collect();
-    roots.len() == 1
 }
 
 fn all_alive(mesh: &SimulatedMesh, peers: &[BTreeSet<usize>]) -> bool {

@@ -176,6 +176,9 @@ pub(crate) struct Machine {
     /// Whom it has tried to reach, where nobody is tried twice.
     dialled: BTreeSet<Target>,
     gossip: GossipTransport,
+    is_bridge: bool,
+    /// Number of times that it has become a bridge of its cell.
+    pub(crate) bridge_terms: u64,
     replicator: Replicator<(), ()>,
     /// When the replicator is woken next.
     replicator_wakes: Time,
@@ -249,6 +252,8 @@ impl Machine {
             dialled: BTreeSet::new(),
             // As chitchat, which takes another life for another node: later, whatever the clock says.
             gossip: GossipTransport::new(id, UnixMillis(cx.wall.0.max(kept.said())), &settings),
+            is_bridge: false,
+            bridge_terms: 0,
             replicator,
             replicator_wakes: Time::NEVER,
             desired: DesiredState::default(),
@@ -374,6 +379,9 @@ impl Machine {
             self.step_updates(cx);
             self.perform_outputs(cx);
         }
+        let was_bridge = self.is_bridge;
+        self.is_bridge = self.node.cell_plan().bridges.contains(&self.me);
+        self.bridge_terms += u64::from(self.is_bridge && !was_bridge);
         self.ticks.bring_forward(|| self.node.next_deadline(), cx);
     }
 

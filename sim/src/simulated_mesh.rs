@@ -17,6 +17,7 @@ pub mod nodes;
 mod pipes;
 mod plan;
 mod quic;
+mod record_traffic;
 mod request;
 mod slots;
 pub(crate) mod ticks;
@@ -75,6 +76,10 @@ pub struct SimulatedMesh {
     trace: Trace,
     seen: Vec<TimedEvent>,
     traffic: Traffic,
+    /// The share of messages about records that are dropped, in millionths.
+    record_loss_ppm: u32,
+    /// Number of messages with a record that was not yet on the sender's disk.
+    premature_sends: u64,
     /// What machines want done is collected here, again and again.
     effects: Vec<Effect>,
     /// What one node has found signed, the next need not find out again.
@@ -94,6 +99,8 @@ pub struct Traffic {
     pub dials: u64,
     /// Bytes of records.
     pub records: u64,
+    /// Those of them that went from one cell to another.
+    pub records_between_cells: u64,
     /// Bytes of gossip.
     pub gossip: u64,
     /// Bytes of calls and of messages for components.
@@ -218,6 +225,8 @@ impl SimulatedMesh {
             trace: Trace::default(),
             seen: Vec::new(),
             traffic: Traffic::default(),
+            record_loss_ppm: 0,
+            premature_sends: 0,
             effects: Vec::new(),
             checked: Remembered::default(),
         }
@@ -242,6 +251,28 @@ impl SimulatedMesh {
             }
         });
         self.now = self.now.max(end);
+    }
+
+    /// Lets `time` pass.
+    pub fn run_for(&mut self, time: Duration) {
+        self.run_until(self.now.plus(time));
+    }
+
+    /// Lets time pass in steps until `is_done`. Returns how long that took, or `None` after `limit`.
+    pub fn wait_for(
+        &mut self,
+        step: Duration,
+        limit: Duration,
+        mut is_done: impl FnMut(&mut Self) -> bool,
+    ) -> Option<Duration> {
+        let start = self.now;
+        while !is_done(self) {
+            if self.now.since(start) >= limit {
+                return None;
+            }
+            self.run_for(step);
+        }
+        Some(self.now.since(start))
     }
 
     /// Does something during which no signature is checked that was found good before.
@@ -374,7 +405,11 @@ impl SimulatedMesh {
     fn perform(&mut self, number: usize, out: &mut Vec<Effect>) {
         for effect in out.drain(..) {
             match effect {
-                Effect::Send { connection, payload } => self.send(number, connection, payload),
+                Effect::Send { connection, payload } => {
+                    if self.check_record_message(number, connection, &payload) {
+                        self.send(number, connection, payload);
+                    }
+                }
                 Effect::Dial { target, addresses } => self.dial(number, target, &addresses),
                 Effect::DialTogether { node } => self.dial_together(number, node),
                 Effect::Close { connection } => self.close(number, connection),

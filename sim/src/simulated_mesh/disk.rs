@@ -5,17 +5,20 @@
 //! the embedded database of a real node gives, which finds a write that was torn by its checksum
 //! and takes it back.
 
+mod records;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rand::Rng;
+use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::Group;
 use wattle_mesh_core::outbox::{OutboxTime, Settled, StoredGroup, StoredMessage};
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_core::versions::Versions;
 
-use crate::disk::Disk as RecordDisk;
+use self::records::RecordDisk;
 use crate::wasm::DiskStores;
 
 /// One change of what is on the disk.
@@ -155,6 +158,16 @@ impl Kept {
         self.records.read()
     }
 
+    /// Whether each record in `message` is durable.
+    pub(super) fn holds_records(&self, message: &RecordMessage) -> bool {
+        self.records.holds_all(message)
+    }
+
+    /// Number of times that an older record replaced a newer one.
+    pub(super) fn record_regressions(&self) -> u64 {
+        self.records.regressions
+    }
+
     /// The messages that wait, the groups that are known, and above which sequence all is unused.
     pub fn messages(&self) -> (u64, Vec<StoredMessage>, Vec<(Group, StoredGroup)>) {
         let groups = self.groups.iter().map(|(group, known)| (group.clone(), known.clone()));
@@ -202,7 +215,7 @@ impl Kept {
 
     fn apply(&mut self, op: Op) {
         match op {
-            Op::Record(write) => _ = self.records.write(&write),
+            Op::Record(write) => self.records.write(&write),
             Op::Keep { sequence, subject, size, taken, groups } => {
                 self.next = self.next.max(sequence + 1);
                 let groups = groups.into_iter().map(|group| (group, None)).collect();

@@ -1,9 +1,12 @@
 //! What can be asked of a simulated mesh, from outside of it.
 
+use std::collections::BTreeSet;
+
 use wattle_contracts::id::{CellName, ComponentId, Digest, Labels, NodeId};
 use wattle_contracts::message::{Group, MessageId};
 use wattle_contracts::record::{Record, RecordKey};
 use wattle_mesh_core::membership::NodeStatus;
+use wattle_mesh_core::records::Records;
 use wattle_mesh_core::time::Time;
 
 use super::event::TimedEvent;
@@ -110,6 +113,34 @@ impl SimulatedMesh {
     pub fn root_of(&mut self, number: usize) -> Option<[u8; 32]> {
         let machine = |node: &mut Node| node.machine.as_mut().and_then(|m| m.records_root());
         self.nodes.get_mut(number).and_then(machine)
+    }
+
+    /// Whether all nodes that are up hold the same records.
+    pub fn records_agree(&mut self) -> bool {
+        let roots: BTreeSet<_> =
+            (0..self.len()).filter_map(|number| self.root_of(number)).collect();
+        roots.len() <= 1
+    }
+
+    /// The records of a node that is up and has a working disk.
+    pub fn records(&self, number: usize) -> Option<&Records> {
+        self.machine(number)?.records()
+    }
+
+    /// The state machine of a node that is up: its members, connections and cells.
+    pub fn mesh_state(&self, number: usize) -> Option<&wattle_mesh_core::node::Node<u64>> {
+        self.machine(number).map(|machine| &machine.node)
+    }
+
+    /// Number of times that a node has become a bridge of its cell since it started.
+    pub fn bridge_terms(&self, number: usize) -> u64 {
+        self.machine(number).map_or(0, |machine| machine.bridge_terms)
+    }
+
+    /// Number of pairs of nodes in different cells that are connected.
+    pub fn links_between_cells(&self) -> usize {
+        let nodes = (0..self.len()).filter_map(|number| self.mesh_state(number));
+        nodes.map(|node| node.remote_peers().count()).sum::<usize>().div_ceil(2)
     }
 
     /// The current record of a key at a node.

@@ -201,7 +201,7 @@ async fn a_bridge_that_dies_is_replaced() {
         tokio::time::timeout(PATIENCE, here).await.expect("the record crosses").unwrap();
     }
     // The second of each cell has been one, and stays one. For a moment after a death, gossip may still tell of the dead:
-    // then who has come after them steps back once more, but does not go on like that.
+    // then who has come after them steps back once more, but does not go on like that. `sim/tests` has the exact count.
     let new_terms = [0, 1, 0, 1];
     for ((mesh, before), new) in cells.all().zip(before).zip(new_terms) {
         until(mesh, "all are bridges now", |view| remote_cells(view).len() == 1).await;

@@ -1,26 +1,30 @@
-//! What survives when a node is killed.
+//! The records on a simulated disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use wattle_contracts::control::RecordMessage;
 use wattle_contracts::record::{Record, RecordKey, Version};
 use wattle_mesh_core::records::{Stored, Write};
 
 /// The records that a node made durable.
 #[derive(Debug, Default)]
-pub struct Disk {
+pub(super) struct RecordDisk {
     current: BTreeMap<RecordKey, Arc<Record>>,
     lost: BTreeMap<(RecordKey, Version), Arc<Record>>,
     lost_gone: BTreeSet<(RecordKey, Version)>,
+    /// Number of times that an older record replaced a newer one.
+    pub(super) regressions: u64,
 }
 
-impl Disk {
-    /// Makes a change. False if an older record took the place of a newer one: no change does that.
-    pub fn write(&mut self, write: &Write) -> bool {
+impl RecordDisk {
+    /// Makes a change.
+    pub(super) fn write(&mut self, write: &Write) {
         match write {
             Write::Current(record) => {
                 let before = self.current.insert(record.key.clone(), record.clone());
-                return before.is_none_or(|before| before.version <= record.version);
+                self.regressions +=
+                    u64::from(before.is_some_and(|one| one.version > record.version));
             }
             Write::Lost(record) => {
                 self.lost.insert((record.key.clone(), record.version), record.clone());
@@ -33,22 +37,27 @@ impl Disk {
                 self.current.remove(key);
             }
         }
-        true
     }
 
-    /// Whether this version of a record, or a later one, is kept.
-    pub fn held(&self, record: &Record) -> bool {
-        self.current.get(&record.key).is_some_and(|kept| kept.version >= record.version)
-    }
-
-    /// Whether this change is or was kept as one that lost.
-    pub fn held_lost(&self, record: &Record) -> bool {
-        let of = (record.key.clone(), record.version);
-        self.lost.contains_key(&of) || self.lost_gone.contains(&of)
+    /// Whether each record in `message` is durable: a current one in this or a later version, a lost one now or in the past.
+    pub(super) fn holds_all(&self, message: &RecordMessage) -> bool {
+        let (RecordMessage::Push { current, lost } | RecordMessage::Differ { current, lost, .. }) =
+            message
+        else {
+            return true;
+        };
+        let holds = |record: &Record| {
+            self.current.get(&record.key).is_some_and(|kept| kept.version >= record.version)
+        };
+        let held_lost = |record: &Record| {
+            let of = (record.key.clone(), record.version);
+            self.lost.contains_key(&of) || self.lost_gone.contains(&of)
+        };
+        current.iter().all(holds) && lost.iter().all(held_lost)
     }
 
     /// Everything kept.
-    pub fn read(&self) -> Vec<Stored> {
+    pub(super) fn read(&self) -> Vec<Stored> {
         let stored = |record: &Arc<Record>, is_lost| Stored {
             record: Record::clone(record),
             is_lost,
