@@ -1,5 +1,5 @@
 //! Every scenario of the library holds with its own seed. `WATTLE_SCENARIO=NAME` takes one, `WATTLE_SEEDS=N` so many
-//! seeds of each.
+//! seeds of each. The two largest run with a tenth of their nodes, except in `cargo xtask library`.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
@@ -19,6 +19,21 @@ fn library() -> Vec<(String, PathBuf)> {
     named
 }
 
+/// The scenarios with thousands of nodes, each with the count of its large group. A node has a dozen peers at either size.
+const LARGE: [(&str, usize); 2] = [("growth", 1990), ("power-cut", 1000)];
+
+fn load(name: &str, path: &Path) -> Scenario {
+    let is_full_size = std::env::var_os("WATTLE_FULL_SIZE").is_some();
+    let Some((_, count)) = LARGE.iter().find(|(large, _)| *large == name && !is_full_size) else {
+        return Scenario::load(path).unwrap();
+    };
+    let text = std::fs::read_to_string(path).unwrap();
+    let text = text.replace(&format!("count = {count}"), &format!("count = {}", count / 10));
+    let scenario = Scenario::parse(name, &text, &|name| Err(name.into())).unwrap();
+    assert!(scenario.nodes.len() < *count, "{name} has no group of {count} nodes");
+    scenario
+}
+
 fn with_seed(scenario: &Scenario, seed: u64) -> Outcome {
     run(scenario, &Options { seed: Some(seed), ..Options::default() }, |_| {})
 }
@@ -30,8 +45,7 @@ fn every_scenario_of_the_library_holds() {
     let files = library();
     assert!(files.len() >= 12);
     let files = files.iter().filter(|(name, _)| name.contains(&only));
-    let scenarios: Vec<_> =
-        files.map(|(name, path)| (name, Scenario::load(path).unwrap())).collect();
+    let scenarios: Vec<_> = files.map(|(name, path)| (name, load(name, path))).collect();
     let runs: Vec<_> = scenarios
         .iter()
         .flat_map(|(name, scenario)| (0..seeds).map(move |n| (*name, scenario, scenario.seed + n)))
@@ -70,8 +84,9 @@ fn a_seed_is_a_run_and_another_seed_another_one() {
         let (_, path) = library().into_iter().find(|(known, _)| known == name).unwrap();
         let scenario = Scenario::load(&path).unwrap();
         let trace = |seed| with_seed(&scenario, seed).trace;
-        assert_eq!(trace(7), trace(7));
-        assert_ne!(trace(7), trace(8));
+        let first = trace(7);
+        assert_eq!(first, trace(7));
+        assert_ne!(first, trace(8));
     }
 }
 

@@ -7,9 +7,11 @@
 mod calls;
 #[path = "mutants/reconciler.rs"]
 mod reconciler;
+#[path = "mutants/short.rs"]
+mod short;
 
 use wattle_sim::mutant::Mutant;
-use wattle_sim::{Options, Outcome, Scenario, run};
+use wattle_sim::{Options, Scenario, run};
 
 /// A rough quarter of an hour in a small mesh.
 const ROUGH: &str = r#"
@@ -123,17 +125,17 @@ at = "810s"
 fails-on = "west/0"
 "#;
 
-/// The library's shop, with the web front in the west and prices in the east: calls must travel. With all that is to be
-/// watched, it has a timer and is updated.
-fn rough(has_all: bool) -> Scenario {
+/// The library's shop, with the web front in the west and prices in the east: calls must travel. It has a timer and
+/// is updated.
+fn rough() -> Scenario {
     let app = include_str!("../scenarios/apps/shop.toml");
     let app = app
         .replace("wasm = \"web.wasm\"", "wasm = \"web.wasm\"\non = { site = \"west\" }")
         .replace("wasm = \"pricing.wasm\"", "wasm = \"pricing.wasm\"\non = { site = \"east\" }")
         .replace("replicas = 3", "replicas = 2")
-        + if has_all { TIMER } else { "" };
+        + TIMER;
     let next = app.replace("web.wasm", "web-2.wasm") + "\n[update]\ndeadline = \"10s\"\n";
-    let text = ROUGH.to_owned() + if has_all { UPDATE } else { "" };
+    let text = ROUGH.to_owned() + UPDATE;
     let read = |name: &str| -> Result<(String, String), String> {
         let app = if name == "next.toml" { &next } else { &app };
         Ok((name.into(), app.clone()))
@@ -143,36 +145,27 @@ fn rough(has_all: bool) -> Scenario {
 
 /// The first of these seeds with which `oracle` finds that `mutant` is broken, and what it finds.
 fn caught(mutant: Mutant, oracle: &str, seeds: impl Iterator<Item = u64>) -> Option<(u64, String)> {
-    // With all of it, all the known seeds would be others.
-    let scenario = rough([Mutant::RunAlone, Mutant::NeverGoBack].contains(&mutant));
+    let mut scenario = short::exposing(mutant).unwrap_or_else(rough);
+    // A run ends with the first breach, which must not be another oracle's.
+    let others = wattle_sim::oracle::NAMES.into_iter().filter(|name| *name != oracle);
+    scenario.expect.off = others.map(String::from).collect();
     let mut seeds = seeds;
     seeds.find_map(|seed| {
-        let run = |stop_early| {
-            let options = Options {
-                seed: Some(seed),
-                broken: Some(mutant),
-                stop_early,
-                ..Options::default()
-            };
-            run(&scenario, &options, |_| {})
+        let options = Options {
+            seed: Some(seed),
+            broken: Some(mutant),
+            stop_early: true,
+            ..Options::default()
         };
-        let found = |outcome: &Outcome| {
-            let verdict = outcome.verdicts.iter().find(|verdict| verdict.oracle == oracle).unwrap();
-            let breach = verdict.breaches.first()?;
-            Some((seed, format!("at {} s: {}", breach.at_micros / 1_000_000, breach.text)))
-        };
-        // It ends with the first breach, which may be another oracle's.
-        let until_breach = run(true);
-        match found(&until_breach) {
-            None if !until_breach.is_good() => found(&run(false)),
-            found => found,
-        }
+        let outcome = run(&scenario, &options, |_| {});
+        let breach = outcome.first_breach().filter(|breach| breach.oracle == oracle)?;
+        Some((seed, format!("at {} s: {}", breach.at_micros / 1_000_000, breach.text)))
     })
 }
 
 #[test]
 fn nothing_is_found_where_nothing_is_broken_and_every_rule_was_put_to_the_test() {
-    let outcome = run(&rough(true), &Options::default(), |_| {});
+    let outcome = run(&rough(), &Options::default(), |_| {});
     let breaches: Vec<_> = outcome.verdicts.iter().flat_map(|v| &v.breaches).collect();
     assert!(breaches.is_empty(), "{breaches:#?}");
     let idle: Vec<_> = outcome.verdicts.iter().filter(|v| v.checked == 0).collect();
@@ -185,7 +178,7 @@ macro_rules! mutants {
         $(
             #[test]
             fn $name() {
-                let found = caught(Mutant::$mutant, $oracle, [$known].into_iter().chain(1..=8));
+                let found = caught(Mutant::$mutant, $oracle, [$known].into_iter().chain(2..=8));
                 let Some((seed, what)) = found else { panic!("{} found nothing", $oracle) };
                 println!("{:?} is found by {} with seed {seed}: {what}", Mutant::$mutant, $oracle);
             }
@@ -207,10 +200,10 @@ mutants! {
     records_that_are_never_compared_do_not_converge: NoReconciliation, "converge", 1;
     a_mesh_that_does_not_dial_again_does_not_converge: NoRedial, "converge", 1;
     what_is_acknowledged_before_it_is_on_disk_is_lost: SkipSync, "records-kept", 1;
-    an_older_change_that_wins_was_written_by_nobody: OlderWins, "records-kept", 3;
+    an_older_change_that_wins_was_written_by_nobody: OlderWins, "records-kept", 1;
     a_node_that_forgets_tombstones_raises_the_dead: ForgetTombstones, "deletes-stay", 1;
     a_message_that_is_taken_for_handled_is_lost: LoseMessages, "messages-kept", 1;
-    a_message_that_is_handled_again_is_seen: HandleAgain, "messages-once", 3;
+    a_message_that_is_handled_again_is_seen: HandleAgain, "messages-once", 1;
     a_call_that_is_made_again_against_its_link_is_seen: RepeatEverything, "calls-once", 1;
     a_call_without_a_deadline_does_not_end: NoDeadline, "deadlines", 1;
     a_side_that_waits_for_a_majority_is_seen: NeedMajority, "both-sides", 1;

@@ -49,6 +49,8 @@ enum Verb {
     Combine(combine::Options),
     /// Run seeded schedules of faults on whole nodes and in the simulator, and compare; needs root
     Parity(parity::Options),
+    /// Run the simulator's library of scenarios at full size, with up to 2,000 nodes
+    Library,
     /// Measure, with the release profile
     Bench(bench::Options),
     /// Try any bytes on everything that reads what others wrote
@@ -76,6 +78,7 @@ fn run(verb: &Verb) -> Result<()> {
         Verb::Test(options) => test::run(options),
         Verb::Combine(options) => combine::run(options),
         Verb::Parity(options) => parity::run(options),
+        Verb::Library => test::library(),
         Verb::Bench(options) => bench::run(options),
         Verb::Fuzz(options) => fuzz::run(options),
         Verb::Package(options) => package::run(options),

@@ -167,6 +167,20 @@ fn chosen(args: &[String]) -> Result<()> {
     command::run(skipped::collect(cargo.args(features).args(args)))
 }
 
+/// Runs each scenario of the simulator's library at its full size.
+pub(crate) fn library() -> Result<()> {
+    let mut cargo = command::cargo_for_tests();
+    cargo.args([
+        "test",
+        "-p",
+        "wattle-sim",
+        "--test",
+        "simulation",
+        "every_scenario_of_the_library",
+    ]);
+    command::run(cargo.env("WATTLE_FULL_SIZE", "1"))
+}
+
 /// Number of the slowest steps that are listed.
 const SLOWEST: usize = 15;
 
