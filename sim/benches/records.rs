@@ -5,10 +5,10 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a bench that fails has failed")]
 
-#[path = "../tests/common/mod.rs"]
+#[path = "../tests/simulation/common.rs"]
 mod common;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::NodeId;

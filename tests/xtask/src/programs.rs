@@ -29,7 +29,7 @@ const NETWORK_TESTS: &str = "mesh/net --test net";
 const NETWORK_THREADS_AMONG_FEW: usize = 6;
 
 /// Prefixes of the programs that compute longest. They start first, so that none of them runs alone at the end.
-const LONGEST: &[&str] = &["sim --test library", "sim --test mutants", "sim "];
+const LONGEST: &[&str] = &["sim --test simulation", "sim "];
 
 /// The environment variable with the seed of property tests, and the usual one: what has passed passes again.
 const SEED: (&str, &str) = ("PROPTEST_RNG_SEED", "1");

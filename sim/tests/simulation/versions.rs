@@ -1,7 +1,5 @@
 //! A mesh in which some nodes are held to what Wattle 0.1 reads.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 use std::time::Duration;
 
 use wattle_contracts::record::{Config, Open, RecordBody, RecordKey};

@@ -1,13 +1,8 @@
 //! Each oracle catches the rule that it stands for, when that is broken: with the seed that finds
 //! it. And without a broken rule, the same scenario and seed are good.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
-
-#[path = "mutants/calls.rs"]
 mod calls;
-#[path = "mutants/reconciler.rs"]
 mod reconciler;
-#[path = "mutants/short.rs"]
 mod short;
 
 use wattle_sim::mutant::Mutant;
@@ -128,7 +123,7 @@ fails-on = "west/0"
 /// The library's shop, with the web front in the west and prices in the east: calls must travel. It has a timer and
 /// is updated.
 fn rough() -> Scenario {
-    let app = include_str!("../scenarios/apps/shop.toml");
+    let app = include_str!("../../scenarios/apps/shop.toml");
     let app = app
         .replace("wasm = \"web.wasm\"", "wasm = \"web.wasm\"\non = { site = \"west\" }")
         .replace("wasm = \"pricing.wasm\"", "wasm = \"pricing.wasm\"\non = { site = \"east\" }")

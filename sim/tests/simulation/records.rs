@@ -2,15 +2,6 @@
 //!
 //! `WATTLE_SCHEDULES=1000` runs more schedules, `WATTLE_SEED=7` runs one of them again.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test that meets what it did not expect has failed"
-)]
-
-mod common;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng;

@@ -1,10 +1,6 @@
 //! Real components in virtual time. They are those of `tests/guests`: `cargo xtask guests`.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
-
-#[path = "wasm/http.rs"]
 mod http_requests;
-#[path = "wasm/updates.rs"]
 mod updates;
 
 use std::path::Path;

@@ -1,7 +1,5 @@
 //! A mesh with every state machine of its nodes.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
-
 use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, Digest, Labels, PublisherKey};

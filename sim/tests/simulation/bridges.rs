@@ -1,10 +1,5 @@
 //! Bridges between cells: their number, their replacement, and the records that cross them.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
-
-#[allow(dead_code, reason = "shared with the tests of records")]
-mod common;
-
 use std::ops::Range;
 use std::time::Duration;
 

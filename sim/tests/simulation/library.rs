@@ -1,8 +1,6 @@
 //! Every scenario of the library holds with its own seed. `WATTLE_SCENARIO=NAME` takes one, `WATTLE_SEEDS=N` so many
 //! seeds of each. The two largest run with a tenth of their nodes, except in `cargo xtask library`.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
-
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,7 +1,5 @@
 //! What `wattle sim explore` has found, each with the seed and the random faults that showed it.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
-
 use std::path::Path;
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! Real QUIC connections in virtual time: the same seed is the same run, and what becomes of a
 //! mesh is the same as with pipes.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
-
 use std::time::Duration;
 
 use wattle_contracts::id::Digest;
@@ -133,7 +131,7 @@ crash = "west/0"
 
 #[test]
 fn what_becomes_of_a_scenario_is_the_same_with_both() {
-    let app = include_str!("../scenarios/apps/shop.toml");
+    let app = include_str!("../../scenarios/apps/shop.toml");
     let read = |_: &str| Ok(("shop.toml".into(), app.to_owned()));
     let scenario = Scenario::parse("both.toml", SCENARIO, &read).unwrap();
     let go = |fidelity| run(&scenario, &Options { fidelity, ..Options::default() }, |_| {});

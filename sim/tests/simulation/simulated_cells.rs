@@ -1,8 +1,6 @@
 //! Nodes of several cells, with everything that a node does: what goes from one to another, and
 //! what does not.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
-
 use std::time::Duration;
 
 use wattle_contracts::record::{Config, RecordBody, RecordKey};

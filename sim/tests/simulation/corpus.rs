@@ -1,6 +1,6 @@
 //! What fuzzing has found worth keeping is tried again, with the properties of the fuzz targets.
 
-#[path = "../../fuzz/src/sim/mod.rs"]
+#[path = "../../../fuzz/src/sim/mod.rs"]
 mod properties;
 
 use std::path::Path;
@@ -13,7 +13,7 @@ fn every_input_that_fuzzing_kept_holds() {
     TARGETS.iter().for_each(|target| target.replay(&folder));
 }
 
-/// `cargo test -p wattle-sim --test corpus -- --ignored` after a change of a format.
+/// `cargo test -p wattle-sim --test simulation corpus -- --ignored` after a change of a format.
 #[test]
 #[ignore = "writes the inputs from which fuzzing begins into the repository"]
 fn the_seeds_are_planted() {

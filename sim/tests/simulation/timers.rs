@@ -1,7 +1,5 @@
 //! What both sides of a partition do about timers is the app's choice.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
-
 use std::path::Path;
 
 use wattle_sim::{Options, Scenario, run};

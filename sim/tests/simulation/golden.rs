@@ -4,8 +4,6 @@
 //! Where that is meant, the new hash is in the message of the test that fails: write it here, and say
 //! in the commit why it is another one.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 use wattle_sim::{Options, Scenario, run};
 
 const SCENARIO: &str = r#"

@@ -1,8 +1,6 @@
 //! chitchat's own code under the virtual clock: the same seed is the same run, and what nodes say
 //! of themselves, and who falls silent, is known by it.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
-
 use std::time::Duration;
 
 use wattle_contracts::id::Digest;

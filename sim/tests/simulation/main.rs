@@ -1,0 +1,23 @@
+//! Tests of the simulator, and of the mesh in it. They are one program, since each takes seconds to link.
+
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
+
+mod bridges;
+mod common;
+mod corpus;
+mod found;
+mod golden;
+mod gossip;
+mod library;
+mod mutants;
+mod quic;
+mod records;
+mod simulated_cells;
+mod simulated_mesh;
+mod timers;
+mod versions;
+mod wasm;
+
+/// The allocator of the `wattle` binary.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
