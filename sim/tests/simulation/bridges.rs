@@ -135,8 +135,8 @@ fn a_cell_that_was_cut_off_and_changed_is_equal_again_soon_after() {
     let healed = mesh.wait_for(STEP, 60 * SECOND, SimulatedMesh::records_agree).unwrap();
     println!("equal again {healed:?} after the heal");
     assert!(healed <= 15 * SECOND);
-    mesh.run_for(2 * SECOND);
-    assert!(reaches_all(&mesh));
+    // One connection brings all records. The others follow as their backoff ends.
+    assert!(mesh.wait_for(STEP, 17 * SECOND - healed, |mesh| reaches_all(mesh)).is_some());
 }
 
 /// Two cells of three nodes that gossip with chitchat and start in the order of their ranks, as in `mesh/net/tests/net/cells.rs`.

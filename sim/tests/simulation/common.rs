@@ -16,6 +16,10 @@ pub(crate) fn mesh_without_gossip(seed: u64, nodes: usize, links: Quality) -> Si
     let mut settings = Settings { gossip: false, ..Settings::default() };
     // No change that lost is evicted from the history.
     settings.records.history_per_key = 1000;
+    // Pings grow with the square of the nodes, and would be most of the work.
+    let pace = u32::try_from(nodes.div_ceil(10)).unwrap();
+    settings.timing.ping *= pace;
+    settings.timing.idle_timeout *= pace;
     let plan = |number| Plan { name: format!("n{number}"), ..Plan::default() };
     let plans: Vec<Plan> = (0..nodes).map(plan).collect();
     let mut mesh = SimulatedMesh::new(seed, &plans, links, settings);

@@ -47,13 +47,15 @@ run = "220s"
 app = [{ manifest = "shop.toml" }]
 component."shop/pricing".takes = "900ms"
 component."shop/ledger".takes = "400ms"
-call = [{ from = "shop/web", contract = "example:shop/pricing", function = "quote", every = "300ms", deadline = "8s" }]
+call = [
+    { from = "shop/web", contract = "example:shop/pricing", function = "quote", every = "600ms", deadline = "3s" },
+    { from = "shop/web", contract = "example:shop/pricing", function = "quote", every = "600ms", deadline = "15s" },
+]
 publish = [{ on = "west", subject = "orders.placed", every = "700ms" }]
 fault = [
     { at = "30s", for = "10s", cut = "west" },
     { at = "60s", for = "10s", cut = "west" },
-    { at = "90s", for = "10s", cut = "west" },
-    { at = "120s", for = "10s", cut = "west" },
+    { at = "90s", for = "10s", crash = "east", each = "20s" },
 ]
 "#;
 
