@@ -53,7 +53,7 @@ impl Mesh {
         [FRONT, HOME].into_iter().for_each(|node| mesh.0.start(node));
         mesh.wait(20);
         let app = scenario.apps[0].app.clone();
-        mesh.0.edit(FRONT, RecordKey::App(app.name.clone()), RecordBody::App(Box::new(app)));
+        mesh.0.edit(FRONT, RecordKey::App(app.name.clone()), RecordBody::of_app(app));
         mesh.wait(20);
         mesh
     }
@@ -113,12 +113,12 @@ fn a_streamed_object_survives_a_crash_and_is_unavailable_in_a_partition() {
     let mut mesh = album("");
     // Several times the buffer between a component and its store.
     let photo: Vec<u8> = (0..1_000_000_u32).map(|at| (at % 251) as u8).collect();
-    assert_eq!(mesh.request("PUT", "/cat", &photo), response(201, "kept cat"));
+    assert_eq!(mesh.request("PUT", "/cat", &photo), response(201, "kept cat\n"));
     mesh.restart_home();
     assert_eq!(mesh.request("GET", "/cat", b""), response(200, &photo));
     mesh.partitioned(|mesh| assert!(mesh.request("PUT", "/dog", b"x").0 >= 500));
-    assert_eq!(mesh.request("GET", "/", b""), response(200, "cat"));
-    assert_eq!(mesh.request("DELETE", "/cat", b""), response(200, "forgot cat"));
+    assert_eq!(mesh.request("GET", "/", b""), response(200, "cat\n"));
+    assert_eq!(mesh.request("DELETE", "/cat", b""), response(200, "forgot cat\n"));
     assert_eq!(mesh.request("GET", "/cat", b"").0, 404);
 }
 
@@ -137,9 +137,9 @@ fn a_component_can_act_as_a_blob_store() {
         ALBUM_ROUTE.into(),
     ];
     let mut mesh = Mesh::new(&scenario(&["album", "shelf"], &app.concat(), ""));
-    assert_eq!(mesh.request("PUT", "/cat", b"meow"), response(201, "kept cat"));
+    assert_eq!(mesh.request("PUT", "/cat", b"meow"), response(201, "kept cat\n"));
     assert_eq!(mesh.request("GET", "/cat", b""), response(200, "meow"));
-    assert_eq!(mesh.request("GET", "/", b""), response(200, "cat"));
+    assert_eq!(mesh.request("GET", "/", b""), response(200, "cat\n"));
 }
 
 #[test]
