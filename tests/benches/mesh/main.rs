@@ -2,7 +2,7 @@
 //!
 //! Every comparison alternates between the two sides in rounds and takes medians, because what a
 //! machine can do changes while it is measured. Nothing here fails because something is slow: a
-//! full run writes what it found into `docs/performance.md`, reached or not.
+//! full run writes its results into `docs/performance.md`.
 
 mod across;
 mod adapters;
@@ -131,7 +131,7 @@ async fn measure(options: &Options) -> Result<()> {
     if options.wants("idle") {
         idle::measure(options, &mut report).await?;
     }
-    println!("\n{}", report.tables());
+    println!("\n{}", report.tables(true));
     if options.is_complete() {
         let path = places::root().join("docs/performance.md");
         report.write(&path, &machine)?;

@@ -91,21 +91,26 @@ impl Report {
         self.figures.push((what, figure));
     }
 
-    pub(crate) fn tables(&self) -> String {
+    /// Formats the results as Markdown tables. The terminal also shows each target; the manual does not.
+    pub(crate) fn tables(&self, with_targets: bool) -> String {
         let mut text = String::new();
         if !self.comparisons.is_empty() {
-            text.push_str("| what | Wattle | the other | ratio | target | reached |\n");
-            text.push_str("| --- | --- | --- | --- | --- | --- |\n");
+            let (names, lines) =
+                if with_targets { (" target | reached |", " --- | --- |") } else { ("", "") };
+            let _ = writeln!(text, "| measurement (baseline) | Wattle | baseline | ratio |{names}");
+            let _ = writeln!(text, "| --- | --- | --- | --- |{lines}");
         }
         for Comparison { what, ours, theirs, found, target } in &self.comparisons {
-            let verdict = target.verdict(*found);
-            let found = found.map_or_else(|| "-".into(), |found| target.found(found));
-            let target = target.text();
-            let _ =
-                writeln!(text, "| {what} | {ours} | {theirs} | {found} | {target} | {verdict} |");
+            let ratio = found.filter(|_| !matches!(target, Target::Within(_)));
+            let ratio = ratio.map_or_else(|| "-".into(), |ratio| target.found(ratio));
+            let _ = write!(text, "| {what} | {ours} | {theirs} | {ratio} |");
+            if with_targets {
+                let _ = write!(text, " {} | {} |", target.text(), target.verdict(*found));
+            }
+            text.push('\n');
         }
         if !self.figures.is_empty() {
-            text.push_str("\n| printed beside | figure |\n| --- | --- |\n");
+            text.push_str("\n| measurement | result |\n| --- | --- |\n");
         }
         for (what, figure) in &self.figures {
             let _ = writeln!(text, "| {what} | {figure} |");
@@ -113,20 +118,21 @@ impl Report {
         text
     }
 
-    /// Writes the figures into the document. Its chapters stay.
+    /// Replaces the section "Results" of the page at `path`.
     pub(crate) fn write(&self, path: &Path, machine: &Machine) -> Result<()> {
-        let before =
+        let page =
             fs::read_to_string(path).with_context(|| format!("can't read {}", path.display()))?;
-        let chapters = before.find("\n## ").and_then(|at| before.get(at..)).unwrap_or_default();
+        let (before, after) = page
+            .split_once("\n## Results\n")
+            .and_then(|(before, rest)| Some((before, rest.split_once("\n## ")?.1)))
+            .with_context(|| format!("{} has no section \"Results\"", path.display()))?;
         let ended = machine::load_average().unwrap_or_else(|| "unknown".into());
         let text = format!(
-            "# Performance\n\n\
-             `cargo xtask bench` measured all of this in one run, and wrote these tables. Trust the ratios: both sides\n\
-             of each ran on the same machine, in turns. The other figures are this machine's.\n\n\
-             {}. {machine}, when it ended: {ended}.\n\n\
-             {}{chapters}",
+            "{before}\n## Results\n\nWattle {}, {}. {machine}, when it ended: {ended}.\n\n\
+             {}\n## {after}",
+            env!("CARGO_PKG_VERSION"),
             machine.date,
-            self.tables()
+            self.tables(false)
         );
         fs::write(path, text).with_context(|| format!("can't write {}", path.display()))
     }

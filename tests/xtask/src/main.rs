@@ -6,6 +6,8 @@ mod combine;
 mod command;
 mod conda_package;
 mod deny;
+#[cfg(test)]
+mod docs;
 mod fuzz;
 mod guests;
 #[cfg(test)]
