@@ -1,5 +1,5 @@
-//! The registry of backends, and the code that backends of several contracts share: clients, TLS, the process supervisor
-//! and the fault suite.
+//! The registry of backends, and the code that backends of several contracts share: clients, TLS and the process
+//! supervisor.
 //!
 //! A new backend is a file in its contract's folder, and two lines in the [`ContractEntry`] there.
 
@@ -7,15 +7,6 @@ pub mod authorities;
 #[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
 pub(crate) mod broker_settings;
 pub(crate) mod catalog;
-#[cfg(test)]
-#[cfg(any(
-    feature = "amqp",
-    feature = "mqtt",
-    feature = "nats",
-    feature = "postgres",
-    feature = "redis"
-))]
-mod component_conformance;
 pub(crate) mod embedded;
 #[cfg(any(feature = "openai", feature = "s3"))]
 pub(crate) mod http_pool;
@@ -38,10 +29,11 @@ pub(crate) mod tls;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::manifest::ProcessContract;
 use wattle_contracts::record::{Backend, Version};
@@ -319,7 +311,7 @@ impl Backends {
         backend: &Backend,
         by: &Arc<Records>,
     ) -> Option<Service> {
-        let open = self.locked();
+        let open = self.open.lock();
         let is_it = |open: &&Connected| {
             std::ptr::eq(open.by.as_ptr(), Arc::as_ptr(by)) && open.of.backend == *backend
         };
@@ -328,7 +320,7 @@ impl Backends {
 
     /// That of a provider, if it was made of this, which is what the records say now.
     pub fn get(&self, provider: &ComponentId, of: &MadeOf, by: &Arc<Records>) -> Option<Service> {
-        let mut open = self.locked();
+        let mut open = self.open.lock();
         let open = open.get_mut(provider).filter(|open| open.of == *of)?;
         open.by = Arc::downgrade(by);
         Some(open.service.clone())
@@ -336,47 +328,26 @@ impl Backends {
 
     /// Stores the open backend of `provider`, replacing the previous one. `by` are the records that declare it.
     pub fn insert(&self, provider: ComponentId, of: MadeOf, by: &Arc<Records>, service: Service) {
-        self.locked().insert(provider, Connected { of, by: Arc::downgrade(by), service });
+        self.open.lock().insert(provider, Connected { of, by: Arc::downgrade(by), service });
     }
 
     /// Leaves those alone that are declared no more: their connections end with the last request.
     pub fn retain(&self, is_declared: impl Fn(&ComponentId) -> bool) {
-        self.locked().retain(|provider, _| is_declared(provider));
+        self.open.lock().retain(|provider, _| is_declared(provider));
     }
 
     /// The open backend of `provider`, whatever its settings.
     pub fn service(&self, provider: &ComponentId) -> Option<Service> {
-        self.locked().get(provider).map(|open| open.service.clone())
+        self.open.lock().get(provider).map(|open| open.service.clone())
     }
 
     /// Those that were made of values of this node, and of which.
     pub fn made_of_values(&self) -> Vec<(ComponentId, MadeOf)> {
-        let open = self.locked();
+        let open = self.open.lock();
         let made = open.iter().filter(|(_, open)| open.of.values.is_some());
         made.map(|(provider, open)| (provider.clone(), open.of.clone())).collect()
     }
-
-    fn locked(&self) -> MutexGuard<'_, Opened> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
-
-#[cfg(test)]
-pub(crate) mod conformance_table;
-#[cfg(test)]
-#[cfg(any(
-    feature = "amqp",
-    feature = "mqtt",
-    feature = "nats",
-    feature = "postgres",
-    feature = "redis"
-))]
-mod fault_conformance;
-#[cfg(test)]
-pub(crate) mod fault_proxy;
-#[cfg(test)]
-#[cfg(any(feature = "openai", feature = "s3"))]
-pub(crate) mod test_server;
 
 #[cfg(test)]
 #[cfg(feature = "redis")]

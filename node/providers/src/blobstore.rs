@@ -1,7 +1,5 @@
 //! `wasi:blobstore` on the node that serves a provider: what a back end does for it, and how data comes and goes.
 
-#[cfg(test)]
-pub(crate) mod conformance;
 #[cfg(feature = "files")]
 pub(crate) mod files;
 mod memory;

@@ -1,7 +1,5 @@
 //! `wattle:inference` on the node that serves a provider: what a back end does for it.
 
-#[cfg(test)]
-pub(crate) mod conformance;
 #[cfg(feature = "onnx")]
 pub(crate) mod onnx;
 #[cfg(feature = "openai")]

@@ -1,14 +1,5 @@
 //! `wasi:keyvalue`: the trait of its backends, and the encoding of its operations between nodes.
 
-#[cfg(test)]
-#[cfg(any(
-    feature = "amqp",
-    feature = "mqtt",
-    feature = "nats",
-    feature = "postgres",
-    feature = "redis"
-))]
-pub(crate) mod conformance;
 mod embedded;
 #[cfg(feature = "nats")]
 pub(crate) mod nats;

@@ -1,6 +1,7 @@
 //! The capability providers that are built into every node.
 //!
-//! Each contract is one module, with its trait, backends, adapters and conformance suite. [`backends`] has the shared code.
+//! Each contract is one module, with its trait, backends, adapters and serving code. [`backends`] has the shared code.
+//! The conformance suites are in `tests/providers`.
 
 pub mod backends;
 pub mod blobstore;

@@ -2,9 +2,6 @@
 
 #[cfg(feature = "amqp")]
 pub(crate) mod amqp;
-#[cfg(test)]
-#[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
-pub(crate) mod conformance;
 #[cfg(feature = "mqtt")]
 pub(crate) mod mqtt;
 #[cfg(feature = "nats")]

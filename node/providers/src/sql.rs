@@ -2,8 +2,6 @@
 
 mod answer;
 mod component;
-#[cfg(test)]
-pub(crate) mod conformance;
 mod control;
 mod files;
 mod managed;

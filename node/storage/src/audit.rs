@@ -15,12 +15,13 @@ pub use read::{Found, Report, cross_check};
 pub use witness::witness;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use wattle_contracts::audit::{AuditEvent, Head};
 use wattle_contracts::id::NodeId;
@@ -99,7 +100,7 @@ impl Audit {
 
     /// Writes the end. What is told after that is lost.
     pub fn close(&self) {
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && self.queue.send(Told::End).is_ok()
             && thread.join().is_err()

@@ -18,6 +18,7 @@ const WAITING: &[(&str, usize)] = &[
     ("tests --test attacks", 6),
     ("tests --test nodes", 6),
     // The fault suite and the tests with real servers wait for timeouts of up to a minute.
+    ("tests/providers --lib", 8),
     ("node/providers --lib", 8),
     (NETWORK_TESTS, 2),
 ];

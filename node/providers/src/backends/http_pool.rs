@@ -4,10 +4,11 @@
 //! found by another request's timeout. Requests under way keep theirs.
 
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 
 use super::Settings;
@@ -47,7 +48,7 @@ impl<C> HttpPool<C> {
     }
 
     pub(crate) fn lease(&self) -> Lease<'_, C> {
-        Lease { pool: self, client: Arc::clone(&self.locked()), has_response: false }
+        Lease { pool: self, client: Arc::clone(&self.client.lock()), has_response: false }
     }
 
     /// Runs `read`, which must change nothing. If it is slow, it runs a second time on a new connection, and the first
@@ -55,7 +56,7 @@ impl<C> HttpPool<C> {
     pub(crate) async fn hedged<F: Future>(&self, read: impl Fn() -> F) -> F::Output {
         let second = async {
             tokio::time::sleep(HEDGE_DELAY).await;
-            *self.locked() = Arc::new((self.new_client)());
+            *self.client.lock() = Arc::new((self.new_client)());
             read().await
         };
         tokio::select! {
@@ -63,10 +64,6 @@ impl<C> HttpPool<C> {
             outcome = read() => outcome,
             outcome = second => outcome,
         }
-    }
-
-    fn locked(&self) -> MutexGuard<'_, Arc<C>> {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -90,7 +87,7 @@ impl<C> Drop for Lease<'_, C> {
         if self.has_response {
             return;
         }
-        let mut current = self.pool.locked();
+        let mut current = self.pool.client.lock();
         if Arc::ptr_eq(&current, &self.client) {
             *current = Arc::new((self.pool.new_client)());
         }

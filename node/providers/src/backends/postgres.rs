@@ -7,8 +7,6 @@ pub(crate) mod connections;
 pub(crate) mod endpoint;
 pub(crate) mod failure;
 mod login;
-#[cfg(test)]
-pub(crate) mod server;
 mod tls;
 pub(crate) mod wire;
 

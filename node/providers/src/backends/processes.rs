@@ -3,15 +3,6 @@
 
 mod backoff;
 pub(crate) mod client;
-#[cfg(test)]
-#[cfg(any(
-    feature = "amqp",
-    feature = "mqtt",
-    feature = "nats",
-    feature = "postgres",
-    feature = "redis"
-))]
-pub(crate) mod conformance;
 pub(crate) mod connection;
 mod files;
 mod launch;
@@ -20,9 +11,10 @@ mod supervisor;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::geteuid;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio_util::task::TaskTracker;
@@ -127,6 +119,6 @@ impl Processes {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<ComponentId, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }

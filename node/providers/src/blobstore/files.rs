@@ -262,4 +262,6 @@ fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
 #[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
+mod fixture;
+#[cfg(test)]
 mod tests;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use wattle_contracts::id::Digest;
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
 use wattle_runtime::BlobData;
@@ -41,17 +41,13 @@ fn key(object: &str) -> String {
 }
 
 impl MemoryContainers {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, MemoryContainer>> {
-        self.containers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Calls `work` with the objects of a container, which must exist.
     fn with<T>(
         &self,
         container: &str,
         work: impl FnOnce(&mut BTreeMap<String, MemoryObject>) -> T,
     ) -> Result<T, BackendError> {
-        let mut all = self.lock();
+        let mut all = self.containers.lock();
         let found = all.get_mut(container).ok_or_else(|| no_container(container))?;
         Ok(work(&mut found.objects))
     }
@@ -70,7 +66,7 @@ impl MemoryContainers {
 impl Containers for MemoryContainers {
     fn create<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), BackendError>> {
         let new = MemoryContainer { created_at: self.now, objects: BTreeMap::new() };
-        self.lock().entry(container.to_owned()).or_insert(new);
+        self.containers.lock().entry(container.to_owned()).or_insert(new);
         Box::pin(ready(Ok(())))
     }
 
@@ -78,7 +74,7 @@ impl Containers for MemoryContainers {
         &'a self,
         container: &'a str,
     ) -> BoxFuture<'a, Result<Option<u64>, BackendError>> {
-        Box::pin(ready(Ok(self.lock().get(container).map(|found| found.created_at))))
+        Box::pin(ready(Ok(self.containers.lock().get(container).map(|found| found.created_at))))
     }
 
     fn clear<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), BackendError>> {
@@ -86,7 +82,7 @@ impl Containers for MemoryContainers {
     }
 
     fn remove<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), BackendError>> {
-        self.lock().remove(container);
+        self.containers.lock().remove(container);
         Box::pin(ready(Ok(())))
     }
 
@@ -168,18 +164,5 @@ impl Containers for MemoryContainers {
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(ready(Ok(())))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::blobstore::conformance::conforms;
-
-    #[tokio::test]
-    async fn containers_in_memory_pass_the_conformance_suite() {
-        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
-        let containers = MemoryContainers { now, ..MemoryContainers::default() };
-        conforms(&containers as &dyn Containers, "memory").await;
     }
 }

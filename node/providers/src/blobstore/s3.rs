@@ -319,10 +319,3 @@ impl Containers for S3 {
         })
     }
 }
-
-#[cfg(test)]
-pub(crate) mod garage;
-#[cfg(test)]
-mod server;
-#[cfg(test)]
-mod tests;

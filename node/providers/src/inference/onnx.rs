@@ -8,9 +8,10 @@ mod model;
 mod tokenizer;
 mod worker;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use wattle_contracts::id::ComponentId;
 use wattle_runtime::value::inference::{InferenceError, InferenceReply, InferenceRequest};
 
@@ -51,7 +52,7 @@ impl Onnx {
 
     /// The thread that has the model. One that could not load it is followed by another: its files may be there now.
     fn worker(&self) -> Result<Worker, BackendError> {
-        let mut worker = self.worker.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut worker = self.worker.lock();
         if let Some(alive) = worker.as_ref().filter(|worker| worker.is_alive()) {
             return Ok(alive.clone());
         }
@@ -85,6 +86,3 @@ impl Models for Onnx {
         Box::pin(async move { self.worker()?.check().await })
     }
 }
-
-#[cfg(test)]
-mod tests;

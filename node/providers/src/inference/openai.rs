@@ -2,8 +2,6 @@
 
 mod client;
 mod protocol;
-#[cfg(test)]
-pub(crate) mod server;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -221,4 +219,29 @@ fn base(url: &str) -> Result<Uri, InvalidValue> {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_and_the_names_of_models_are_checked_before_an_app_is_declared() {
+        let checked = |name: &str, value: &str| {
+            let setting = KIND.settings.iter().find(|setting| setting.name == name).unwrap();
+            (setting.check)(value).map_err(|error| error.to_string())
+        };
+        for url in ["http://localhost:11434/v1", "https://api.openai.com/v1/", "http://[::1]:8080"]
+        {
+            checked(URL, url).unwrap();
+        }
+        for url in ["", "localhost:11434", "ftp://a.example", "https://a.example/?key=1", "/v1"] {
+            assert!(checked(URL, url).unwrap_err().contains("http://localhost:11434/v1"), "{url}");
+        }
+        assert!(checked(URL, "https://me:secret@a.example").unwrap_err().contains("`api_key`"));
+        assert!(checked(API_KEY, "secret").unwrap_err().contains("wattle secret put"));
+        checked(MODEL, "llama3.2, gpt-4o-mini").unwrap();
+        assert!(checked(MODEL, "a,,b").is_err());
+        checked(TIMEOUT, "2min").unwrap();
+        for timeout in ["0s", "11min", "soon"] {
+            assert!(checked(TIMEOUT, timeout).unwrap_err().contains("30s"), "{timeout}");
+        }
+    }
+}

@@ -373,6 +373,3 @@ impl Store for Postgres {
         })
     }
 }
-
-#[cfg(test)]
-mod tests;

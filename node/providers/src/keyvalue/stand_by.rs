@@ -3,10 +3,11 @@
 //! How old its data may be is up to who declares the provider. It never takes a write: the first server would not have it
 //! when it is back.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
@@ -160,7 +161,7 @@ impl<S: Server> WithStandBy<S> {
 
     /// Whether the first server did not answer a moment ago. No read waits for it then: it is looked for beside them.
     fn is_away(&self) -> bool {
-        let mut away = locked(&self.away);
+        let mut away = self.away.lock();
         let Some(state) = away.as_mut() else { return false };
         if state.looked_for.elapsed() >= PRIMARY_CHECK_INTERVAL {
             state.looked_for = Instant::now();
@@ -216,19 +217,19 @@ impl<S: Server> WithStandBy<S> {
     }
 
     async fn age(&self) -> Result<Duration, BackendError> {
-        let known = *self.age.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = *self.age.lock();
         if let Some((at, age)) = known.filter(|(at, _)| at.elapsed() < AGE_CHECK_INTERVAL) {
             return Ok(age + at.elapsed());
         }
         let at = Instant::now();
         let age = self.stand_by.age().await?;
-        *self.age.lock().unwrap_or_else(PoisonError::into_inner) = Some((at, age));
+        *self.age.lock() = Some((at, age));
         Ok(age + at.elapsed())
     }
 
     /// That the first server is away, since when, and what that means for an operation.
     fn failed(&self, kind: ErrorKind, what: &str) -> KeyValueReply {
-        let state = locked(&self.away).clone();
+        let state = self.away.lock().clone();
         let away = state.map_or_else(
             || "it was away".to_owned(),
             |AwaySince { since, why, .. }| format!("away since {}: {why}", rfc3339(since.0)),
@@ -241,18 +242,14 @@ pub(crate) fn is_read(operation: &Op) -> bool {
     matches!(operation, Op::Open | Op::Get(_) | Op::Exists(_) | Op::ListKeys(_) | Op::GetMany(_))
 }
 
-fn locked(away: &Mutex<Option<AwaySince>>) -> MutexGuard<'_, Option<AwaySince>> {
-    away.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn note_back(away: &Mutex<Option<AwaySince>>) {
-    if let Some(AwaySince { since, .. }) = locked(away).take() {
+    if let Some(AwaySince { since, .. }) = away.lock().take() {
         tracing::info!(since = rfc3339(since.0), "a key-value store that was away answers again");
     }
 }
 
 fn note_away(away: &Mutex<Option<AwaySince>>, now: UnixMillis, why: &str) {
-    let mut away = locked(away);
+    let mut away = away.lock();
     let since = away.as_ref().map_or(now, |state| state.since);
     if away.is_none() {
         tracing::warn!(why, "a key-value store is away; its stand-by answers reads");

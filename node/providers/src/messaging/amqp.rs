@@ -14,13 +14,14 @@ mod topology;
 mod transport;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, select_ok};
 use lapin::types::ShortString;
 use lapin::uri::{AMQPAuthority, AMQPQueryString, AMQPUri, AMQPUserInfo, SASLMechanism};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 use wattle_contracts::id::ComponentId;
@@ -196,10 +197,6 @@ impl Amqp {
             Err(_) => Err(AmqpError::Timeout(CONNECT_TIMEOUT)),
         }
     }
-
-    fn locked(&self) -> MutexGuard<'_, Option<Arc<Publisher>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Broker for Amqp {
@@ -221,7 +218,7 @@ impl Broker for Amqp {
 
     fn publish(&self, message: Outgoing) -> BoxFuture<'_, Result<(), NotPublished>> {
         Box::pin(async move {
-            let open = self.locked().clone();
+            let open = self.open.lock().clone();
             let why = "there is no connection to the AMQP broker";
             open.ok_or_else(|| NotPublished::Away(why.into()))?.publish(message).await
         })
@@ -233,7 +230,7 @@ impl Broker for Amqp {
 
     fn note_former_settings(&self, settings: &Settings) {
         let exchange = short(settings.get(EXCHANGE).map_or(DEFAULT_EXCHANGE, String::as_str));
-        self.exchanges.lock().unwrap_or_else(PoisonError::into_inner).extend(exchange);
+        self.exchanges.lock().extend(exchange);
     }
 }
 

@@ -5,34 +5,37 @@
 //! state that the session needs, so when the connected node is gone, another one takes the session over.
 
 mod client;
-mod codec;
 mod config;
 mod connection;
+mod decode;
+mod encode;
 mod error;
 mod history;
 mod inbox;
 mod link;
+mod packet;
 mod publisher;
 mod subscriptions;
 mod topic;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use self::client::Client;
-use self::codec::{Login, Message, Version};
 use self::config::Config;
 use self::connection::Connection;
 use self::error::Error;
 use self::history::History;
 use self::inbox::Inbox;
 use self::link::Link;
+use self::packet::{Login, Message, Version};
 use self::publisher::Publisher;
 use self::subscriptions::Subscriptions;
 pub(crate) use self::topic::has_escape;
@@ -69,7 +72,7 @@ struct ServedGuard<'a>(&'a Mqtt);
 
 impl Drop for ServedGuard<'_> {
     fn drop(&mut self) {
-        *locked(&self.0.served) = None;
+        *self.0.served.lock() = None;
     }
 }
 
@@ -138,7 +141,7 @@ impl Mqtt {
             report: &report,
         };
         let subscribed = || {
-            *locked(&self.served) = Some((client.clone(), report.clone()));
+            *self.served.lock() = Some((client.clone(), report.clone()));
             connected();
         };
         let ended = tokio::select! {
@@ -151,7 +154,7 @@ impl Mqtt {
     }
 
     async fn check_login(&self) -> Result<(), BackendError> {
-        let report = locked(&self.served).as_ref().map(|(_, report)| report.clone());
+        let report = self.served.lock().as_ref().map(|(_, report)| report.clone());
         if let Some(problem) = report.as_ref().and_then(|report| report.problem().borrow().clone())
         {
             return Err(BackendError::Other(problem.into()));
@@ -194,7 +197,7 @@ impl Broker for Mqtt {
 
     fn publish(&self, message: Outgoing) -> BoxFuture<'_, Result<(), NotPublished>> {
         Box::pin(async move {
-            let Some((client, _)) = locked(&self.served).clone() else {
+            let Some((client, _)) = self.served.lock().clone() else {
                 return Err(NotPublished::Away("there is no connection to the MQTT broker".into()));
             };
             let Outgoing { subject, body, id, mark } = message;
@@ -221,8 +224,4 @@ fn describe(errors: &[(&Server, Error)]) -> BackendError {
     let variant =
         errors.first().map_or(BackendError::Other as Variant, |(_, error)| error.variant());
     variant(texts.join("; ").into())
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -14,9 +14,10 @@ mod tests;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use wattle_contracts::id::ComponentId;
 
 use self::closer::Closer;
@@ -84,11 +85,11 @@ impl Nats {
     }
 
     fn served(&self) -> MutexGuard<'_, Weak<Connection>> {
-        self.served.lock().unwrap_or_else(PoisonError::into_inner)
+        self.served.lock()
     }
 
     fn former_streams(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.former_streams.lock().unwrap_or_else(PoisonError::into_inner)
+        self.former_streams.lock()
     }
 
     async fn run(&self, session: Session) -> Result<Infallible, Error> {

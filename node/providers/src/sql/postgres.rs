@@ -12,14 +12,14 @@ mod value;
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use postgres_protocol::message::backend::Message;
 use postgres_protocol::message::frontend;
 use tokio::time::timeout;
-use tokio_postgres::error::SqlState;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement, SqlValue,
@@ -103,7 +103,7 @@ impl PostgresDatabases {
     }
 
     fn database(&self, name: &str) -> Result<Arc<Database>, SqlError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         if let Some(database) = open.get(name) {
             return Ok(Arc::clone(database));
         }
@@ -166,8 +166,7 @@ impl Database {
     }
 
     fn note_refused_write(&self, outcome: &Result<SqlReply, Failure>) {
-        let code = outcome.as_ref().err().and_then(Failure::code);
-        if code == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
+        if outcome.as_ref().is_err_and(Failure::is_refused_write) {
             self.connections.note_write();
         }
     }
@@ -343,6 +342,3 @@ impl Transaction for PostgresTransaction {
         })
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -17,9 +17,10 @@ mod vfs;
 use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_contracts::record::Backend;
@@ -61,7 +62,7 @@ impl SqliteDatabases {
     }
 
     fn pool(&self, database: &str) -> Result<Arc<Pool>, SqlError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         if let Some(pool) = open.get(database) {
             return Ok(Arc::clone(pool));
         }
@@ -151,6 +152,8 @@ impl Drop for SqliteTransaction {
 
 #[cfg(test)]
 mod damage_tests;
+#[cfg(test)]
+mod fixture;
 #[cfg(test)]
 mod rebuild_tests;
 #[cfg(test)]

@@ -2,8 +2,9 @@
 //! the component.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::AbortHandle;
@@ -57,7 +58,7 @@ impl Transactions {
         transaction: Box<dyn Transaction>,
         until: Instant,
     ) -> Result<u64, SqlError> {
-        let mut table = self.locked();
+        let mut table = self.0.lock();
         if table.len() >= MAX_OPEN {
             let why = format!("{MAX_OPEN} transactions are open on this node: try again");
             return Err(SqlError::new(SqlErrorKind::Busy, why));
@@ -77,16 +78,16 @@ impl Transactions {
         statement: SqlStatement,
     ) -> Result<SqlReply, SqlError> {
         let (mut transaction, until) = {
-            let mut table = self.locked();
+            let mut table = self.0.lock();
             let open = table.get_mut(&id).filter(|open| open.owner == *owner);
             let found = open.and_then(|open| Some((open.transaction.take()?, open.until)));
             found.ok_or_else(is_over)?
         };
         let ran = timeout_at(until, transaction.run(statement)).await;
         let reply = ran.unwrap_or_else(|_| Err(is_over())).inspect_err(|_| {
-            self.locked().remove(&id);
+            self.0.lock().remove(&id);
         })?;
-        match self.locked().get_mut(&id) {
+        match self.0.lock().get_mut(&id) {
             Some(open) => open.transaction = Some(transaction),
             // Its time has just passed.
             None => return Err(is_over()),
@@ -97,7 +98,7 @@ impl Transactions {
     /// Ends the transaction `id` of `owner`.
     pub async fn end(&self, id: u64, owner: &Owner, commit: bool) -> Result<(), SqlError> {
         let open = {
-            let mut table = self.locked();
+            let mut table = self.0.lock();
             match table.get(&id).is_some_and(|open| open.owner == *owner) {
                 true => table.remove(&id),
                 false => None,
@@ -112,20 +113,16 @@ impl Transactions {
 
     /// Rolls back what components have begun on nodes that are gone: other callers wait for what it has changed.
     pub fn end_all_of(&self, is_gone: impl Fn(NodeId) -> bool) {
-        let ended: Vec<_> = self.locked().extract_if(|_, open| is_gone(open.owner.node)).collect();
+        let ended: Vec<_> = self.0.lock().extract_if(|_, open| is_gone(open.owner.node)).collect();
         // Not under the lock: it may wait for the database.
         drop(ended);
-    }
-
-    fn locked(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 async fn end_in_time(table: Weak<Mutex<Table>>, id: u64, until: Instant) {
     sleep_until(until).await;
     let Some(table) = table.upgrade() else { return };
-    let open = table.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+    let open = table.lock().remove(&id);
     // Not under the lock: it may wait for the database.
     drop(open);
 }
@@ -266,6 +263,6 @@ mod tests {
         let id = tested.begin();
         assert_eq!(tested.run(id, "hang").await, Err(SqlErrorKind::RolledBack));
         assert_eq!(tested.counts(), [0, 3]);
-        assert!(tested.all.locked().len() <= 1);
+        assert!(tested.all.0.lock().len() <= 1);
     }
 }

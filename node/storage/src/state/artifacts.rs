@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use parking_lot::{Mutex, MutexGuard};
 use wattle_contracts::artifact::{self, ArtifactError, MAX_ARTIFACT};
 use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_node_local::data_dir;
@@ -225,7 +226,7 @@ impl ArtifactStore {
     }
 
     fn set_aside_at(&self) -> MutexGuard<'_, BTreeMap<Digest, Instant>> {
-        self.set_aside_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.set_aside_at.lock()
     }
 
     fn note_path(&self, digest: Digest) -> PathBuf {

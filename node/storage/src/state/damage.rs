@@ -1,8 +1,9 @@
 //! The findings of an integrity check, for every kind of store.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::wire::reasons::Reason;
@@ -46,12 +47,12 @@ impl KnownDamage {
         let entry = |Damage { store, problem, remedy, .. }: &Damage| {
             Some((store.parse().ok()?, Reason::Damaged.with(format_args!("{problem}; {remedy}"))))
         };
-        self.locked().iter().filter_map(entry).collect()
+        self.found.lock().iter().filter_map(entry).collect()
     }
 
     /// Replaces the entries of the stores that `is_settled` selects, logs new ones, and returns whether any changed.
     pub fn update(&self, is_settled: impl Fn(&str) -> bool, damage: &[Damage]) -> bool {
-        let mut found = self.locked();
+        let mut found = self.found.lock();
         let before = found.clone();
         found.retain(|damage| !is_settled(&damage.store));
         found.extend(damage.iter().cloned());
@@ -70,9 +71,5 @@ impl KnownDamage {
     /// Held during a check or a repair.
     pub async fn turn(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.turn).lock_owned().await
-    }
-
-    fn locked(&self) -> MutexGuard<'_, BTreeSet<Damage>> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

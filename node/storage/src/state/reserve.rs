@@ -2,10 +2,10 @@
 //! audit log, certificates. A component that stores without end would else end all of that, too.
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use parking_lot::Mutex;
 
 /// How many bytes of the disk are left free: records and an audit log for a long time, and the
 /// pages that deleting takes.
@@ -93,14 +93,14 @@ impl Reserve {
 
     /// So many bytes were deleted. They are room within the file, of which the disk knows nothing.
     pub(super) fn deleted(&self, bytes: u64) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.deleted = state.deleted.saturating_add(bytes);
     }
 
     /// Whether the disk needs the room that was deleted within the file, which has `size` bytes. For a small part of it
     /// that is not tried: to give room back takes some.
     pub(super) fn wants_room(&self, size: impl FnOnce() -> u64) -> bool {
-        let deleted = self.state.lock().unwrap_or_else(PoisonError::into_inner).deleted;
+        let deleted = self.state.lock().deleted;
         let is_worth_it = |room: Room| {
             deleted >= (room.kept() / CHECK_EARLIER_FRACTION).max(size() / COMPACT_FRACTION)
         };
@@ -110,11 +110,11 @@ impl Reserve {
 
     /// The file is as small as it can be.
     pub(super) fn room_given(&self) {
-        *self.state.lock().unwrap_or_else(PoisonError::into_inner) = State::default();
+        *self.state.lock() = State::default();
     }
 
     fn check_at(&self, now: Instant, bytes: u64) -> Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let holds = state.seen.as_ref().is_some_and(|seen| {
             let soon =
                 seen.written.saturating_add(bytes) > seen.room.kept() / CHECK_EARLIER_FRACTION;

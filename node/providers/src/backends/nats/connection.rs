@@ -5,13 +5,14 @@
 
 use std::collections::HashMap;
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_nats::jetstream::response::Response;
 use async_nats::{Client, Event, HeaderMap, Request, RequestErrorKind, ServerError, Subscriber};
 use bytes::Bytes;
 use futures::StreamExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use tokio::sync::broadcast::{self, error::RecvError, error::TryRecvError};
 use tokio::time::{Instant, sleep};
@@ -86,7 +87,7 @@ impl Events {
     }
 
     fn denied(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.denied.lock().unwrap_or_else(PoisonError::into_inner)
+        self.denied.lock()
     }
 }
 

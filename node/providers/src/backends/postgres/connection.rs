@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use postgres_protocol::message::backend::Message;
 use tokio::time::sleep;
-use wattle_contracts::provider::{SqlError, SqlErrorKind};
 
 use super::address::Target;
 use super::failure::{Failure, ServerError};
@@ -122,8 +121,7 @@ impl Connection {
             let message = match self.next(silence).await {
                 Ok(message) => message,
                 Err(error) if error.kind() == ErrorKind::FileTooLarge => {
-                    let why = format!("{error}: select less in one row");
-                    return Err(SqlError::new(SqlErrorKind::TooLarge, why).into());
+                    return Err(Failure::TooLarge(error));
                 }
                 Err(error) => {
                     self.state = State::Broken;
@@ -137,7 +135,7 @@ impl Connection {
                     is_utf8 = status.value()? == "UTF8";
                 }
                 Message::ReadyForQuery(_) if !is_utf8 => {
-                    return Err(refused("`client_encoding` must stay UTF8"));
+                    return Err(Failure::Unsupported("`client_encoding` must stay UTF8"));
                 }
                 Message::ReadyForQuery(ready) => {
                     let is_idle = ready.status() == b'I';
@@ -146,7 +144,7 @@ impl Connection {
                     return rejection.map_or(Ok(()), |error| Err(Failure::Server(error)));
                 }
                 Message::CopyInResponse(_) | Message::CopyOutResponse(_) => {
-                    return Err(refused(
+                    return Err(Failure::Unsupported(
                         "COPY with STDIN or STDOUT is not supported: use INSERT or SELECT",
                     ));
                 }
@@ -175,10 +173,6 @@ impl Connection {
             }
         }
     }
-}
-
-fn refused(why: &str) -> Failure {
-    SqlError::new(SqlErrorKind::Refused, why).into()
 }
 
 /// Completes when a silent session turns out to be lost. A timeout would also end statements that are only slow.

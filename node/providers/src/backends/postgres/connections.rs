@@ -1,10 +1,11 @@
 //! The connection pool of one database, and the choice among its servers.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use postgres_protocol::message::backend::Message;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -13,7 +14,6 @@ use tokio::net::lookup_host;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
-use tokio_postgres::error::SqlState;
 
 use super::address::{Address, Host, Target};
 use super::connection::{Connection, State};
@@ -96,7 +96,7 @@ impl Connections {
     }
 
     fn take_idle(&self) -> Option<Pooled> {
-        let mut pool = locked(&self.pool);
+        let mut pool = self.pool.lock();
         if pool.idle.first().is_some_and(|(since, _)| since.elapsed() >= MAX_IDLE) {
             pool.idle.retain(|(since, _)| since.elapsed() < MAX_IDLE);
         }
@@ -106,7 +106,7 @@ impl Connections {
 
     async fn connect(&self) -> Result<Pooled, Failure> {
         let (generation, first) = {
-            let pool = locked(&self.pool);
+            let pool = self.pool.lock();
             (pool.generation, pool.first_host)
         };
         let mut hosts: Vec<(usize, &Host)> = self.address.hosts.iter().enumerate().collect();
@@ -193,7 +193,7 @@ struct Attempt<'a> {
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        locked(self.pool).first_host = self.next_first_host;
+        self.pool.lock().first_host = self.next_first_host;
     }
 }
 
@@ -212,8 +212,7 @@ impl InUse {
         handle: impl FnMut(Message) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let outcome = Connection::exchange(self, handle).await;
-        let code = outcome.as_ref().err().and_then(Failure::code);
-        if code == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
+        if outcome.as_ref().is_err_and(Failure::is_refused_write) {
             self.leave_server();
         }
         outcome
@@ -221,7 +220,7 @@ impl InUse {
 
     /// Retires all connections, and starts the next login with another host.
     pub(crate) fn leave_server(&self) {
-        let mut pool = locked(&self.pool);
+        let mut pool = self.pool.lock();
         if let Some(pooled) = &self.pooled
             && pool.retire(pooled.generation)
         {
@@ -252,7 +251,7 @@ impl Drop for InUse {
         let connection = &pooled.connection;
         match connection.state() {
             State::Idle if !connection.needs_reset && connection.wire.output.is_empty() => {
-                let mut pool = locked(&self.pool);
+                let mut pool = self.pool.lock();
                 if pooled.generation == pool.generation {
                     pool.idle.push((Instant::now(), pooled));
                 }
@@ -262,7 +261,7 @@ impl Drop for InUse {
             State::Busy => {
                 // Behind a pooler, a caller's timeout is the only sign of a silent loss.
                 if connection.is_overdue() {
-                    locked(&self.pool).retire(pooled.generation);
+                    self.pool.lock().retire(pooled.generation);
                 }
                 // There is no runtime when the process exits.
                 if let Ok(runtime) = Handle::try_current() {
@@ -270,11 +269,7 @@ impl Drop for InUse {
                 }
             }
             // The others are likely to be broken, too.
-            State::Broken => drop(locked(&self.pool).retire(pooled.generation)),
+            State::Broken => drop(self.pool.lock().retire(pooled.generation)),
         }
     }
-}
-
-fn locked(pool: &Mutex<Pool>) -> MutexGuard<'_, Pool> {
-    pool.lock().unwrap_or_else(PoisonError::into_inner)
 }

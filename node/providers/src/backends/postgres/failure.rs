@@ -6,9 +6,8 @@ use std::{fmt, io};
 use postgres_protocol::message::backend::ErrorResponseBody;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::fallible_iterator::FallibleIterator as _;
-use wattle_contracts::provider::SqlError;
 
-use crate::error::{BackendError, Variant};
+use crate::error::{BackendError, Cause, Variant};
 
 /// The length at which each part of a server's error is cut, in bytes. A detail may quote whole values.
 const MAX_ERROR_PART: usize = 1024;
@@ -21,9 +20,15 @@ pub(crate) enum Failure {
     /// A request that every store refuses.
     #[error("{0}")]
     Refused(String),
-    /// An error that reaches the component unchanged.
-    #[error(transparent)]
-    Sql(#[from] SqlError),
+    /// A message of the server exceeds the client's limit.
+    #[error("{0}: select less in one row")]
+    TooLarge(io::Error),
+    /// The statement needs a part of the protocol that the client lacks.
+    #[error("{0}")]
+    Unsupported(&'static str),
+    /// An error of the backend that uses the client, which gets it back unchanged.
+    #[error("{0}")]
+    Caller(Cause),
     /// The server rejected the statement and is ready for the next one.
     #[error("{}", .0.with_advice())]
     Server(Box<ServerError>),
@@ -86,7 +91,10 @@ impl From<Failure> for BackendError {
                 _ if matches!(error.class(), "08" | "57") => Self::Unreachable,
                 _ => Self::Other,
             },
-            Failure::Sql(_) | Failure::Outdated(_) => Self::Other,
+            Failure::TooLarge(_)
+            | Failure::Unsupported(_)
+            | Failure::Caller(_)
+            | Failure::Outdated(_) => Self::Other,
         };
         variant(failure.into())
     }
@@ -104,6 +112,11 @@ impl Failure {
 
     pub(crate) fn code(&self) -> Option<&SqlState> {
         if let Self::Server(error) = self { Some(&error.code) } else { None }
+    }
+
+    /// Whether a read-only server has refused a write.
+    pub(crate) fn is_refused_write(&self) -> bool {
+        self.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION)
     }
 
     pub(crate) fn remedy(&self) -> Option<Remedy> {
@@ -156,6 +169,13 @@ impl ServerError {
     /// The class of its code (PostgreSQL's manual, appendix A).
     pub(crate) fn class(&self) -> &str {
         self.code.code().get(..2).unwrap_or_default()
+    }
+
+    /// Whether the server rejects this kind of connection, with or without TLS.
+    pub(super) fn rejects_connection(&self) -> bool {
+        // PgBouncer gives all of its errors the second code.
+        [SqlState::INVALID_AUTHORIZATION_SPECIFICATION, SqlState::PROTOCOL_VIOLATION]
+            .contains(&self.code)
     }
 
     /// Whether another node has just created the same table.

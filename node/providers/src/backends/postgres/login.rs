@@ -16,7 +16,6 @@ use postgres_protocol::message::frontend;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
-use tokio_postgres::error::SqlState;
 use tokio_postgres::fallible_iterator::FallibleIterator as _;
 
 use super::address::{Address, Host, Keepalive, SslMode};
@@ -125,11 +124,7 @@ impl Route {
         // These two modes try the other kind of connection if the server rejects the first.
         let is_rejected = match &first {
             LoginError::Handshake(_) => true,
-            LoginError::Server(error) => {
-                // PgBouncer gives all of its errors the second code.
-                [SqlState::INVALID_AUTHORIZATION_SPECIFICATION, SqlState::PROTOCOL_VIOLATION]
-                    .contains(&error.code)
-            }
+            LoginError::Server(error) => error.rejects_connection(),
             _ => false,
         };
         if !(is_rejected && (mode == SslMode::Allow || (mode == SslMode::Prefer && is_encrypted))) {

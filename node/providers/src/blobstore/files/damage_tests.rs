@@ -10,8 +10,8 @@ use wattle_node_storage::state::{IsCancelled, PLAIN_FILES};
 
 use super::header::Header;
 use super::*;
-use crate::backends::{Settings, check_files, count_entries, repair_files};
-use crate::blobstore::conformance::{containers, data, names, read, write};
+use crate::backends::{check_files, count_entries, repair_files};
+use crate::blobstore::files::fixture::{containers, data, names, read, write};
 
 const ALL: (u64, u64) = (0, u64::MAX);
 
@@ -30,7 +30,7 @@ fn flip(path: &Path, at: u64, bit: u8) {
 }
 
 async fn photos(root: &Path) -> (Arc<dyn Containers>, Container) {
-    let containers = containers(&KIND, root, &Settings::new());
+    let containers = containers(root);
     containers.create("photos").await.unwrap();
     (containers, Container::of(root, "photos"))
 }
@@ -49,7 +49,11 @@ async fn a_flipped_bit_in_an_object_is_an_error_for_that_object_alone() {
             let (at, bit) =
                 (rng.random_range(0..fs::metadata(&path).unwrap().len()), rng.random_range(0..8));
             flip(&path, at, bit);
-            let why = read(&*containers, "hit", ALL).await.map(|data| data.len()).unwrap_err();
+            let why = read(&*containers, "hit", ALL)
+                .await
+                .map(|data| data.len())
+                .unwrap_err()
+                .to_string();
             assert!(why.contains("damaged"), "byte {at} of {size}: {why}");
             containers.copy("photos", "hit", &copy).await.unwrap_err();
             assert_eq!(damage(root.path()).len(), 1);

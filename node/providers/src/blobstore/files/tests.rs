@@ -1,24 +1,14 @@
 use wattle_node_storage::state::ProviderFiles;
 
 use super::*;
-use crate::backends::Settings;
 use crate::blobstore::PAGE;
-use crate::blobstore::conformance::{conforms, containers, data, names, write};
-
-#[tokio::test]
-async fn files_answer_as_every_blob_store_does() {
-    let folder = tempfile::tempdir().unwrap();
-    let root = folder.path().join("shop/photos");
-    let containers = containers(&KIND, &root, &Settings::new());
-    conforms(&*containers, "`files`").await;
-    assert!(names_in(&root.join(DRAFTS)).unwrap().is_empty(), "nothing is left behind");
-}
+use crate::blobstore::files::fixture::{containers, data, names, write};
 
 #[tokio::test]
 async fn a_long_list_comes_in_pages_without_a_gap_and_is_counted() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("shop/photos");
-    let containers = containers(&KIND, &root, &Settings::new());
+    let containers = containers(&root);
     containers.create("photos").await.unwrap();
     let container = Container::of(&root, "photos");
     // As they are written, but for the wait until each is on the disk.
@@ -42,7 +32,7 @@ async fn a_long_list_comes_in_pages_without_a_gap_and_is_counted() {
 #[tokio::test]
 async fn an_object_of_a_container_that_was_deleted_meanwhile_does_not_bring_it_back() {
     let folder = tempfile::tempdir().unwrap();
-    let containers = containers(&KIND, folder.path(), &Settings::new());
+    let containers = containers(folder.path());
     containers.create("photos").await.unwrap();
     let other = Arc::clone(&containers);
     let deleting = stream::once(async move {
@@ -50,7 +40,7 @@ async fn an_object_of_a_container_that_was_deleted_meanwhile_does_not_bring_it_b
         Ok::<_, String>("late".into())
     });
     let late = data(10).chain(deleting).boxed();
-    let why = write(&*containers, "a", late).await.unwrap_err();
+    let why = write(&*containers, "a", late).await.unwrap_err().to_string();
     assert!(why.contains("no container `photos`"), "{why}");
     assert_eq!(containers.created_at("photos").await.unwrap(), None);
 }

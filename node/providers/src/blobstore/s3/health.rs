@@ -1,8 +1,7 @@
 //! The health check of S3. It changes no data.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::S3;
 use super::client::{Failure, Repeat};
@@ -36,19 +35,15 @@ pub(super) struct WriteNeed(Mutex<Need>);
 impl WriteNeed {
     /// Records that the app tries to write `object`.
     pub(super) fn set(&self, place: &Place, object: &str) {
-        *self.locked() = Need::Write(Box::new(place.clone()), place.key(object));
+        *self.0.lock() = Need::Write(Box::new(place.clone()), place.key(object));
     }
 
     /// Records the outcome of the first probe, unless the app has written meanwhile.
     fn learn(&self, found: Need) {
-        let mut need = self.locked();
+        let mut need = self.0.lock();
         if matches!(*need, Need::Unknown) {
             *need = found;
         }
-    }
-
-    fn locked(&self) -> MutexGuard<'_, Need> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -64,7 +59,7 @@ impl S3 {
 
     /// Checks the right to write, if the app has tried to write or the key has had that right before.
     pub(super) async fn check_write_right(&self) -> Result<(), BackendError> {
-        let need = self.write_need.locked().clone();
+        let need = self.write_need.0.lock().clone();
         match need {
             Need::Write(place, key) => match self.probe_write(&place, &key).await {
                 Err(failure) if failure.code == "AccessDenied" => Err(BackendError::from(failure)

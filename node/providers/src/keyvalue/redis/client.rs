@@ -3,9 +3,10 @@
 //! The library's `ConnectionManager` reconnects only after an I/O error (<https://github.com/redis-rs/redis-rs/pull/278>):
 //! not after a refused login, a timeout, or a failover.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use super::connection::Connection;
@@ -122,6 +123,6 @@ impl Client {
     }
 
     fn current(&self) -> MutexGuard<'_, Option<Arc<Connection>>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 }

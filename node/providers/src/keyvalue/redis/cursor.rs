@@ -7,7 +7,8 @@
 //! ignores the bits beyond the size of its table, so a node of 0.2 can continue such a listing.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::connection::Instance;
 use super::failure::Failure;
@@ -35,7 +36,7 @@ impl Cursors {
             return Some(cursor);
         }
         let (Instance::Process(tag) | Instance::Connection(tag)) = instance;
-        let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut issued = self.issued.lock();
         if matches!(instance, Instance::Connection(_)) && !issued.contains(&tag) {
             issued.truncate(MAX_REMEMBERED - 1);
             issued.push_front(tag);
@@ -59,7 +60,7 @@ impl Cursors {
             Instance::Process(current) => tag != current,
             // An unknown tag is that of another node's connection, which can't be verified.
             Instance::Connection(current) => {
-                let issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+                let issued = self.issued.lock();
                 tag != current && issued.contains(&tag)
             }
         };

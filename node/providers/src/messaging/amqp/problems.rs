@@ -1,7 +1,8 @@
 //! The problems of a session, which arise and end independently of each other.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::messaging::Report;
 
@@ -28,7 +29,7 @@ impl Problems {
 
     /// Sets or clears one problem, and reports all that remain.
     pub(super) fn set(&self, problem: Problem, why: Option<String>) {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if let Some(why) = why {
             current.insert(problem, why);
         } else if current.remove(&problem).is_none() {

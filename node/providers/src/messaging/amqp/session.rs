@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,7 +38,7 @@ struct Served<'a>(&'a Amqp);
 
 impl Drop for Served<'_> {
     fn drop(&mut self) {
-        *self.0.locked() = None;
+        *self.0.open.lock() = None;
     }
 }
 
@@ -75,7 +75,7 @@ impl Amqp {
             Arc::new(Publisher::new(link, self.exchange.clone(), Arc::clone(&problems)));
         let _served = Served(self);
         let ready = || {
-            *self.locked() = Some(Arc::clone(&publisher));
+            *self.open.lock() = Some(Arc::clone(&publisher));
             connected();
         };
         let receive = async {
@@ -111,7 +111,7 @@ impl Amqp {
             };
         // A queue gets a message once, however many of its bindings match.
         let wanted = on(&self.exchange, patterns);
-        let exchanges = self.exchanges.lock().unwrap_or_else(PoisonError::into_inner);
+        let exchanges = self.exchanges.lock();
         let all = exchanges.iter().flat_map(|exchange| on(exchange, former));
         Bindings { obsolete: all.filter(|binding| !wanted.contains(binding)).collect(), wanted }
     }

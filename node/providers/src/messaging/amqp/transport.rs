@@ -3,7 +3,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_rs::traits::Reactor;
@@ -13,6 +13,7 @@ use futures::Stream;
 use futures::io::{AsyncRead, AsyncWrite};
 use lapin::uri::AMQPUri;
 use lapin::{AsyncTcpStream, Connection, ConnectionProperties};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -83,7 +84,7 @@ async fn connect(
     let connect = async move |_: AMQPUri,
                               _: Runtime<RuntimeParts<Tokio, Sockets>>|
                 -> lapin::Result<AsyncTcpStream<Box<dyn Duplex>>> {
-        let stream = stream.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let stream = stream.lock().take();
         let closed = || io::Error::from(io::ErrorKind::ConnectionAborted);
         Ok(AsyncTcpStream::Plain(stream.ok_or_else(closed)?))
     };

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::codec::{Limits, Message, Receipt};
 use super::error::{Error, Reason};
+use super::packet::{Limits, Message, Receipt};
 
 /// The maximum number of messages that wait to be published.
 const MAX_QUEUED: usize = 64;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use wattle_contracts::id::{ComponentId, IdError, SubjectPattern};
 
-use super::codec::Version;
+use super::packet::Version;
 use crate::backends::broker_settings::{
     PASSWORD, SET_PASSWORD, SET_USERNAME, Scheme, Server, URL, USERNAME,
 };

@@ -10,10 +10,10 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use super::client::{Reply, Request, Requests};
-use super::codec::{Inbound, Message, Outbound};
 use super::error::{Error, Reason};
 use super::inbox::Inbox;
 use super::link::Link;
+use super::packet::{Inbound, Message, Outbound};
 use crate::messaging::Incoming;
 
 /// The resolution of all timeouts here.

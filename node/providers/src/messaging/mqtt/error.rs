@@ -3,7 +3,7 @@
 use std::time::Duration;
 use std::{fmt, io};
 
-use super::codec::Version;
+use super::packet::Version;
 use crate::error::{BackendError, Variant};
 
 /// A reason code of MQTT 5. Codes of 3.1.1 are translated to these.

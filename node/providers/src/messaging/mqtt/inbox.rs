@@ -4,18 +4,19 @@
 //! it resumes a session. Responses to pings and publishes arrive behind such a burst, so it is buffered here.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use wattle_contracts::id::{Subject, SubjectPattern};
 
 use super::client::Request;
-use super::codec::{Message, Receipt};
 use super::history::History;
-use super::{locked, topic};
+use super::packet::{Message, Receipt};
+use super::topic;
 use crate::messaging::{DropReason, Incoming, Report};
 
 /// The size at which the inbox is full, in bytes. Durable messages may take as much again.
@@ -75,7 +76,7 @@ impl Inbox {
             previous: None,
         };
         if let Some(history) = &inbox.history {
-            locked(history).retain_values(|subject| inbox.is_subscribed(subject));
+            history.lock().retain_values(|subject| inbox.is_subscribed(subject));
         }
         inbox
     }
@@ -99,7 +100,7 @@ impl Inbox {
             && let Some(subject) = topic::subject(&message.topic)
             && self.is_subscribed(&subject)
         {
-            locked(history).expect_echo(Instant::now(), subject, &message.body, mark.clone());
+            history.lock().expect_echo(Instant::now(), subject, &message.body, mark.clone());
         }
     }
 
@@ -123,11 +124,11 @@ impl Inbox {
             _ = self.strays.try_send(message.topic.clone());
         }
         if let (Some(history), Some(subject)) = (&self.history, subscribed) {
-            let is_unchanged = locked(history).note_value(subject, &message.body);
+            let is_unchanged = history.lock().note_value(subject, &message.body);
             if is_unchanged && message.is_retained {
                 return self.pass_over(receipt);
             }
-            message.mark = locked(history).take_mark(now, subject, &message.body);
+            message.mark = history.lock().take_mark(now, subject, &message.body);
         }
         let acknowledge = receipt.map(|receipt| -> BoxFuture<'static, ()> {
             self.unacknowledged.push_back(Unacknowledged {
@@ -188,7 +189,7 @@ impl Drop for Inbox {
         if let Some(history) = &self.history {
             let durable = self.unacknowledged.iter().map(|entry| &entry.subject);
             let subjects = live().map(|message| &message.subject).chain(durable).flatten();
-            let mut history = locked(history);
+            let mut history = history.lock();
             subjects.for_each(|subject| history.forget_value(subject));
         }
     }

@@ -13,8 +13,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::codec::{Decoder, Inbound, Limits, Login, Outbound, Version, encode};
+use super::decode::Decoder;
+use super::encode::encode;
 use super::error::{Error, Reason};
+use super::packet::{Inbound, Limits, Login, Outbound, Version};
 use crate::backends::broker_settings::Server;
 
 /// The timeout of one attempt to connect and log in.

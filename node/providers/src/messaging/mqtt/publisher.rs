@@ -5,17 +5,18 @@
 //! it. If the connection closes again, the message is refused.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, timeout};
 use wattle_contracts::message::MessageId;
 
 use super::client::{Client, Request};
-use super::codec::{Message, packet_size};
+use super::encode::packet_size;
 use super::error::{Error, Reason};
-use super::locked;
+use super::packet::Message;
 use crate::messaging::NotPublished;
 
 /// The timeout of publishing one message.
@@ -66,7 +67,7 @@ impl Publisher {
         message: Message,
         id: MessageId,
     ) -> Result<(), NotPublished> {
-        let suspect = locked(&self.suspects).get(&id).cloned();
+        let suspect = self.suspects.lock().get(&id).cloned();
         let (topic, bytes) = (message.topic.clone(), message.body.len());
         let is_alone = suspect.is_some();
         let response = match suspect {
@@ -100,7 +101,7 @@ impl Publisher {
             Err(error) => return Err(away(client, &error)),
         };
         if is_alone {
-            locked(&self.suspects).remove(&id);
+            self.suspects.lock().remove(&id);
         }
         if reason.is_success() {
             Ok(())
@@ -120,7 +121,7 @@ impl Publisher {
     }
 
     fn suspect(&self, id: MessageId, refusal: Option<NotPublished>) {
-        let mut suspects = locked(&self.suspects);
+        let mut suspects = self.suspects.lock();
         if suspects.len() >= MAX_SUSPECTS
             && let Some(oldest) =
                 suspects.iter().min_by_key(|(_, suspect)| suspect.since).map(|(id, _)| *id)

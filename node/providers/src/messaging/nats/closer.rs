@@ -3,10 +3,9 @@
 //! A session ends by being dropped, and the library then discards what it has not written yet. Acknowledgements among that
 //! would cause duplicates after each change of the manifest.
 
-use std::sync::{Mutex, PoisonError};
-
 use async_nats::{HeaderMap, Subject};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::backends::nats::connection::Connection;
@@ -34,7 +33,7 @@ impl Closer {
 
     /// Notes a message that this node will not acknowledge.
     pub(super) fn hand_back(&self, sequence: u64, reply: Subject) {
-        let mut handed_back = self.handed_back.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut handed_back = self.handed_back.lock();
         if handed_back.len() < MAX_HANDED_BACK {
             handed_back.push((sequence, reply));
         }
@@ -43,7 +42,7 @@ impl Closer {
 
 impl Drop for Closer {
     fn drop(&mut self) {
-        let handed_back = self.handed_back.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let handed_back = self.handed_back.get_mut();
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(close(self.connection.clone(), std::mem::take(handed_back)));
         }

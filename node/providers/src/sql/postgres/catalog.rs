@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use postgres_protocol::Oid;
 use postgres_protocol::message::backend::Message;
 use postgres_protocol::message::frontend;
@@ -62,11 +63,11 @@ impl<K, V> Default for Cache<K, V> {
 
 impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     pub(super) fn get(&self, key: &K) -> Option<V> {
-        self.locked().0.get(key).cloned()
+        self.0.lock().0.get(key).cloned()
     }
 
     pub(super) fn insert(&self, key: K, value: V, weight: usize) {
-        let (entries, total) = &mut *self.locked();
+        let (entries, total) = &mut *self.0.lock();
         *total += weight;
         if *total > MAX_WEIGHT {
             entries.clear();
@@ -76,10 +77,6 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     }
 
     pub(super) fn remove(&self, key: &K) {
-        self.locked().0.remove(key);
-    }
-
-    fn locked(&self) -> MutexGuard<'_, (HashMap<K, V>, usize)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().0.remove(key);
     }
 }

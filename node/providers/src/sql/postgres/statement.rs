@@ -204,7 +204,11 @@ pub(super) fn explain(servers: &str, failure: Failure) -> SqlError {
         SqlError::new(kind, format!("PostgreSQL at {servers}: {why}"))
     };
     match failure {
-        Failure::Sql(error) => error,
+        Failure::Caller(error) => {
+            error.downcast().map_or_else(|other| at(SqlErrorKind::Other, &other), |own| *own)
+        }
+        Failure::TooLarge(_) => SqlError::new(SqlErrorKind::TooLarge, failure.to_string()),
+        Failure::Unsupported(why) => SqlError::new(SqlErrorKind::Refused, why),
         Failure::Outdated(failure) => explain(servers, *failure),
         Failure::Busy(_) => at(SqlErrorKind::Busy, &failure),
         Failure::Unreachable { .. } | Failure::Late(_) | Failure::Broken(_) | Failure::ReadOnly => {
@@ -215,6 +219,12 @@ pub(super) fn explain(servers: &str, failure: Failure) -> SqlError {
             kind => SqlError::new(kind, error.to_string()),
         },
         Failure::Refused(_) | Failure::NoTable { .. } => at(SqlErrorKind::Other, &failure),
+    }
+}
+
+impl From<SqlError> for Failure {
+    fn from(error: SqlError) -> Self {
+        Self::Caller(error.into())
     }
 }
 

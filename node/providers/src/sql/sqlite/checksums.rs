@@ -8,8 +8,9 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
+use parking_lot::Mutex;
 use wattle_node_local::data_dir::open_private;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -144,7 +145,7 @@ impl LogChecksums {
     pub(super) fn open(path: &Path) -> io::Result<Arc<Self>> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
-        let mut logs = LOGS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logs = LOGS.lock();
         logs.retain(|_, log| log.strong_count() > 0);
         let known = logs.entry((metadata.dev(), metadata.ino())).or_default();
         let log = known.upgrade().unwrap_or_default();
@@ -162,7 +163,7 @@ impl LogChecksums {
             (Some((frame, 0)), FRAME_BYTES) => (frame, bytes.split_at(FRAME_HEADER_BYTES).1),
             _ => return true,
         };
-        let (known, actual) = (self.locked().get(frame).copied().flatten(), xxh3_64(page));
+        let (known, actual) = (self.frames.lock().get(frame).copied().flatten(), xxh3_64(page));
         if known.is_none() {
             self.set(frame, Some(actual));
         }
@@ -182,17 +183,13 @@ impl LogChecksums {
     }
 
     fn set(&self, frame: usize, checksum: Option<u64>) {
-        let mut frames = self.locked();
+        let mut frames = self.frames.lock();
         if frames.len() <= frame {
             frames.resize(frame + 1, None);
         }
         if let Some(entry) = frames.get_mut(frame) {
             *entry = checksum;
         }
-    }
-
-    fn locked(&self) -> MutexGuard<'_, Vec<Option<u64>>> {
-        self.frames.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -9,7 +9,7 @@ use wattle_node_storage::state::IsCancelled;
 
 use super::log::{FRAME_BYTES, LOG_HEADER_BYTES};
 use super::*;
-use crate::sql::conformance::query;
+use crate::sql::sqlite::fixture::query;
 
 const LOG: &str = "data.sqlite-wal";
 

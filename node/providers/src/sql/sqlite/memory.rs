@@ -9,10 +9,11 @@ mod environment;
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use rusqlite::backup::{Backup, StepResult};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_node_storage::state::Reserve;
@@ -57,11 +58,11 @@ impl MemoryDatabases {
 
     /// Whether `statement` is valid and may change `database`.
     pub fn is_write(&self, database: &str, statement: &SqlStatement) -> bool {
-        self.database(database).is_ok_and(|database| lock(&database).is_write(statement))
+        self.database(database).is_ok_and(|database| database.lock().is_write(statement))
     }
 
     fn database(&self, name: &str) -> Result<Arc<Mutex<MemoryDatabase>>, SqlError> {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         if let Some(database) = open.get(name) {
             return Ok(Arc::clone(database));
         }
@@ -112,7 +113,7 @@ impl Databases for MemoryDatabases {
         statement: SqlStatement,
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
         let _charged = self.quota.enter();
-        let reply = self.database(database).and_then(|database| lock(&database).run(&statement));
+        let reply = self.database(database).and_then(|database| database.lock().run(&statement));
         Box::pin(ready(reply))
     }
 
@@ -122,7 +123,7 @@ impl Databases for MemoryDatabases {
     ) -> BoxFuture<'a, Result<Box<dyn Transaction>, SqlError>> {
         let _charged = self.quota.enter();
         let begun = self.database(database).and_then(|database| {
-            let mut original = lock(&database);
+            let mut original = database.lock();
             original.check_unlocked()?;
             let copy = connect(Some(&original.committed))?;
             statement::begin(&copy)?;
@@ -150,7 +151,7 @@ impl Transaction for MemoryTransaction {
         let _charged = self.quota.enter();
         let mut ended = statement::end(&self.copy, commit);
         if commit && ended.is_ok() {
-            let mut database = lock(&self.database);
+            let mut database = self.database.lock();
             database.committed = self.copy;
             ended = database.settle();
         }
@@ -171,8 +172,4 @@ fn connect(original: Option<&Guarded>) -> Result<Guarded, SqlError> {
     connection.execute_batch(settings).map_err(explain)?;
     // The empty path is on no disk, so this machine's free space has no effect.
     Guarded::restrict(connection, Reserve::of(Path::new(""))).map_err(explain)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,9 +1,10 @@
 //! Connections to one database, and the threads that wait for it.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rusqlite::InterruptHandle;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -77,7 +78,7 @@ impl Pool {
     }
 
     fn open(&self) -> anyhow::Result<Guarded> {
-        let _opening = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let _opening = self.opening.lock();
         Guarded::open(&self.path)
     }
 
@@ -90,7 +91,7 @@ impl Pool {
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Guarded>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 }
 
@@ -169,7 +170,7 @@ struct State {
 
 impl Running {
     fn begin(&self, handle: InterruptHandle) -> Result<(), SqlError> {
-        let mut state = self.locked();
+        let mut state = self.0.lock();
         if state.is_given_up {
             return Err(SqlError::new(SqlErrorKind::Unavailable, "nobody waits for it any more"));
         }
@@ -178,11 +179,7 @@ impl Running {
     }
 
     fn end(&self) {
-        self.locked().handle = None;
-    }
-
-    fn locked(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().handle = None;
     }
 }
 
@@ -191,7 +188,7 @@ struct Waiting(Arc<Running>);
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let mut state = self.0.locked();
+        let mut state = self.0.0.lock();
         state.is_given_up = true;
         if let Some(handle) = &state.handle {
             handle.interrupt();

@@ -10,8 +10,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use wattle_node_storage::state::Reserve;
 
@@ -43,7 +44,7 @@ pub(super) struct AppUsage {
 
 impl AppUsage {
     fn of(folder: &Path) -> Arc<Self> {
-        let mut apps = lock(&APPS);
+        let mut apps = APPS.lock();
         apps.retain(|_, app| app.strong_count() > 0);
         apps.get(folder).and_then(Weak::upgrade).unwrap_or_else(|| {
             let app = Arc::default();
@@ -106,7 +107,7 @@ impl Quota {
 
     /// The charge for the write-ahead log.
     pub(super) fn wal(self: &Arc<Self>) -> Arc<FileCharge> {
-        let mut wal = lock(&self.wal);
+        let mut wal = self.wal.lock();
         wal.upgrade().unwrap_or_else(|| {
             let charge = self.new_file();
             *wal = Arc::downgrade(&charge);
@@ -135,7 +136,7 @@ pub(super) struct FileCharge {
 impl FileCharge {
     /// Charges the file's growth to `size`. Returns false if the app would then have more than it leaves free.
     pub(super) fn grow_to(&self, size: u64) -> bool {
-        let mut bytes = lock(&self.bytes);
+        let mut bytes = self.bytes.lock();
         if size <= *bytes {
             return true;
         }
@@ -155,7 +156,7 @@ impl FileCharge {
 
     /// Records the size that the file has.
     pub(super) fn set(&self, size: u64) {
-        let mut bytes = lock(&self.bytes);
+        let mut bytes = self.bytes.lock();
         self.quota.app.disk.fetch_add(size, Ordering::Relaxed);
         self.quota.app.disk.fetch_sub(*bytes, Ordering::Relaxed);
         *bytes = size;
@@ -166,10 +167,6 @@ impl Drop for FileCharge {
     fn drop(&mut self) {
         self.set(0);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

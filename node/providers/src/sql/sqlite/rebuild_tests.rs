@@ -4,9 +4,8 @@ use SqlErrorKind::{Constraint, Refused};
 use wattle_contracts::provider::SqlValue::Integer;
 
 use super::*;
-use crate::backends::Settings;
 use crate::sql::Managed;
-use crate::sql::conformance::{databases, execute, value};
+use crate::sql::sqlite::fixture::{databases, execute, value};
 
 const OFF: &str = "PRAGMA foreign_keys = OFF";
 const CREATE: &str = "CREATE TABLE next (id integer PRIMARY KEY, name text UNIQUE)";
@@ -22,7 +21,7 @@ struct Shop {
 impl Shop {
     fn empty() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        Self { databases: databases(&KIND, folder.path(), &Settings::new()), folder }
+        Self { databases: databases(folder.path()), folder }
     }
 
     /// Two guests, of whom the first has two orders.
@@ -101,8 +100,7 @@ async fn a_drop_that_would_change_other_tables_is_refused() {
 async fn a_drop_is_refused_also_on_a_connection_that_has_not_seen_the_table() {
     let shop = Shop::new("CASCADE").await;
     shop.run("ALTER TABLE guests RENAME TO earlier").await.unwrap();
-    let stale =
-        Shop { databases: databases(&KIND, shop.folder.path(), &Settings::new()), ..Shop::empty() };
+    let stale = Shop { databases: databases(shop.folder.path()), ..Shop::empty() };
     stale.run("SELECT * FROM earlier").await.unwrap();
     shop.run("ALTER TABLE earlier RENAME TO guests").await.unwrap();
     assert_eq!(stale.run("DROP TABLE IF EXISTS guests").await.unwrap_err().kind, Constraint);

@@ -7,13 +7,12 @@ use futures::future::join_all;
 use wattle_contracts::provider::SqlValue;
 
 use super::*;
-use crate::backends::Settings;
-use crate::sql::conformance::{databases, execute, query, text, value};
+use crate::sql::sqlite::fixture::{databases, execute, query, text, value};
 
 const DEFAULT: &str = "default";
 
 fn open(files: &Path) -> Arc<dyn Databases> {
-    databases(&KIND, files, &Settings::new())
+    databases(files)
 }
 
 async fn number(databases: &dyn Databases, statement: &str) -> i64 {

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Weak};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, Weak};
 
 use anyhow::{Context as _, Error, Result, ensure};
+use parking_lot::{Mutex, MutexGuard};
 use redb::{
     DatabaseError, ReadableDatabase as _, StorageError, TableError, TransactionError,
     WriteTransaction,
@@ -66,7 +67,7 @@ impl DatabaseFile {
     }
 
     pub(super) fn lock_writes(&self) -> MutexGuard<'_, ()> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writing.lock()
     }
 
     /// Whether the file has stayed open since `database` was taken from it.

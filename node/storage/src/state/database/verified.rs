@@ -9,10 +9,11 @@ use std::fs::File;
 use std::io;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Error, Result, anyhow};
+use parking_lot::Mutex;
 use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 
@@ -89,7 +90,7 @@ impl VerifiedFile {
 
     /// Whether `page` holds the right bytes afterwards.
     fn read_verified(&self, offset: u64, page: &mut [u8]) -> bool {
-        let expected = self.locked().expected.get(page_index(offset)).copied().flatten();
+        let expected = self.state.lock().expected.get(page_index(offset)).copied().flatten();
         let Some(expected) = expected else { return false };
         if let Err(error) = self.file.read(offset, page) {
             tracing::error!(offset, %error, "the disk can't read a page of the database");
@@ -99,14 +100,14 @@ impl VerifiedFile {
             return false;
         }
         if let Some(page) = TreePage::new(page, expected.layout) {
-            self.locked().learn(page.references());
+            self.state.lock().learn(page.references());
         }
         true
     }
 
     fn correct(&self, offset: u64, expected: &Expected, page: &mut [u8]) -> bool {
         note_damage();
-        let state = self.locked();
+        let state = self.state.lock();
         let failed = &state.uncorrectable;
         if failed.len() >= MAX_FAILED_CORRECTIONS || failed.contains(&offset) {
             return false;
@@ -116,13 +117,9 @@ impl VerifiedFile {
         if is_corrected {
             tracing::warn!(offset, "corrected a flipped bit in a damaged page of the database");
         } else {
-            self.locked().uncorrectable.push(offset);
+            self.state.lock().uncorrectable.push(offset);
         }
         is_corrected
-    }
-
-    fn locked(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -155,7 +152,7 @@ impl StorageBackend for VerifiedFile {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let expected = Expected::written(data);
-        self.locked().expect(offset, expected);
+        self.state.lock().expect(offset, expected);
         self.file.write(offset, data)
     }
 

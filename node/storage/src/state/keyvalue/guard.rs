@@ -1,9 +1,10 @@
 //! Which stores of this node may be written to, and what is written to one that is leaving.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use parking_lot::Mutex;
 use redb::{ReadableTable as _, TableDefinition, TableError};
 use tokio::sync::{RwLock, watch};
 
@@ -76,7 +77,7 @@ impl Guard {
 
     /// Reads once what is on the disk.
     pub(super) fn load(&self, database: &Database) -> Result<()> {
-        if self.locked().handoffs.is_some() {
+        if self.state.lock().handoffs.is_some() {
             return Ok(());
         }
         let handoffs = Database::read_again(|| {
@@ -94,26 +95,26 @@ impl Guard {
             }
             Ok(handoffs)
         })?;
-        self.locked().handoffs.get_or_insert(handoffs);
+        self.state.lock().handoffs.get_or_insert(handoffs);
         Ok(())
     }
 
     /// Has it read again.
     pub(super) fn unload(&self) {
-        self.locked().handoffs = None;
+        self.state.lock().handoffs = None;
     }
 
     pub(super) fn handoff(&self, store: &str) -> Option<Handoff> {
-        self.locked().handoffs.as_ref()?.get(store).cloned()
+        self.state.lock().handoffs.as_ref()?.get(store).cloned()
     }
 
     pub(super) fn handoffs(&self) -> BTreeMap<String, Handoff> {
-        self.locked().handoffs.clone().unwrap_or_default()
+        self.state.lock().handoffs.clone().unwrap_or_default()
     }
 
     /// What is on the disk now.
     pub(super) fn set(&self, store: &str, handoff: Option<Handoff>) {
-        let mut state = self.locked();
+        let mut state = self.state.lock();
         let handoffs = state.handoffs.get_or_insert_default();
         match handoff {
             Some(handoff) => _ = handoffs.insert(store.into(), handoff),
@@ -128,7 +129,7 @@ impl Guard {
         bucket: &str,
         keys: impl IntoIterator<Item = &'k String>,
     ) -> Result<()> {
-        let mut state = self.locked();
+        let mut state = self.state.lock();
         let handoffs = state.handoffs.as_ref().context("the moves of stores were not read yet")?;
         if let Access::Refuse(away) = Handoff::access(handoffs.get(store)) {
             return Err(away.into());
@@ -143,21 +144,21 @@ impl Guard {
         bucket: &str,
         keys: impl IntoIterator<Item = &'k String>,
     ) -> Result<(), Held> {
-        self.locked().note(store, bucket, keys)
+        self.state.lock().note(store, bucket, keys)
     }
 
     /// What the writes to a store outside of the mesh share while they are under way.
     pub(super) fn writes_outside(&self, store: &str) -> Arc<RwLock<()>> {
-        Arc::clone(self.locked().outside.entry(store.into()).or_default())
+        Arc::clone(self.state.lock().outside.entry(store.into()).or_default())
     }
 
     pub(super) fn is_leaving(&self, store: &str) -> bool {
-        self.locked().leaving.contains_key(store)
+        self.state.lock().leaving.contains_key(store)
     }
 
     /// Begins to take note of what is written; false if that is done already.
     pub(super) fn leave(&self, store: &str) -> bool {
-        let mut state = self.locked();
+        let mut state = self.state.lock();
         let is_new = !state.leaving.contains_key(store);
         if is_new {
             state.leaving.insert(store.into(), Changes::default());
@@ -167,7 +168,7 @@ impl Guard {
 
     /// What was written since this was asked last. From now on nothing is, if `hold`.
     pub(super) fn changes(&self, store: &str, hold: bool) -> Result<BTreeSet<KeyOf>> {
-        let mut state = self.locked();
+        let mut state = self.state.lock();
         let Some(changes) = state.leaving.get_mut(store) else { return Ok(BTreeSet::new()) };
         ensure!(
             changes.bytes < MAX_CHANGED,
@@ -180,16 +181,12 @@ impl Guard {
 
     /// The store stays, or has left: waiting callers go on.
     pub(super) fn release(&self, store: &str) {
-        self.locked().leaving.remove(store);
+        self.state.lock().leaving.remove(store);
         self.released.send_replace(());
     }
 
     pub(super) fn watch(&self) -> watch::Receiver<()> {
         self.released.subscribe()
-    }
-
-    fn locked(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::ops::Bound;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, bail};
+use parking_lot::Mutex;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 
 use super::guard::KeyOf;
@@ -42,14 +42,14 @@ impl Mark {
 
 impl Marks {
     fn find(&self, store: &str, bucket: &str, cursor: u64) -> Option<String> {
-        let marks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let marks = self.0.lock();
         let mark = marks.iter().rev().find(|mark| mark.is_of(store, bucket, cursor));
         mark.map(|mark| mark.key.clone())
     }
 
     /// Of two listings that have come equally far, the last one counts: they see the same bucket.
     fn put(&self, store: &str, bucket: &str, cursor: u64, key: &str) {
-        let mut marks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = self.0.lock();
         marks.retain(|mark| !mark.is_of(store, bucket, cursor));
         if marks.len() >= MAX_CURSORS {
             marks.pop_front();
@@ -156,6 +156,6 @@ mod tests {
         assert_eq!(marks.find("app/store", "a", 1).as_deref(), Some("again"));
         assert_eq!(marks.find("app/store", "b", 1), None);
         assert_eq!(marks.find("app/other", "a", 1), None);
-        assert_eq!(marks.0.lock().unwrap().len(), MAX_CURSORS);
+        assert_eq!(marks.0.lock().len(), MAX_CURSORS);
     }
 }

@@ -11,7 +11,7 @@ use super::super::reclaim::{self, Progress};
 use super::super::{FILE, SqliteDatabases};
 use super::*;
 use crate::sql::Databases;
-use crate::sql::conformance::{execute, query};
+use crate::sql::sqlite::fixture::{execute, query};
 
 /// Fills the table `t` with 8 MB.
 const FILL: &str = "WITH RECURSIVE c (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 2000) \

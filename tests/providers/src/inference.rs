@@ -1,0 +1,137 @@
+//! The same requests to every back end of `wattle:inference`: a component must not notice which one it has.
+
+mod onnx;
+pub(crate) mod openai;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use wattle_node_providers::backends::{Service, Settings};
+use wattle_node_providers::inference::Models;
+use wattle_runtime::value::inference::{
+    Classification, Embeddings, Finish, Generation, InferenceError, InferenceReply,
+    InferenceRequest as Request, Message, Role,
+};
+
+use crate::backends::{INFERENCE, NamedBackend};
+use crate::conformance_table;
+
+/// What a back end can do; it says of anything else that it can't.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Can {
+    Embed,
+    Classify,
+    Generate,
+}
+
+/// The models of a provider on a back end, as a node opens them.
+pub(crate) fn models(kind: &NamedBackend, settings: &Settings) -> Arc<dyn Models> {
+    match kind.open(&"library/models".parse().unwrap(), Path::new("/"), settings).unwrap() {
+        Service::Inference(models) => models,
+        _ => panic!("{} serves another contract", kind.name),
+    }
+}
+
+pub(crate) fn texts(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(|text| (*text).to_owned()).collect()
+}
+
+/// A question to whoever answers in a few words.
+pub(crate) fn question(text: &str, max_tokens: Option<u32>) -> Request {
+    let message = |role, text: &str| Message { role, text: text.into() };
+    let messages = vec![message(Role::System, "Be brief."), message(Role::User, text)];
+    Request::Generate { messages, max_tokens, temperature: Some(0.0) }
+}
+
+pub(super) async fn embed(models: &dyn Models, some: &[&str]) -> Embeddings {
+    match models.ask("default", Request::Embed(texts(some))).await.unwrap() {
+        InferenceReply::Embeddings(found) => found,
+        other => panic!("these are no embeddings: {other:?}"),
+    }
+}
+
+/// How near two vectors of length 1 are.
+pub(super) fn cosine(one: &[f32], other: &[f32]) -> f32 {
+    one.iter().zip(other).map(|(one, other)| one * other).sum()
+}
+
+/// Holds `models` to all that a back end must do, as far as it can, by the names of those that can.
+pub(crate) async fn conforms(backend: &str, models: &dyn Models, can: &[(Can, &str)]) {
+    let requests = [
+        (Can::Embed, Request::Embed(texts(&["a"]))),
+        (Can::Classify, Request::Classify(texts(&["good"]))),
+        (Can::Generate, question("Why?", None)),
+    ];
+    models.check().await.unwrap();
+    for (what, request) in requests {
+        let Some((_, name)) = can.iter().find(|(can, _)| *can == what) else {
+            let refused = models.ask("default", request).await;
+            let is_refused = matches!(refused, Err(InferenceError::Unsupported(_)));
+            assert!(is_refused, "{what:?}: {refused:?}");
+            continue;
+        };
+        let by_name = models.ask(name, request.clone()).await;
+        assert!(by_name.is_ok(), "{what:?}: {by_name:?}");
+        let other = models.ask("no-such", request).await.unwrap_err();
+        let InferenceError::NoSuchModel(why) = other else { panic!("{what:?}: {other:?}") };
+        // Letter case does not tell models apart.
+        let lists_it = why.to_lowercase().contains(&name.to_lowercase());
+        assert!(why.contains("no-such") && lists_it, "it says which there are: {why}");
+        match what {
+            Can::Embed => embeds(models).await,
+            Can::Classify => classifies(models).await,
+            Can::Generate => generates(models).await,
+        }
+    }
+    let does = |what| if can.iter().any(|(can, _)| *can == what) { "yes" } else { "`unsupported`" };
+    let differences = [Can::Embed, Can::Classify, Can::Generate].map(does);
+    conformance_table::passed(INFERENCE, backend, &differences);
+}
+
+async fn embeds(models: &dyn Models) {
+    let some = [
+        "A cat sits on the mat.",
+        "The central bank raised interest rates.",
+        "",
+        "A cat lies on the mat and sleeps.",
+    ];
+    let found = embed(models, &some).await;
+    assert!(found.tokens > 0 && !found.model.is_empty(), "{found:?}");
+    let [cat, bank, _, other_cat] = found.vectors.as_slice() else { panic!("one for each text") };
+    assert!((cosine(cat, cat) - 1.0).abs() < 1e-3, "its length is 1");
+    assert!(cosine(cat, other_cat) > cosine(cat, bank) + 0.3, "what is alike is near");
+    // The vector of a text does not depend on those beside it.
+    let alone = embed(models, &some[1..2]).await;
+    assert!(cosine(bank, &alone.vectors[0]) > 0.999);
+    assert!(embed(models, &[]).await.vectors.is_empty());
+    let long = Request::Embed(vec!["a cat ".repeat(5_000)]);
+    let error = models.ask("default", long).await.unwrap_err();
+    assert!(matches!(error, InferenceError::TooLarge(_)), "{error:?}");
+}
+
+async fn classifies(models: &dyn Models) {
+    let request = Request::Classify(texts(&["good good", "bad", "good"]));
+    let reply = models.ask("default", request).await.unwrap();
+    let InferenceReply::Classification(Classification { labels, tokens, .. }) = reply else {
+        panic!("this is no classification: {reply:?}");
+    };
+    let best: Vec<&str> = labels.iter().map(|labels| &*labels[0].name).collect();
+    assert_eq!(best, ["POSITIVE", "NEGATIVE", "POSITIVE"]);
+    assert!(labels.iter().all(|labels| labels[0].score > labels[1].score) && tokens > 0);
+    assert!(labels[0][0].score > labels[2][0].score, "{labels:?}");
+}
+
+async fn generates(models: &dyn Models) {
+    let ask = async |max_tokens| {
+        let reply = models.ask("default", question("Why is the sky blue?", max_tokens)).await;
+        let InferenceReply::Generation(generation) = reply.unwrap() else {
+            panic!("this is no text");
+        };
+        generation
+    };
+    let Generation { text, finish, model, read, written } = ask(None).await;
+    assert!(!text.is_empty() && !model.is_empty() && read > 0 && written > 2, "{text}");
+    assert_eq!(finish, Finish::Stop);
+    let short = ask(Some(2)).await;
+    assert_eq!((short.finish, short.written), (Finish::Length, 2));
+}

@@ -1,0 +1,195 @@
+//! Models from ONNX files: one of sentence-transformers as it is published, and one that fits in here.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use wattle_contracts::artifact;
+use wattle_contracts::id::Digest;
+use wattle_node_providers::backends::Settings;
+use wattle_runtime::value::inference::{InferenceError, InferenceReply, InferenceRequest};
+use wattle_tests::requirement::left_out;
+
+use crate::backends::ONNX;
+use crate::inference::{Can, conforms, cosine, embed, models, texts};
+
+/// A model whose vectors everybody can compute who has the library: what it says of two texts is known. `cargo xtask
+/// setup` downloads it.
+fn published() -> Option<PathBuf> {
+    let models = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/models");
+    models.join("all-MiniLM-L6-v2").canonicalize().ok()
+}
+
+fn settings(folder: &Path) -> Settings {
+    [("model".to_owned(), folder.to_str().unwrap().to_owned())].into()
+}
+
+#[tokio::test]
+async fn a_published_model_embeds_texts_as_its_authors_do() {
+    let Some(folder) = published() else {
+        left_out(
+            "models from ONNX files",
+            "all-MiniLM-L6-v2 is not there; `cargo xtask setup` downloads it",
+        );
+        return;
+    };
+    let onnx = models(&ONNX, &settings(&folder));
+    conforms("`onnx`: all-MiniLM-L6-v2", &*onnx, &[(Can::Embed, "all-minilm-l6-v2")]).await;
+    // By ONNX Runtime, with the tokenizer and the pooling that the model's page describes.
+    let found = embed(
+        &*onnx,
+        &[
+            "This is an example sentence",
+            "Each sentence is converted",
+            "A cat sits on the mat.",
+            "A kitten is sitting on a rug.",
+        ],
+    )
+    .await;
+    assert_eq!((found.tokens, found.vectors[0].len()), (7 + 6 + 9 + 10, 384));
+    for (one, other, known) in [(0, 1, 0.40), (2, 3, 0.70), (0, 2, -0.06)] {
+        let found = cosine(&found.vectors[one], &found.vectors[other]);
+        assert!((found - known).abs() < 0.01, "{one} and {other}: {found} instead of {known}");
+    }
+}
+
+#[tokio::test]
+async fn a_model_with_labels_classifies_texts() {
+    let folder = tempfile::tempdir().unwrap();
+    write_classifier(folder.path());
+    let onnx = models(&ONNX, &settings(folder.path()));
+    let name = folder.path().file_name().unwrap().to_str().unwrap();
+    conforms("`onnx`: a classifier", &*onnx, &[(Can::Classify, name)]).await;
+    // The same, as it comes with an app.
+    let packed = pack(folder.path());
+    let mut signed = settings(&packed);
+    signed.insert("name".into(), "small".into());
+    conforms("`onnx`: a classifier, signed", &*models(&ONNX, &signed), &[(Can::Classify, "small")])
+        .await;
+    fs::write(&packed, b"x").unwrap();
+    assert!(models(&ONNX, &signed).check().await.unwrap_err().to_string().contains("damaged"));
+
+    let long = || InferenceRequest::Classify(vec!["bad ".repeat(600)]);
+    let error = onnx.ask("default", long()).await.unwrap_err();
+    let InferenceError::TooLarge(why) = error else { panic!("it is refused: {error:?}") };
+    assert!(why.contains("text 1 has 600 tokens") && why.contains("`truncate`"), "{why}");
+    let mut truncating = settings(folder.path());
+    truncating.insert("truncate".into(), "true".into());
+    let reply = models(&ONNX, &truncating).ask("default", long()).await.unwrap();
+    let InferenceReply::Classification(found) = reply else { panic!("it classifies") };
+    assert_eq!((found.tokens, &*found.labels[0][0].name), (512, "NEGATIVE"));
+}
+
+#[tokio::test]
+async fn a_model_that_is_missing_is_found_when_it_comes() {
+    let folder = tempfile::tempdir().unwrap();
+    let onnx = models(&ONNX, &settings(folder.path()));
+    let request = || InferenceRequest::Classify(texts(&["good"]));
+    let why = onnx.check().await.unwrap_err().to_string();
+    assert!(why.contains(folder.path().to_str().unwrap()) && why.contains("model.onnx"), "{why}");
+    let error = onnx.ask("default", request()).await.unwrap_err();
+    assert!(matches!(&error, InferenceError::Failed(why) if why.contains("model.onnx")));
+    write_classifier(folder.path());
+    assert!(onnx.ask("default", request()).await.is_ok());
+}
+
+/// Puts a model's files into one file beside them, which is called by its digest.
+fn pack(folder: &Path) -> PathBuf {
+    let files = ["config.json", "tokenizer.json", "model.onnx"]
+        .map(|name| (name.to_owned(), fs::read(folder.join(name)).unwrap()));
+    let packed = artifact::of_files(&files.into()).unwrap();
+    let path = folder.join(format!("{}.wasm", Digest::of(&packed).hex()));
+    fs::write(&path, packed).unwrap();
+    path
+}
+
+/// The words that the small model knows, each with what it says for `NEGATIVE` and for `POSITIVE`.
+const WORDS: [(&str, [f32; 2]); 6] = [
+    ("[PAD]", [0.0, 0.0]),
+    ("[UNK]", [0.0, 0.0]),
+    ("[CLS]", [0.0, 0.0]),
+    ("[SEP]", [0.0, 0.0]),
+    ("good", [-1.0, 1.0]),
+    ("bad", [1.0, -1.0]),
+];
+
+/// Writes a model whose logits are the sums of what a text's words say.
+fn write_classifier(folder: &Path) {
+    let vocabulary: serde_json::Map<_, _> =
+        WORDS.iter().enumerate().map(|(id, (word, _))| ((*word).into(), json!(id))).collect();
+    let tokenizer = json!({
+        "added_tokens": [],
+        "normalizer": { "type": "BertNormalizer", "lowercase": true, "strip_accents": null },
+        "pre_tokenizer": { "type": "BertPreTokenizer" },
+        "post_processor": { "type": "BertProcessing", "cls": ["[CLS]", 2], "sep": ["[SEP]", 3] },
+        "model": { "type": "WordPiece", "vocab": vocabulary },
+    });
+    let config = json!({ "id2label": { "0": "NEGATIVE", "1": "POSITIVE" }, "pad_token_id": 0 });
+    fs::write(folder.join("tokenizer.json"), tokenizer.to_string()).unwrap();
+    fs::write(folder.join("config.json"), config.to_string()).unwrap();
+    // Last: a model is there when its graph is.
+    fs::write(folder.join("model.onnx"), graph()).unwrap();
+}
+
+/// The model in ONNX, whose fields have the numbers of `onnx.proto`.
+fn graph() -> Vec<u8> {
+    let numbers: Vec<u8> =
+        WORDS.iter().flat_map(|(_, said)| said).flat_map(|number| number.to_le_bytes()).collect();
+    let rows = WORDS.len() as u8;
+    let weights =
+        [number(1, rows), number(1, 2), number(2, FLOAT), bytes(8, b"words"), bytes(9, &numbers)];
+    let look_up =
+        [bytes(1, b"words"), bytes(1, b"input_ids"), bytes(2, b"said"), bytes(4, b"Gather")];
+    let axes = [bytes(1, b"axes"), number(8, 1), number(20, INTS)].concat();
+    let flat = [bytes(1, b"keepdims"), number(3, 0), number(20, INT)].concat();
+    let add = [
+        bytes(1, b"said"),
+        bytes(2, b"logits"),
+        bytes(4, b"ReduceSum"),
+        bytes(5, &axes),
+        bytes(5, &flat),
+    ];
+    let graph = [
+        bytes(1, &look_up.concat()),
+        bytes(1, &add.concat()),
+        bytes(2, b"classifier"),
+        bytes(5, &weights.concat()),
+        bytes(11, &tensor(b"input_ids", INT64)),
+        bytes(12, &tensor(b"logits", FLOAT)),
+    ];
+    let version = bytes(8, &number(2, 11));
+    [number(1, 6), bytes(7, &graph.concat()), version].concat()
+}
+
+/// Kinds of numbers, and of attributes.
+const FLOAT: u8 = 1;
+const INT64: u8 = 7;
+const INT: u8 = 2;
+const INTS: u8 = 7;
+
+/// A value with two dimensions of any size.
+fn tensor(name: &[u8], kind: u8) -> Vec<u8> {
+    let shape = [bytes(1, &bytes(2, b"texts")), bytes(1, &bytes(2, b"each"))].concat();
+    let tensor = [number(1, kind), bytes(2, &shape)].concat();
+    [bytes(1, name), bytes(2, &bytes(1, &tensor))].concat()
+}
+
+/// A field of a message with a small number.
+fn number(field: u8, value: u8) -> Vec<u8> {
+    [varint(usize::from(field) << 3), varint(value.into())].concat()
+}
+
+/// A field with a text, bytes or another message.
+fn bytes(field: u8, value: &[u8]) -> Vec<u8> {
+    [varint(usize::from(field) << 3 | 2), varint(value.len()), value.to_vec()].concat()
+}
+
+fn varint(mut value: usize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while value > 0x7f {
+        bytes.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    bytes.push(value as u8);
+    bytes
+}

@@ -1,0 +1,186 @@
+//! The same on Redis.
+
+mod healing;
+mod listing;
+mod logins;
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use ::redis::{Cmd, FromRedisValue, RedisResult, cmd};
+use wattle_tests::requirement::left_out;
+
+use super::*;
+use crate::backends::REDIS;
+
+/// The start of the line in the manual that creates a user with the minimal rights.
+const DOCUMENTED_USER: &str = "ACL SETUSER shop ";
+
+/// A server of the test's own, which ends with it.
+pub(crate) struct Server(Child, pub(crate) u16);
+
+impl Server {
+    pub(crate) fn start(folder: &Path) -> Option<Self> {
+        Self::start_on(free_port(), folder, &[])
+    }
+
+    /// None where this machine has no Redis.
+    fn start_on(port: u16, folder: &Path, more: &[&str]) -> Option<Self> {
+        let port_name = port.to_string();
+        let mut command = Command::new("redis-server");
+        command.args(["--port", &port_name, "--bind", "127.0.0.1", "--save", ""]);
+        command.args(["--requirepass", "secret", "--masterauth", "secret"]);
+        command.args(["--repl-diskless-sync-delay", "0"]).args(more);
+        command.arg("--dir").arg(folder).stdin(Stdio::null()).stdout(Stdio::null());
+        Some(Self(command.spawn().ok()?, port))
+    }
+
+    /// A provider's store on it, with these settings besides.
+    fn store(&self, more: &[(&str, &str)]) -> Arc<dyn Store> {
+        let url = self.url();
+        let usual = [("url", &*url), ("password", "secret")];
+        let all = usual.iter().chain(more);
+        store(&REDIS, &all.map(|(name, value)| ((*name).into(), (*value).into())).collect())
+    }
+
+    fn url(&self) -> String {
+        format!("redis://127.0.0.1:{}", self.1)
+    }
+
+    /// A server that answers, with `more` options; `None` where this machine has no Redis.
+    async fn ready(folder: &Path, more: &[&str]) -> Option<Self> {
+        let Some(server) = Self::start_on(free_port(), folder, more) else {
+            left_out("key-value stores on Redis", "this machine has no redis-server");
+            return None;
+        };
+        server.answers().await;
+        Some(server)
+    }
+
+    async fn answers(&self) {
+        let begun = Instant::now();
+        while let Err(error) = self.query::<()>(&cmd("PING")) {
+            assert!(begun.elapsed() < Duration::from_secs(30), "{error}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Runs a command as the administrator.
+    fn query<T: FromRedisValue>(&self, command: &Cmd) -> RedisResult<T> {
+        let client = ::redis::Client::open(format!("redis://:secret@127.0.0.1:{}", self.1))?;
+        command.query(&mut client.get_connection()?)
+    }
+
+    /// The same for words between spaces.
+    fn run(&self, words: &str) {
+        self.query::<()>(Cmd::new().arg(words.split(' ').collect::<Vec<_>>())).unwrap();
+    }
+
+    /// Creates the user `shop` exactly as the manual does, and returns a store that logs in as that user.
+    fn minimal_store(&self) -> Arc<dyn Store> {
+        self.run(&documented_user());
+        self.store(&[("username", "shop"), ("password", "PASSWORD")])
+    }
+}
+
+fn documented_user() -> String {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/manifest.md");
+    let page = std::fs::read_to_string(page).unwrap();
+    page.lines().find(|line| line.starts_with(DOCUMENTED_USER)).unwrap().to_owned()
+}
+
+fn settings(all: &[(&str, &str)]) -> Settings {
+    all.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect()
+}
+
+async fn ask(store: &dyn Store, operation: Op) -> KeyValueReply {
+    store.handle(KeyValueRequest { bucket: "b".into(), operation }).await
+}
+
+/// Asserts that `operation` fails with an error that contains `part`.
+async fn fails(store: &dyn Store, operation: Op, part: &str) {
+    let reply = ask(store, operation).await;
+    assert!(
+        matches!(&reply, KeyValueReply::Failed(why) if why.contains(part)),
+        "{part}: {reply:?}"
+    );
+}
+
+/// Waits until the health check fails with an error that contains `part`.
+async fn becomes_unhealthy(store: &dyn Store, part: &str) {
+    let begun = Instant::now();
+    loop {
+        let outcome = store.check().await;
+        if outcome.as_ref().is_err_and(|why| why.to_string().contains(part)) {
+            return;
+        }
+        assert!(begun.elapsed() < Duration::from_secs(30), "{part}: {outcome:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+fn get() -> Op {
+    Op::Get("a".into())
+}
+
+fn set() -> Op {
+    Op::Set("a".into(), b"1".to_vec())
+}
+
+fn free_port() -> u16 {
+    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[tokio::test]
+async fn redis_answers_as_every_store_does() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some(server) = Server::ready(folder.path(), &[]).await else { return };
+    // With only the documented rights.
+    let redis = server.minimal_store();
+    answers(&*redis).await;
+    Tested(redis).conforms("`redis`").await;
+
+    let why = server.store(&[("password", "wrong")]).check().await.unwrap_err().to_string();
+    assert!(why.contains("127.0.0.1") && !why.contains("wrong"), "{why}");
+}
+
+#[tokio::test]
+async fn a_replica_answers_reads_while_its_primary_is_away() {
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let Some(first) = Server::start(folders[0].path()) else {
+        left_out("a stand-by on Redis", "this machine has no redis-server");
+        return;
+    };
+    let port = first.1;
+    let follows = ["--replicaof", "127.0.0.1", &port.to_string()];
+    let second = Server::start_on(free_port(), folders[1].path(), &follows).unwrap();
+    let url = second.url();
+    let with = |age| first.store(&[("stand_by", &url), ("stand_by_age", age)]);
+    let (patient, strict) = (with("1h"), with("1ms"));
+    let value = KeyValueReply::Value(Some(b"1".to_vec()));
+    comes_to(&*patient, set(), &KeyValueReply::Done).await;
+    comes_to(&*second.store(&[]), get(), &value).await;
+    answers(&*patient).await;
+    assert_eq!(ask(&*strict, get()).await, value);
+
+    drop(first);
+    assert_eq!(ask(&*patient, get()).await, value);
+    for (reply, part) in [
+        (ask(&*patient, set()).await, "its stand-by takes no writes"),
+        (ask(&*strict, get()).await, "the setting stand_by_age allows 1ms"),
+    ] {
+        let KeyValueReply::Failed(why) = reply else { panic!("{reply:?}") };
+        assert!(why.starts_with("unreachable: away since 2") && why.contains(part), "{why}");
+        assert!(why.contains(&port.to_string()) && !why.contains("secret"), "{why}");
+    }
+    let _again = Server::start_on(port, folders[0].path(), &[]).unwrap();
+    comes_to(&*patient, set(), &KeyValueReply::Done).await;
+}

@@ -1,0 +1,237 @@
+//! The same on every broker of messages, with a server of the test's own.
+
+mod mosquitto;
+pub(crate) mod nats_server;
+mod process;
+pub(crate) mod rabbitmq;
+mod subscriptions;
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::message::MessageId;
+use wattle_node_providers::backends::Service;
+use wattle_node_providers::messaging::patterns::subscribed_for;
+use wattle_node_providers::messaging::{
+    Broker, Incoming, MAX_INCOMING, NotPublished, Outgoing, Report, Session,
+};
+use wattle_tests::requirement::left_out;
+
+use crate::backends::{MESSAGING, NamedBackend};
+use crate::conformance_table;
+
+/// A server that was just started takes a moment, and so does a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The largest message that the servers take, in bytes, or a little less.
+const MAX_TAKEN: usize = 60_000;
+
+/// A server that ends with the test.
+pub(crate) struct Server {
+    process: Child,
+    program: PathBuf,
+    args: Vec<String>,
+    pub(crate) port: u16,
+}
+
+impl Server {
+    /// Runs `name` with what `args` makes of a free port. None if this machine does not have it, which is said.
+    pub(crate) fn start(name: &str, args: impl FnOnce(u16) -> Vec<String>) -> Option<Self> {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
+        let program = folders.map(|folder| folder.join(name)).find(|program| program.is_file());
+        let Some(program) = program else {
+            left_out(&format!("messages over {name}"), &format!("this machine has no {name}"));
+            return None;
+        };
+        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let args = args(port);
+        let process = run(&program, &args);
+        Some(Self { process, program, args, port })
+    }
+
+    pub(crate) fn stop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+
+    pub(crate) fn go_on(&mut self) {
+        self.process = run(&self.program, &self.args);
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+fn run(program: &Path, args: &[String]) -> Child {
+    let mut command = Command::new(program);
+    command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.spawn().unwrap()
+}
+
+/// The broker of a provider, as a node opens it.
+fn broker(kind: &NamedBackend, settings: &[(&str, &str)]) -> Arc<dyn Broker> {
+    let settings = settings.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+    match kind.open(&"shop/news".parse().unwrap(), Path::new("/nowhere"), &settings).unwrap() {
+        Service::Messaging(broker) => broker,
+        _ => panic!("{} serves another contract", kind.name),
+    }
+}
+
+async fn answers(broker: &dyn Broker) {
+    let begun = std::time::Instant::now();
+    while let Err(why) = broker.check().await {
+        assert!(begun.elapsed() < PATIENCE, "{why}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// An open connection.
+struct Connected {
+    received: mpsc::Receiver<Incoming>,
+    served: AbortOnDropHandle<String>,
+    report: Report,
+}
+
+impl Connected {
+    async fn new(broker: &Arc<dyn Broker>, name: &str, patterns: &[&str]) -> Self {
+        Self::after(broker, name, &[], patterns).await
+    }
+
+    /// A session whose provider had the `earlier` lists of patterns before.
+    async fn after(
+        broker: &Arc<dyn Broker>,
+        name: &str,
+        earlier: &[&[&str]],
+        patterns: &[&str],
+    ) -> Self {
+        let parse = |all: &[&str]| all.iter().map(|pattern| pattern.parse().unwrap()).collect();
+        let lists = earlier.iter().copied().chain([patterns]);
+        let report = Report::default();
+        let (incoming, received) = mpsc::channel(MAX_INCOMING);
+        let (up, is_up) = oneshot::channel();
+        let session = Session {
+            name: name.into(),
+            patterns: parse(patterns),
+            former: lists.flat_map(|list| subscribed_for(&parse(list))).collect(),
+            incoming,
+            report: report.clone(),
+            connected: Box::new(move || _ = up.send(())),
+        };
+        let broker = Arc::clone(broker);
+        let mut served =
+            AbortOnDropHandle::new(tokio::spawn(
+                async move { broker.serve(session).await.to_string() },
+            ));
+        tokio::select! {
+            up = timeout(PATIENCE, is_up) => up.unwrap().unwrap(),
+            why = &mut served => panic!("{}", why.unwrap()),
+        }
+        Self { received, served, report }
+    }
+
+    async fn close(self) {
+        self.served.abort();
+        let _ = self.served.await;
+    }
+
+    /// The next message, which the broker then need not keep.
+    async fn next(&mut self) -> (String, Bytes, Option<String>) {
+        let next = timeout(PATIENCE, self.received.recv()).await.unwrap().unwrap();
+        if let Some(acknowledge) = next.acknowledge {
+            acknowledge.await;
+        }
+        (next.subject.unwrap().to_string(), next.body, next.mark)
+    }
+}
+
+fn message(subject: &str, body: &[u8], sequence: Option<u64>) -> Outgoing {
+    let publisher = NodeId::from_bytes([7; 32]);
+    Outgoing {
+        subject: subject.parse().unwrap(),
+        body: Bytes::copy_from_slice(body),
+        id: sequence.map(|sequence| MessageId { publisher, sequence }),
+        mark: None,
+    }
+}
+
+/// `ours` is one provider's, `other` another program's. Both may do everything, and the server keeps `orders.>` and
+/// `stock.>`. A server with permissions is also given to [`subscriptions::refused_subscription_is_reported`].
+async fn conforms(name: &str, server: &mut Server, ours: Arc<dyn Broker>, other: Arc<dyn Broker>) {
+    conforms_with(true, name, server, ours, other).await;
+}
+
+/// [`conforms`], optionally for a protocol that has no refusals: a broker of MQTT 3.1.1 closes the connection instead.
+async fn conforms_with(
+    has_refusals: bool,
+    name: &str,
+    server: &mut Server,
+    ours: Arc<dyn Broker>,
+    other: Arc<dyn Broker>,
+) {
+    let patterns = ["orders.*.placed", "stock.>"];
+    let others = Connected::new(&other, "wattle_other", &[]).await;
+    subscriptions::conform(&ours, &*other).await;
+    if has_refusals {
+        subscriptions::refused_message_affects_no_other(&ours).await;
+    }
+    let mut connected = Connected::new(&ours, "wattle_test", &patterns).await;
+
+    let odd = [0, 255, 10, 13];
+    other.publish(message("orders.eu.placed", &odd, Some(1))).await.unwrap();
+    assert_eq!(connected.next().await, ("orders.eu.placed".into(), odd.to_vec().into(), None));
+    other.publish(message("orders.eu.gone", b"not asked for", None)).await.unwrap();
+    other.publish(message("stock.a.b", b"", None)).await.unwrap();
+    assert_eq!(connected.next().await, ("stock.a.b".into(), Bytes::new(), None));
+    let marked = Outgoing { mark: Some("mesh:a".into()), ..message("stock.a", b"own", Some(3)) };
+    ours.publish(marked).await.unwrap();
+    assert_eq!(connected.next().await, ("stock.a".into(), "own".into(), Some("mesh:a".into())));
+
+    // One message that is too large ends no connection.
+    if has_refusals {
+        let large = other.publish(message("stock.a", &vec![0; 2 * MAX_TAKEN], Some(4))).await;
+        assert!(matches!(large, Err(NotPublished::Refused(_))), "{large:?}");
+    }
+    other.publish(message("stock.a", &vec![0; MAX_TAKEN / 2], Some(5))).await.unwrap();
+    assert_eq!(connected.next().await.1.len(), MAX_TAKEN / 2);
+
+    // What comes while no node is connected waits for the next one.
+    connected.close().await;
+    for (sequence, body) in [(6, "one"), (7, "two")] {
+        other.publish(message("stock.a", body.as_bytes(), Some(sequence))).await.unwrap();
+    }
+    let mut connected = Connected::new(&ours, "wattle_test", &patterns).await;
+    // A server that has not noticed the end yet may have sent one of them in vain, and sends it later. What it did not
+    // read of the acknowledgements, it sends again.
+    let mut waited = BTreeSet::new();
+    while waited.len() < 2 {
+        let body = connected.next().await.1;
+        waited.extend(Some(body).filter(|body| body.len() < MAX_TAKEN / 2));
+    }
+    assert!(waited.iter().eq(["one", "two"]), "{waited:?}");
+
+    server.stop();
+    let why = timeout(PATIENCE, connected.served).await.unwrap().unwrap();
+    assert!(why.contains(&server.port.to_string()), "{why}");
+    let lost = ours.publish(message("stock.a", b"lost", Some(8))).await;
+    assert!(matches!(lost, Err(NotPublished::Away(_))), "{lost:?}");
+    others.close().await;
+    server.go_on();
+    answers(&*ours).await;
+    let mut connected = Connected::new(&ours, "wattle_test", &patterns).await;
+    ours.publish(message("stock.a", b"again", Some(9))).await.unwrap();
+    // What a killed server had not written down of the acknowledgements, it sends again.
+    while connected.next().await.1 != "again" {}
+    conformance_table::passed(MESSAGING, name, &[]);
+}

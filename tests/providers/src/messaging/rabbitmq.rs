@@ -1,0 +1,270 @@
+//! AMQP, on RabbitMQ.
+
+use std::fs;
+
+use lapin::options::{QueueBindOptions, QueueDeclareOptions};
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::{Channel, Connection, ConnectionProperties};
+use serde_json::json;
+use wattle_tests::authority::TestAuthority;
+
+use super::subscriptions::{durable, received, refused_subscription_is_reported};
+use super::*;
+use crate::backends::AMQP;
+
+/// The server itself. What Debian has in the `PATH` runs it as another user, in folders of the system.
+const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
+
+/// RabbitMQ, with the program by which Erlang's nodes find each other. Both end with the test.
+pub(crate) struct RabbitMq {
+    server: Server,
+    names: Server,
+    folder: PathBuf,
+    pub(crate) plain_port: u16,
+    authority: TestAuthority,
+}
+
+impl RabbitMq {
+    /// Lets `shop` in with the password `secret`, and keeps all that it writes in `folder`. The user of the client
+    /// certificate may not use subjects that begin with `denied` on the exchange `goods`.
+    pub(crate) fn start(folder: &Path) -> Option<Self> {
+        if !Path::new(PROGRAM).is_file() {
+            left_out(
+                "messages over AMQP",
+                "this machine has no rabbitmq-server (cargo xtask setup)",
+            );
+            return None;
+        }
+        let names = Server::start("epmd", |port| {
+            ["-port", &port.to_string(), "-address", "127.0.0.1"].map(String::from).into()
+        })?;
+        let authority = TestAuthority::new();
+        authority.write(folder);
+        let at = |name: &str| folder.join(name).display().to_string();
+        fs::write(at("plugins"), "[rabbitmq_auth_mechanism_ssl].").unwrap();
+        fs::write(at("definitions.json"), definitions()).unwrap();
+        let [plain_port, erlang_port] = [(); 2].map(|()| free_port());
+        let server = Server::start("env", |port| {
+            let config = format!(
+                "listeners.tcp.1 = 127.0.0.1:{plain_port}\nlisteners.ssl.1 = 127.0.0.1:{port}\n\
+                 ssl_options.cacertfile = {0}\nssl_options.certfile = {1}\nssl_options.keyfile = {2}\n\
+                 ssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = false\n\
+                 auth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = EXTERNAL\n\
+                 ssl_cert_login_from = common_name\nload_definitions = {3}\n\
+                 max_message_size = 65536\nlog.console = false\n",
+                at("ca.crt"),
+                at("server.crt"),
+                at("server.key"),
+                at("definitions.json"),
+            );
+            fs::write(at("rabbitmq.conf"), config).unwrap();
+            vec![
+                format!("HOME={}", folder.display()),
+                format!("RABBITMQ_MNESIA_BASE={}", at("mnesia")),
+                format!("RABBITMQ_LOG_BASE={}", at("log")),
+                format!("RABBITMQ_CONFIG_FILE={}", at("rabbitmq.conf")),
+                format!("RABBITMQ_CONF_ENV_FILE={}", at("none")),
+                format!("RABBITMQ_ENABLED_PLUGINS_FILE={}", at("plugins")),
+                format!("RABBITMQ_FEATURE_FLAGS_FILE={}", at("flags")),
+                format!("RABBITMQ_NODENAME=wattle{port}@localhost"),
+                format!("RABBITMQ_DIST_PORT={erlang_port}"),
+                format!("ERL_EPMD_PORT={}", names.port),
+                "ERL_EPMD_ADDRESS=127.0.0.1".into(),
+                "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}"
+                    .into(),
+                // So the script becomes the server, instead of having one as its child.
+                "RUNNING_UNDER_SYSTEMD=true".into(),
+                PROGRAM.into(),
+            ]
+        })?;
+        Some(Self { server, names, folder: folder.into(), plain_port, authority })
+    }
+
+    /// A client of `shop` without TLS.
+    fn client(&self, exchange: &str) -> Arc<dyn Broker> {
+        let url = format!("amqp://127.0.0.1:{}", self.plain_port);
+        broker(
+            &AMQP,
+            &[("url", &url), ("username", "shop"), ("password", "secret"), ("exchange", exchange)],
+        )
+    }
+
+    /// An operator's connection.
+    async fn operator(&self) -> (Connection, Channel) {
+        let url = format!("amqp://shop:secret@127.0.0.1:{}/%2f", self.plain_port);
+        let connection = Connection::connect(&url, ConnectionProperties::default()).await.unwrap();
+        let channel = connection.create_channel().await.unwrap();
+        (connection, channel)
+    }
+
+    /// Evaluates Erlang in the server. Each call takes a second of processor time.
+    async fn evaluate(&self, expression: &str) {
+        let mut command = Command::new(Path::new(PROGRAM).with_file_name("rabbitmqctl"));
+        command.env("HOME", &self.folder).env("ERL_EPMD_PORT", self.names.port.to_string());
+        command.args([
+            "--node",
+            &format!("wattle{}@localhost", self.server.port),
+            "eval",
+            expression,
+        ]);
+        let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+fn definitions() -> String {
+    let users = ["shop", TestAuthority::CLIENT_NAME];
+    let permissions = users.map(
+        |user| json!({"user": user, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}),
+    );
+    let allowed = "^(?!denied)";
+    let definitions = json!({
+        "vhosts": [{"name": "/"}],
+        "users": users.map(|name| json!({"name": name, "password": "secret", "tags": ""})),
+        "permissions": permissions,
+        "topic_permissions": [{"user": users[1], "vhost": "/", "exchange": "goods", "write": allowed, "read": allowed}],
+    });
+    definitions.to_string()
+}
+
+fn free_port() -> u16 {
+    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+}
+
+/// One test, since starting the server is expensive.
+#[tokio::test]
+async fn rabbitmq_serves_as_every_broker_does() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some(mut rabbitmq) = RabbitMq::start(folder.path()) else { return };
+    // The first server of the list is down.
+    let url =
+        format!("amqps://127.0.0.1:{},amqps://127.0.0.1:{}", free_port(), rabbitmq.server.port);
+    let encrypted = |url: &str, login: &[(&str, &str)]| {
+        broker(&AMQP, &[&[("url", url), ("exchange", "goods")], login].concat())
+    };
+    let tls = rabbitmq.authority.settings();
+    answers(&*encrypted(&url, &tls)).await;
+    let (_, url) = url.split_once(',').unwrap();
+    let login = |password| [tls[0], ("username", "shop"), ("password", password)];
+    let why = encrypted(url, &login("wrong")).check().await.unwrap_err().to_string();
+    assert!(why.contains("127.0.0.1") && why.contains("`shop`") && !why.contains("wrong"), "{why}");
+    let why = encrypted(url, &login("secret")[1..]).check().await.unwrap_err().to_string();
+    assert!(why.contains("certificate"), "{why}");
+
+    let (ours, other) = (encrypted(url, &login("secret")), rabbitmq.client("goods"));
+    let publisher = Connected::new(&other, "wattle_other", &[]).await;
+    bindings_to_a_former_exchange_are_removed(&rabbitmq, &*other).await;
+    message_that_no_queue_keeps_is_refused(&rabbitmq, &*other).await;
+    deleted_queue_and_exchange_are_created_again(&rabbitmq).await;
+    publisher.close().await;
+    permissions_and_alarms_are_reported_until_they_end(&rabbitmq, &encrypted(url, &tls)).await;
+    conforms("`amqp`: RabbitMQ", &mut rabbitmq.server, ours, other).await;
+}
+
+async fn is_refused(broker: &dyn Broker, subject: &str, reason: &str) {
+    let sent = broker.publish(durable(subject, "")).await;
+    assert!(matches!(&sent, Err(NotPublished::Refused(why)) if why.contains(reason)), "{sent:?}");
+}
+
+/// The second session is that of another node, which has never seen the first.
+async fn bindings_to_a_former_exchange_are_removed(rabbitmq: &RabbitMq, other: &dyn Broker) {
+    Connected::new(&rabbitmq.client("goods"), "wattle_moved", &["moved.>"]).await.close().await;
+    other.publish(durable("moved.a", "before")).await.unwrap();
+    let next = rabbitmq.client("wares");
+    next.note_former_settings(&[("exchange".into(), "goods".into())].into());
+    let mut connected =
+        Connected::after(&next, "wattle_moved", &[&["moved.>"]], &["moved.a"]).await;
+    is_refused(other, "moved.a", "no queue is bound").await;
+    assert_eq!(received(&mut connected, &*next, &["moved.a"]).await, ["before"]);
+}
+
+async fn message_that_no_queue_keeps_is_refused(rabbitmq: &RabbitMq, other: &dyn Broker) {
+    is_refused(other, "full.a", "no queue is bound").await;
+    other.publish(message("full.a", b"live", None)).await.unwrap();
+    let (_connection, channel) = rabbitmq.operator().await;
+    let mut arguments = FieldTable::default();
+    arguments.insert("x-max-length".into(), AMQPValue::LongInt(1));
+    arguments.insert("x-overflow".into(), AMQPValue::LongString("reject-publish".into()));
+    let (name, options) = ("wattle_full", QueueDeclareOptions::durable());
+    channel.queue_declare(name.into(), options, arguments).await.unwrap();
+    let (bind, none) = (QueueBindOptions::default(), FieldTable::default);
+    channel.queue_bind(name.into(), "goods".into(), "full.#".into(), bind, none()).await.unwrap();
+    other.publish(durable("full.a", "fits")).await.unwrap();
+    is_refused(other, "full.a", "rejected").await;
+
+    // The operator's queue outlasts its last subscriber, empty and unbound.
+    Connected::after(&rabbitmq.client("goods"), name, &[&["full.>"]], &[]).await.close().await;
+    is_refused(other, "full.a", "no queue is bound").await;
+    let passive = QueueDeclareOptions { passive: true, ..options };
+    assert_eq!(
+        channel.queue_declare(name.into(), passive, none()).await.unwrap().message_count(),
+        0
+    );
+}
+
+async fn deleted_queue_and_exchange_are_created_again(rabbitmq: &RabbitMq) {
+    const NAME: &str = "wattle_deleted";
+    let (ours, (_connection, channel)) = (rabbitmq.client("deleted"), rabbitmq.operator().await);
+    let connected = Connected::new(&ours, NAME, &["a"]).await;
+    channel.queue_delete(NAME.into(), Default::default()).await.unwrap();
+    timeout(PATIENCE, connected.served).await.unwrap().unwrap();
+
+    let connected = Connected::new(&ours, NAME, &["a"]).await;
+    channel.exchange_delete("deleted".into(), Default::default()).await.unwrap();
+    let sent = ours.publish(durable("a", "lost")).await;
+    assert!(matches!(sent, Err(NotPublished::Away(_))), "{sent:?}");
+    timeout(PATIENCE, connected.served).await.unwrap().unwrap();
+
+    let mut connected = Connected::new(&ours, NAME, &["a"]).await;
+    ours.publish(durable("a", "again")).await.unwrap();
+    assert_eq!(received(&mut connected, &*ours, &["a"]).await, ["again"]);
+}
+
+async fn permissions_and_alarms_are_reported_until_they_end(
+    rabbitmq: &RabbitMq,
+    limited: &Arc<dyn Broker>,
+) {
+    const WAITING: usize = 2 * MAX_INCOMING;
+    let mut connected = refused_subscription_is_reported(limited, "allowed.a", "denied.a").await;
+    let mut problem = connected.report.problem();
+    let mut reports = async |expected: Option<&str>| {
+        let is_it = |problem: &Option<String>| match (problem, expected) {
+            (Some(problem), Some(part)) => problem.contains(part),
+            (problem, expected) => problem.is_none() && expected.is_none(),
+        };
+        timeout(PATIENCE, problem.wait_for(is_it)).await.unwrap().unwrap();
+    };
+    is_refused(&**limited, "denied.a", "ACCESS_REFUSED").await;
+    reports(Some("refused the latest message")).await;
+    for _ in 0..WAITING {
+        limited.publish(message("allowed.a", b"waiting", None)).await.unwrap();
+    }
+
+    rabbitmq.evaluate("vm_memory_monitor:set_vm_memory_high_watermark(0).").await;
+    // The broker blocks a connection when it publishes.
+    let provoke = async {
+        loop {
+            _ = limited.publish(message("nowhere", b"", None)).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::select! {
+        () = reports(Some("blocks publishers")) => {}
+        () = provoke => {}
+    }
+    let sent = limited.publish(durable("allowed.a", "blocked")).await;
+    assert!(matches!(sent, Err(NotPublished::Away(_))), "{sent:?}");
+    // More than the broker sends without acknowledgements.
+    for _ in 0..WAITING {
+        assert_eq!(connected.next().await.1, "waiting");
+    }
+
+    let user = TestAuthority::CLIENT_NAME;
+    let remedy = format!(
+        "vm_memory_monitor:set_vm_memory_high_watermark(0.9), \
+         rabbit_auth_backend_internal:clear_topic_permissions(<<\"{user}\">>, <<\"/\">>, <<\"test\">>)."
+    );
+    rabbitmq.evaluate(&remedy).await;
+    reports(None).await;
+    assert_eq!(received(&mut connected, &**limited, &["denied.a"]).await, [""; 0]);
+}

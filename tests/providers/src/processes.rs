@@ -1,0 +1,158 @@
+//! The suites on processes: the examples for Python, as a node runs them.
+
+use std::collections::BTreeMap;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use tempfile::TempDir;
+use wattle_contracts::artifact::is_program;
+use wattle_contracts::id::{Digest, PublisherKey};
+use wattle_contracts::manifest::Process;
+use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply};
+use wattle_contracts::record::Backend;
+use wattle_node_providers::backends::Service;
+use wattle_node_providers::backends::processes::{Processes, Program};
+use wattle_node_providers::blobstore::Containers;
+use wattle_tests::requirement::left_out;
+
+use crate::backends::KEY_VALUE;
+use crate::inference::Can;
+use crate::keyvalue::Tested;
+
+const EXAMPLE: &[u8] = include_bytes!("../../../node/provider-sdk/python/store.py");
+
+pub(crate) fn program(contract: &str, bytes: &[u8], log: &Arc<Mutex<Vec<String>>>) -> Program {
+    let backend = Backend {
+        contract: contract.into(),
+        name: Process::BACKEND.into(),
+        settings: BTreeMap::from([(Process::PROGRAM.into(), Digest::of(bytes).to_string())]),
+        secrets: BTreeMap::new(),
+    };
+    let log = Arc::clone(log);
+    Program {
+        provider: "shop/carts".parse().unwrap(),
+        publisher: PublisherKey::from_bytes([1; 32]),
+        digest: Digest::of(bytes),
+        bytes: bytes.to_vec(),
+        process: Process::of(&backend).unwrap().unwrap(),
+        settings: backend.settings,
+        log: Arc::new(move |_: &str, _: &str, line: &str| log.lock().unwrap().push(line.into())),
+    }
+}
+
+/// One through which others can pass: where the test runs as root, processes are others.
+pub(crate) fn folder() -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(folder.path(), Permissions::from_mode(0o711)).unwrap();
+    folder
+}
+
+pub(crate) fn has_python() -> bool {
+    let is_there = Command::new("python3").arg("--version").output().is_ok();
+    if !is_there {
+        left_out("providers that are processes", "this machine has no python3");
+    }
+    is_there
+}
+
+#[tokio::test]
+async fn processes_answer_as_all_databases_containers_and_models_do() {
+    if !has_python() {
+        return;
+    }
+    let examples: [(&str, &str, &[u8]); 3] = [
+        (
+            "wattle:sql",
+            "databases.py",
+            include_bytes!("../../../node/provider-sdk/python/databases.py"),
+        ),
+        (
+            "wasi:blobstore",
+            "containers.py",
+            include_bytes!("../../../node/provider-sdk/python/containers.py"),
+        ),
+        (
+            "wattle:inference",
+            "models.py",
+            include_bytes!("../../../node/provider-sdk/python/models.py"),
+        ),
+    ];
+    for (contract, file, bytes) in examples {
+        let (folder, name) = (folder(), format!("a process: `{file}`"));
+        let processes = Processes::new(Vec::new(), folder.path().join("processes"));
+        match processes.start(program(contract, bytes, &Arc::default())) {
+            Service::Sql(databases) => crate::sql::conforms(&*databases, &name).await,
+            Service::Blobs(containers) => {
+                crate::blobstore::conforms(&*containers, &name).await;
+                objects_go_in_parts(&*containers).await;
+            }
+            Service::Inference(models) => {
+                let can = [Can::Embed, Can::Classify, Can::Generate].map(|can| (can, "words"));
+                crate::inference::conforms(&name, &*models, &can).await;
+            }
+            _ => panic!("{file} serves another contract"),
+        }
+        processes.ended(Duration::from_secs(10)).await;
+    }
+}
+
+/// One that is longer than a frame comes back whole, and is not read on where another has taken its place.
+async fn objects_go_in_parts(containers: &dyn Containers) {
+    use crate::blobstore::{data, read, write};
+    const SIZE: usize = 17 << 20;
+    containers.create("photos").await.unwrap();
+    write(containers, "long", data(SIZE)).await.unwrap();
+    let tail = read(containers, "long", (15 << 20, u64::MAX)).await.unwrap();
+    assert!(tail.into_iter().map(usize::from).eq(((15 << 20)..SIZE).map(|at| at % 251)));
+    let (_, mut parts) = containers.read("photos", "long", (0, u64::MAX)).await.unwrap();
+    parts.next().await.unwrap().unwrap();
+    write(containers, "long", data(3 << 20)).await.unwrap();
+    assert!(parts.next().await.unwrap().unwrap_err().contains("was replaced"));
+}
+
+#[tokio::test]
+async fn a_process_answers_as_every_store_does_and_keeps_its_files() {
+    if !has_python() {
+        return;
+    }
+    assert!(is_program(EXAMPLE));
+    let folder = folder();
+    let logged = Arc::<Mutex<Vec<String>>>::default();
+    let processes = Processes::new(Vec::new(), folder.path().join("processes"));
+    let start = || match processes.start(program(KEY_VALUE, EXAMPLE, &logged)) {
+        Service::KeyValue(store) => store,
+        _ => panic!("it serves another contract"),
+    };
+    let store = start();
+    store.check().await.unwrap_or_else(|why| panic!("{why}: {:?}", logged.lock().unwrap()));
+    let tested = Tested(store);
+    tested.conforms("a process: `store.py`").await;
+
+    // The next one of the same provider waits for the end of this one, and finds what it has written.
+    let next = Tested(start());
+    drop(tested);
+    let found = next.ask("b", Op::Get("y".into())).await;
+    assert_eq!(found, KeyValueReply::Value(Some(b"2".to_vec())), "{:?}", logged.lock().unwrap());
+    drop(next);
+    processes.ended(Duration::from_secs(10)).await;
+    let lines = logged.lock().unwrap();
+    let count = |start: &str| lines.iter().filter(|line| line.starts_with(start)).count();
+    assert_eq!((count("started"), count("stopped")), (2, 2), "{lines:?}");
+}
+
+#[tokio::test]
+async fn a_program_that_ends_at_once_is_told_of_with_how_it_did() {
+    let folder = folder();
+    let logged = Arc::<Mutex<Vec<String>>>::default();
+    let processes = Processes::new(Vec::new(), folder.path().join("processes"));
+    let mut program = program(KEY_VALUE, b"#!/bin/sh\necho no such table >&2\nexit 3\n", &logged);
+    program.process.time = Duration::from_secs(2);
+    let why = processes.start(program).check().await.unwrap_err().to_string();
+    assert!(why.contains("does not run") && why.contains("exit status: 3"), "{why}");
+    assert!(logged.lock().unwrap().iter().any(|line| line == "no such table"));
+    processes.ended(Duration::from_secs(10)).await;
+}
