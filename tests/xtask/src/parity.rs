@@ -13,7 +13,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FIRST-LAST", default_value = "1-20")]
     seeds: String,
     /// Number of schedules that run at the same time, each with three or four nodes
-    #[arg(long, default_value_t = 7)]
+    #[arg(long, default_value_t = 4)]
     jobs: u16,
     /// Test this binary instead of building an optimised one
     #[arg(long, value_name = "FILE")]

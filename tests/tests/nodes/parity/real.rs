@@ -18,7 +18,7 @@ use wattle_tests::http::HttpConnection;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::network::{Network, Place};
 use wattle_tests::view::{Apps, Nodes};
-use wattle_tests::wait::{eventually, holds};
+use wattle_tests::wait::{eventually, holds, within};
 use wattle_tests::{TestMesh, TestNode};
 
 use super::observed::{Observed, Placement, Response};
@@ -28,8 +28,8 @@ use super::steps::{self, Action, Connectivity};
 /// The address of each node's gateway, in its own namespace.
 const GATEWAY: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8080));
 
-/// Timeout of each awaited condition. Only a failing test reaches it.
-const TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout of each awaited condition. Nodes compile at a low priority, which takes minutes on an overloaded machine.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs `scenario`, whose only app has the file `manifest`.
 pub(super) async fn run(scenario: &Scenario, manifest: &Path) -> Observed {
@@ -93,7 +93,9 @@ impl<'a> Driver<'a> {
         let text = ManifestText::new(fs::read_to_string(manifest).unwrap());
         let signed = text.write(&self.mesh, "app.toml").await;
         self.settle(declared.at).await;
-        self.nodes[declared.on.iter().next().unwrap()].apply(&signed).await.ok();
+        let mut apply = self.nodes[declared.on.iter().next().unwrap()].command(["apply"]);
+        let output = within("apply", TIMEOUT, apply.arg(signed).kill_on_drop(true).output()).await;
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
         for (node, plan) in self.nodes.iter().zip(&self.scenario.nodes) {
             let specs = declared.app.components.values();
             let needed = specs.filter(|spec| carries(&plan.labels, &spec.on)).count();
