@@ -1,17 +1,13 @@
 //! Calls: which node answers one, whether it may be made, and what is done where no answer comes.
 //!
-//! A call of a component begins in [`host_services`], takes one of its links ([`import_route`], [`link_selection`]), is
-//! authorized ([`grants`]) and goes to a node ([`node_selection`]), perhaps again ([`retry`], [`repeated_calls`]). There
-//! it comes in by [`inbound_calls`]. A [`Node`] is all that this takes.
+//! A call of a component begins in [`host_services`], takes one of its links ([`import_route`]), is
+//! authorized ([`grants`]) and goes to a node ([`selection`]), perhaps again ([`retry`], [`repeated_calls`]). There
+//! it comes in by [`crate::inbound`].
 //!
 //! A call of a provider is routed by [`provider_calls`]. Each contract has one module for the rest.
 
-mod backend_health;
-mod backends;
 mod blobstore;
-pub(crate) mod brokers;
 mod call_executor;
-mod call_stats;
 mod commands;
 mod component_producer;
 mod grants;
@@ -21,28 +17,87 @@ mod import_route;
 mod inbound_calls;
 mod inference;
 mod keyvalue;
-mod link_selection;
 pub(crate) mod messaging;
 pub(crate) mod messenger;
-mod node;
-mod node_selection;
 mod operator_calls;
-mod outage;
-mod peer_calls;
 mod provider_calls;
-mod questions;
 mod repeated_calls;
 mod replay_buffer;
 mod retry;
+mod selection;
 mod sleeping;
-mod spans;
 mod sql;
 
-pub(crate) use backend_health::check_backends;
-pub(crate) use host_services::NodeHostServices;
-pub(crate) use inbound_calls::{NodeService, STORE_TRANSFER};
-pub(crate) use node::{MAX_INSTANCES, MAX_INSTANCES_PER_COMPONENT, Node, NodeSettings};
-pub(crate) use node_selection::homes;
-pub(crate) use operator_calls::contract;
-pub(crate) use questions::{Question, json_line};
-pub(crate) use spans::{handle_timer, http_method, operator_call};
+use std::sync::Arc;
+
+use wattle_node_providers::http::http_client::HttpClient;
+
+pub(crate) use self::call_executor::CallExecutor;
+pub(crate) use self::grants::CallAuthorizer;
+pub(crate) use self::host_services::NodeHostServices;
+pub(crate) use self::provider_calls::Provided;
+pub(crate) use self::repeated_calls::Repeats;
+use crate::apps::{Replicas, Running};
+use crate::peers::PeerClient;
+use crate::providers::ProviderHost;
+use crate::refresh::StateRefresher;
+use crate::secrets::SecretService;
+use crate::state::NodeState;
+use crate::telemetry::{Logs, Tracer};
+
+/// Routes the calls of components, the gateway and operators to a component or provider, here or on another node.
+pub(crate) struct CallRouter {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    peers: Arc<PeerClient>,
+    authorizer: Arc<CallAuthorizer>,
+    providers: Arc<ProviderHost>,
+    secrets: Arc<SecretService>,
+    running: Arc<Running>,
+    replicas: Arc<Replicas>,
+    executor: Arc<CallExecutor>,
+    repeats: Arc<Repeats>,
+    http_client: HttpClient,
+    tracer: Tracer,
+    logs: Arc<Logs>,
+}
+
+impl CallRouter {
+    #[expect(clippy::too_many_arguments, reason = "each handle is an argument of its own type")]
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        refresher: Arc<StateRefresher>,
+        peers: Arc<PeerClient>,
+        authorizer: Arc<CallAuthorizer>,
+        providers: Arc<ProviderHost>,
+        secrets: Arc<SecretService>,
+        running: Arc<Running>,
+        replicas: Arc<Replicas>,
+        executor: Arc<CallExecutor>,
+        repeats: Arc<Repeats>,
+        http_client: HttpClient,
+        tracer: Tracer,
+        logs: Arc<Logs>,
+    ) -> Self {
+        Self {
+            state,
+            refresher,
+            peers,
+            authorizer,
+            providers,
+            secrets,
+            running,
+            replicas,
+            executor,
+            repeats,
+            http_client,
+            tracer,
+            logs,
+        }
+    }
+
+    /// The host services for the components of this node.
+    pub(crate) fn host_services(self: &Arc<Self>) -> NodeHostServices {
+        NodeHostServices { router: Arc::downgrade(self) }
+    }
+}

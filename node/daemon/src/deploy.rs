@@ -1,27 +1,77 @@
-//! Declaring apps, and the links, configuration and publishers beside them; and making ready to run what is declared.
+//! Declaring apps, and the links, configuration, secrets and publishers beside them.
 
 mod apply;
-mod artifact_fetch;
-mod component_loader;
 mod downgrade;
 mod drafts;
-mod link_check;
-mod models;
 mod overrides;
-mod prefetch;
-mod process;
-mod provider_file_error;
 mod provider_settings;
 mod publishers;
+mod secrets;
+mod store_move;
 mod stores;
 mod update;
 mod versions;
 mod write;
 
-pub(crate) use apply::ApplyError;
-pub(crate) use artifact_fetch::FailedSources;
-pub(crate) use component_loader::{limits, obtain};
-pub(crate) use drafts::{drafting, is_drafting};
-pub(crate) use overrides::{ChangeError, Notes};
-pub(crate) use prefetch::prefetch;
-pub(crate) use versions::counts_versions;
+use std::sync::Arc;
+
+pub(crate) use self::apply::ApplyError;
+pub(crate) use self::drafts::drafting;
+pub(crate) use self::versions::counts_versions;
+use crate::apps::{Replicas, Updates};
+use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::calls::NodeHostServices;
+use crate::providers::ProviderHost;
+use crate::refresh::StateRefresher;
+use crate::secrets::SecretService;
+use crate::state::NodeState;
+use crate::stores::StoreAdmin;
+
+/// Checks and writes what operators declare.
+pub(crate) struct Deployer {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    policy: Arc<PublisherPolicy>,
+    loader: Arc<ArtifactLoader>,
+    secrets: Arc<SecretService>,
+    providers: Arc<ProviderHost>,
+    stores: Arc<StoreAdmin>,
+    updates: Arc<Updates>,
+    replicas: Arc<Replicas>,
+    host_services: NodeHostServices,
+    is_dev: bool,
+    /// Held while an app is declared, so that no other declaration comes between its checks and its write.
+    declaring: tokio::sync::Mutex<()>,
+}
+
+impl Deployer {
+    #[expect(clippy::too_many_arguments, reason = "each handle is an argument of its own type")]
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        refresher: Arc<StateRefresher>,
+        policy: Arc<PublisherPolicy>,
+        loader: Arc<ArtifactLoader>,
+        secrets: Arc<SecretService>,
+        providers: Arc<ProviderHost>,
+        stores: Arc<StoreAdmin>,
+        updates: Arc<Updates>,
+        replicas: Arc<Replicas>,
+        host_services: NodeHostServices,
+        is_dev: bool,
+    ) -> Self {
+        Self {
+            state,
+            refresher,
+            policy,
+            loader,
+            secrets,
+            providers,
+            stores,
+            updates,
+            replicas,
+            host_services,
+            is_dev,
+            declaring: tokio::sync::Mutex::default(),
+        }
+    }
+}

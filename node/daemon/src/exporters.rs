@@ -11,7 +11,9 @@ mod otlp_settings;
 mod page;
 mod prometheus;
 
+pub(crate) use self::families::MetricSources;
 pub(crate) use self::families::{counters, families};
+
 #[cfg(not(feature = "otlp"))]
 pub(crate) use self::no_otlp::Exporter;
 pub use self::otel_variables::OtelVariables;

@@ -12,7 +12,6 @@ mod request_head;
 mod requests;
 mod socket;
 mod tls;
-mod traced_request;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,8 +30,8 @@ use self::clients::{Clients, OverLimit};
 use self::connection::Server;
 use self::forwarded::Proxies;
 use self::refusal::Refusals;
+pub(crate) use self::request::RequestHandler;
 use self::tls::{Renewal, Tls};
-use crate::calls::Node;
 
 /// Connections at once; more are answered with 503.
 const MAX_CONNECTIONS: usize = 4096;
@@ -102,11 +101,11 @@ impl Gateway {
     }
 
     /// Serves until `stop`, then finishes the requests under way.
-    pub(crate) async fn serve(self, node: Arc<Node>, stop: CancellationToken) {
+    pub(crate) async fn serve(self, handler: Arc<RequestHandler>, stop: CancellationToken) {
         let Self { http, https, options } = self;
         let GatewayOptions { timeout, idle, proxies, .. } = options;
         let proxies = Arc::new(Proxies::new(proxies));
-        let server = Server::new(node, timeout, idle, Arc::clone(&proxies), stop.clone());
+        let server = Server::new(handler, timeout, idle, Arc::clone(&proxies), stop.clone());
         let entrance = Entrance {
             server: Arc::new(server),
             clients: Arc::new(Clients::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS)),

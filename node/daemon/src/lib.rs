@@ -6,16 +6,25 @@
 
 mod api;
 mod apps;
+mod artifacts;
 pub mod backup;
 mod calls;
 mod deploy;
 mod exporters;
 mod gateway;
+mod inbound;
 mod memory;
+mod node;
 mod pace;
+mod peers;
+mod prefetch;
 pub mod process;
+mod providers;
+mod questions;
+mod refresh;
 mod scheduler;
 mod secrets;
+mod state;
 mod stores;
 mod telemetry;
 mod timers;

@@ -22,33 +22,49 @@ use wattle_mesh_core::reconciler::{
 };
 use wattle_mesh_net::Mesh;
 use wattle_node_api::Status;
+use wattle_node_storage::audit::Audit;
+use wattle_node_storage::state::KnownDamage;
 
-use self::start::{Start, Started, Starter};
+pub(crate) use self::start::Starter;
+use self::start::{Start, StartError, Started};
 pub(crate) use self::values::follow_values;
-use crate::calls::Node;
+use crate::apps::{NodeValues, Replicas, Running, Updates};
+use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::calls::CallExecutor;
 use crate::pace::Pace;
+use crate::peers::PeerClient;
+use crate::providers::ProviderHost;
+use crate::refresh::StateRefresher;
+use crate::state::NodeState;
+
+/// How many component instances may live at once on a node.
+pub(crate) const MAX_INSTANCES: u32 = 1000;
+
+/// How many of them are for one component, whatever it declares: about a quarter, so that no component leaves
+/// the others none.
+pub(crate) const MAX_INSTANCES_PER_COMPONENT: u32 = 256;
 
 /// How often artifacts that no app needs are looked for, and how long each is kept all the same.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Reconciles this node's replicas with the desired state until `stop`.
-pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
-    let mut view = mesh.watch_view();
+pub(crate) async fn run(mut scheduler: Scheduler, stop: CancellationToken) {
+    let state = Arc::clone(&scheduler.state);
+    let mut view = scheduler.mesh.watch_view();
     let mut load = tokio::time::interval(LOAD_CHECK_INTERVAL);
     load.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut prune = tokio::time::interval(PRUNE_INTERVAL);
     let mut measure = tokio::time::interval(MEASURE_INTERVAL);
     measure.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut scheduler = Scheduler::new(Arc::clone(&node), mesh);
     let mut pace = Pace::new();
     loop {
         pace.look(|| scheduler.reconcile()).await;
         let scales = scheduler.reconciler.scaling().numbers().next().is_some();
-        let due = scheduler.reconciler.next_deadline(node.now());
+        let due = scheduler.reconciler.next_deadline(state.now());
         let ended_at =
-            (!node.running().ending().is_empty()).then(|| Instant::now() + LOAD_CHECK_INTERVAL);
+            (!scheduler.running.ending().is_empty()).then(|| Instant::now() + LOAD_CHECK_INTERVAL);
         let retry_at =
-            due.map(|at| node.started() + at.elapsed()).into_iter().chain(ended_at).min();
+            due.map(|at| state.started() + at.elapsed()).into_iter().chain(ended_at).min();
         let retry = async {
             match retry_at {
                 Some(at) => tokio::time::sleep_until(at).await,
@@ -60,7 +76,7 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = view.changed() => if changed.is_err() { return } else { break },
-                () = node.woken() => break,
+                () = state.woken() => break,
                 () = &mut retry => break,
                 Some(started) = scheduler.tasks.join_next() => {
                     scheduler.started(started);
@@ -69,40 +85,33 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
                 _ = load.tick() => scheduler.announce_load(),
                 _ = measure.tick(), if scales => scheduler.measure_load(),
                 _ = prune.tick() => {
-                    let node = Arc::clone(&node);
-                    tokio::task::spawn_blocking(move || node.prune_artifacts(PRUNE_INTERVAL));
+                    let loader = Arc::clone(&scheduler.loader);
+                    tokio::task::spawn_blocking(move || loader.prune_artifacts(PRUNE_INTERVAL));
                 }
             }
         }
     }
 }
 
-/// Keeps this node's table of apps at what is declared, until `stop`. Apart from the scheduler,
-/// which may be fetching and compiling for a while: calls must not wait for that.
-pub(crate) async fn follow_records(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
-    let mut records = mesh.watch_records();
-    loop {
-        let begun = Instant::now();
-        records.mark_unchanged();
-        node.refresh_desired_state(&mesh);
-        node.wake_scheduler();
-        // The table takes longer the more there is, and thousands of records may come one after the other: most of the
-        // time is for other things.
-        tokio::time::sleep(begun.elapsed() * 4).await;
-        tokio::select! {
-            () = stop.cancelled() => return,
-            changed = records.changed() => if changed.is_err() { return },
-        }
-    }
-}
-
 /// The reconciler of this node, and the tasks that run its starts.
-struct Scheduler {
-    node: Arc<Node>,
+pub(crate) struct Scheduler {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    policy: Arc<PublisherPolicy>,
+    loader: Arc<ArtifactLoader>,
+    peers: Arc<PeerClient>,
+    providers: Arc<ProviderHost>,
+    starter: Arc<Starter>,
+    running: Arc<Running>,
+    replicas: Arc<Replicas>,
+    updates: Arc<Updates>,
+    values: Arc<NodeValues>,
+    executor: Arc<CallExecutor>,
+    known_damage: Arc<KnownDamage>,
+    audit: Arc<Audit>,
     mesh: Mesh,
     reconciler: Reconciler,
     load: LoadReporter,
-    starter: Arc<Starter>,
     tasks: JoinSet<Start>,
     /// The latest task of each component that starts its current declaration.
     starts: BTreeMap<ComponentId, AbortHandle>,
@@ -111,13 +120,42 @@ struct Scheduler {
 }
 
 impl Scheduler {
-    fn new(node: Arc<Node>, mesh: Mesh) -> Self {
+    #[expect(clippy::too_many_arguments, reason = "each handle is an argument of its own type")]
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        refresher: Arc<StateRefresher>,
+        policy: Arc<PublisherPolicy>,
+        loader: Arc<ArtifactLoader>,
+        peers: Arc<PeerClient>,
+        providers: Arc<ProviderHost>,
+        starter: Arc<Starter>,
+        running: Arc<Running>,
+        replicas: Arc<Replicas>,
+        updates: Arc<Updates>,
+        values: Arc<NodeValues>,
+        executor: Arc<CallExecutor>,
+        known_damage: Arc<KnownDamage>,
+        audit: Arc<Audit>,
+        mesh: Mesh,
+    ) -> Self {
         Self {
-            node,
+            state,
+            refresher,
+            policy,
+            loader,
+            peers,
+            providers,
+            starter,
+            running,
+            replicas,
+            updates,
+            values,
+            executor,
+            known_damage,
+            audit,
             mesh,
             reconciler: Reconciler::default(),
             load: LoadReporter::default(),
-            starter: Arc::new(Starter::new()),
             tasks: JoinSet::new(),
             starts: BTreeMap::new(),
             fallbacks: BTreeMap::new(),
@@ -129,45 +167,44 @@ impl Scheduler {
         while let Some(started) = self.tasks.try_join_next() {
             self.started(started);
         }
-        let desired = self.node.desired();
+        let desired = self.state.desired();
         let actions = self.decide(&desired);
-        self.node.call_executor().retain(|id| desired.target(id).is_ok());
+        self.executor.retain(|id| desired.target(id).is_ok());
         self.perform(actions, None);
         self.announce_runs(&desired);
     }
 
     fn decide(&mut self, desired: &DesiredState) -> Vec<ReconcileAction> {
-        let Self { node, mesh, reconciler, load, .. } = self;
-        let view = mesh.view();
-        node.update_departures(&view);
-        node.end_abandoned_transactions(&view);
-        let now = node.now();
+        let view = self.mesh.view();
+        self.peers.update_departures(&view);
+        self.providers.end_abandoned_transactions(&view);
+        let now = self.state.now();
         let inputs = ReconcileInputs {
             desired,
-            nodes: &view.live_nodes(node.id()),
-            replicas: &node.running().table(),
-            carries: &|labels| node.carries(labels),
-            is_called: &|id| node.replicas().is_waited_for(id) || load.is_busy(now, id),
-            has_replaced_values: &|id| node.values().are_replaced(id),
+            nodes: &view.live_nodes(self.state.id()),
+            replicas: &self.running.table(),
+            carries: &|labels| self.state.carries(labels),
+            is_called: &|id| self.replicas.is_waited_for(id) || self.load.is_busy(now, id),
+            has_replaced_values: &|id| self.values.are_replaced(id),
             refusal: &|id, spec| {
-                node.may_run_as(desired, id, spec).err().map(|why| why.to_string())
+                self.policy.may_run_as(desired, id, spec).err().map(|why| why.to_string())
             },
         };
-        let actions = reconciler.reconcile(now, &inputs);
-        let numbers = reconciler.scaling().numbers();
-        node.replicas().set(numbers.map(|(id, number)| (id.clone(), number)).collect());
+        let actions = self.reconciler.reconcile(now, &inputs);
+        let numbers = self.reconciler.scaling().numbers();
+        self.replicas.set(numbers.map(|(id, number)| (id.clone(), number)).collect());
         actions
     }
 
     /// Reports the end of a task to the reconciler.
     fn started(&mut self, ended: Result<Start, JoinError>) {
         let start = ended.map_or_else(|error| self.handle_panic(&error), Some);
-        let (now, desired) = (self.node.now(), self.node.desired());
+        let (now, desired) = (self.state.now(), self.state.desired());
         let (actions, started) = match start {
             Some(Start::Declared { id, request, outcome }) => {
                 let (outcome, started) = match outcome {
                     Ok(started) => (StartOutcome::Ready, Some(started)),
-                    Err(why) => (StartOutcome::Failed(why), None),
+                    Err(why) => (StartOutcome::Failed(why.to_string()), None),
                 };
                 let actions =
                     self.reconciler.handle_started(now, &desired, id.clone(), request, outcome);
@@ -180,7 +217,7 @@ impl Scheduler {
                 if self.fallbacks.get(&id).is_some_and(AbortHandle::is_finished) {
                     self.fallbacks.remove(&id);
                 }
-                let table = self.node.running().table();
+                let table = self.running.table();
                 (self.reconciler.handle_fallback_started(&desired, &table, id, spec), Some(started))
             }
             None => return,
@@ -195,54 +232,54 @@ impl Scheduler {
         }
         let (id, _) = self.starts.iter().find(|(_, task)| task.id() == error.id())?;
         let request = self.reconciler.starting(id)?.clone();
-        let outcome = Err(format!("this node has a fault: {error}"));
+        let outcome = Err(StartError::Panic(error.to_string()));
         Some(Start::Declared { id: id.clone(), request, outcome })
     }
 
     /// Executes the reconciler's actions. `started` is the instance whose start they follow, if any.
     fn perform(&mut self, actions: Vec<ReconcileAction>, mut started: Option<Started>) {
-        let Self { node, mesh, starter, tasks, starts, fallbacks, .. } = self;
+        let Self { mesh, starter, tasks, starts, fallbacks, .. } = self;
         for action in actions {
             match action {
                 ReconcileAction::Start { id, request } => {
-                    starts.insert(id.clone(), tasks.spawn(starter.start(node, mesh, id, request)));
+                    starts.insert(id.clone(), tasks.spawn(starter.start(mesh, id, request)));
                 }
                 ReconcileAction::StartFallback { id, spec } => {
-                    let start = starter.start_fallback(node, mesh, id.clone(), spec);
+                    let start = starter.start_fallback(mesh, id.clone(), spec);
                     fallbacks.insert(id, tasks.spawn(start));
                 }
                 ReconcileAction::Cancel(id) => abort(starts, &id),
                 ReconcileAction::CancelFallback(id) => abort(fallbacks, &id),
                 ReconcileAction::Serve { id, spec } => {
                     if let Some(started) = started.take() {
-                        started.serve(node, &id, spec);
+                        started.serve(starter, &id, spec);
                     }
                 }
                 ReconcileAction::Stop(id) => {
-                    if node.running().stop(&id) {
+                    if self.running.stop(&id) {
                         tracing::info!(component = %id, "stopped");
-                        node.audit().note(AuditEvent::ComponentStopped { component: id });
+                        self.audit.note(AuditEvent::ComponentStopped { component: id });
                     }
                 }
-                ReconcileAction::Forbid { id, spec, why } => node.forbid(&id, &spec, &why),
+                ReconcileAction::Forbid { id, spec, why } => self.policy.forbid(&id, &spec, &why),
                 ReconcileAction::SetStatus(id, status) => {
                     let status = match status {
                         ReplicaStatus::Starting => Status::Starting,
                         ReplicaStatus::Running => Status::Running,
                         ReplicaStatus::Failed(why) => Status::Failed(why),
                     };
-                    node.running().set_status(id, status);
+                    self.running.set_status(id, status);
                 }
-                ReconcileAction::ClearStatus(id) => node.running().clear_status(&id),
+                ReconcileAction::ClearStatus(id) => self.running.clear_status(&id),
                 ReconcileAction::ReportFailure { id, digest, why } => {
                     tracing::warn!(component = %id, why, "can't start; trying again");
-                    node.audit().note(AuditEvent::ComponentFailed { component: id, digest, why });
+                    self.audit.note(AuditEvent::ComponentFailed { component: id, digest, why });
                 }
                 ReconcileAction::Passed { id, update } => {
-                    node.updates().with(|rollouts| rollouts.handle_passed(&id, &update));
-                    node.reconsider_desired_state(mesh);
+                    self.updates.with(|rollouts| rollouts.handle_passed(&id, &update));
+                    self.refresher.reconsider_desired_state(mesh);
                 }
-                ReconcileAction::CheckUpdates => node.updates().wake(),
+                ReconcileAction::CheckUpdates => self.updates.wake(),
             }
         }
     }

@@ -9,6 +9,8 @@
 //!
 //! A secret that the app declares to be a value of its node is read there, unless one was put in its place.
 
+mod keys;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,11 +31,14 @@ use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, NodeStatus, Records, Reply};
 use wattle_node_local::timestamp::rfc3339;
+use wattle_node_storage::audit::Audit;
 use wattle_runtime::CallContext;
 use zeroize::Zeroizing;
 
-use crate::calls::{Node, contract};
-use crate::deploy::{ChangeError, Notes};
+pub(crate) use self::keys::Secrets;
+use crate::apps::{NodeValues, Notes};
+use crate::peers::{PeerClient, call_header, contract};
+use crate::state::NodeState;
 
 /// What a node is asked that hands a secret over.
 const RESEAL_CONTRACT: &str = "wattle:secrets/handover";
@@ -44,6 +49,17 @@ const SECRET_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// So many of them are asked.
 const MAX_HOLDERS_ASKED: usize = 3;
 
+/// A secret that can't be read on this node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretReadError {
+    /// The node has no records yet.
+    #[error("{}", .0.message)]
+    NotStarted(CallError),
+    /// It can't be opened, fetched from another node, or read from this node's values.
+    #[error("secret `{about}`: {why}")]
+    Unavailable { about: ConfigKey, why: String },
+}
+
 /// Which secret a node asks for.
 #[derive(Debug, Serialize, Deserialize)]
 struct ResealRequest {
@@ -52,7 +68,10 @@ struct ResealRequest {
 }
 
 /// A sealed secret among the records, and its version.
-fn secret_in<'r>(records: &'r Records, about: &ConfigKey) -> Option<(&'r Secret, Version)> {
+pub(crate) fn secret_in<'r>(
+    records: &'r Records,
+    about: &ConfigKey,
+) -> Option<(&'r Secret, Version)> {
     let record = records.get(&RecordKey::Secret(about.clone()))?;
     match &record.body {
         RecordBody::Secret(secret) => Some((secret, record.version)),
@@ -61,7 +80,10 @@ fn secret_in<'r>(records: &'r Records, about: &ConfigKey) -> Option<(&'r Secret,
 }
 
 /// The component or provider `id`, also if only an update that is under way or has failed declares it.
-fn owner<'a>(desired: &'a DesiredState, id: &ComponentId) -> Result<Target<'a>, CallError> {
+pub(crate) fn owner<'a>(
+    desired: &'a DesiredState,
+    id: &ComponentId,
+) -> Result<Target<'a>, CallError> {
     desired.target(id).or_else(|unknown| {
         let updated = desired.update(&id.app).map(|update| &update.declared);
         updated.and_then(|app| owner_in(app, id)).ok_or(unknown)
@@ -73,18 +95,42 @@ fn owner_in<'a>(app: &'a App, id: &ComponentId) -> Option<Target<'a>> {
     component.or_else(|| app.providers.get(&id.name).map(Target::Provider))
 }
 
-impl Node {
+/// Reads secrets for the components and providers of this node, and re-seals them for other nodes.
+pub(crate) struct SecretService {
+    state: Arc<NodeState>,
+    peers: Arc<PeerClient>,
+    keys: Secrets,
+    values: Arc<NodeValues>,
+    audit: Arc<Audit>,
+}
+
+impl SecretService {
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        peers: Arc<PeerClient>,
+        keys: Secrets,
+        values: Arc<NodeValues>,
+        audit: Arc<Audit>,
+    ) -> Self {
+        Self { state, peers, keys, values, audit }
+    }
+
+    /// The values that this node has for components and providers.
+    pub(crate) fn values(&self) -> &Arc<NodeValues> {
+        &self.values
+    }
+
     /// The secret `name` of `source` as it is now; why not, for a component.
     pub(crate) async fn secret_of(
         &self,
         source: &ComponentId,
         name: &str,
-    ) -> Result<Option<Vec<u8>>, String> {
+    ) -> Result<Option<Vec<u8>>, SecretReadError> {
         let Ok(name) = name.parse::<ConfigName>() else { return Ok(None) };
         let about = ConfigKey { component: source.clone(), name };
-        let records = self.mesh_started().map_err(|error| error.message)?.records();
+        let records = self.state.mesh_started().map_err(SecretReadError::NotStarted)?.records();
         let outcome = match secret_in(&records, &about) {
-            Some((secret, version)) => match self.secrets().open(&about, secret) {
+            Some((secret, version)) => match self.keys.open(&about, secret) {
                 Err(SecretError::NotForUs) => self.ask_for_reseal(&about, secret, version).await,
                 other => other.map_err(|error| error.to_string()),
             },
@@ -95,13 +141,14 @@ impl Node {
         };
         let (component, name) = (source.clone(), about.name.to_string());
         let why = outcome.as_ref().err().cloned();
-        self.audit().note(AuditEvent::SecretUsed { component, name, why });
-        outcome.map(|value| Some(value.to_vec())).map_err(|why| format!("secret `{about}`: {why}"))
+        self.audit.note(AuditEvent::SecretUsed { component, name, why });
+        let value = outcome.map_err(|why| SecretReadError::Unavailable { about, why })?;
+        Ok(Some(value.to_vec()))
     }
 
     /// The value of this node that is declared to be the secret.
     fn value_name(&self, about: &ConfigKey) -> Option<NodeValueName> {
-        match self.desired().target(&about.component) {
+        match self.state.desired().target(&about.component) {
             Ok(Target::Component(spec)) => spec.from_node.secrets.get(&about.name).cloned(),
             _ => None,
         }
@@ -112,7 +159,7 @@ impl Node {
         about: &ConfigKey,
         of: NodeValueName,
     ) -> Result<Zeroizing<Vec<u8>>, String> {
-        let (values, app) = (Arc::clone(self.values()), about.component.app.clone());
+        let (values, app) = (Arc::clone(&self.values), about.component.app.clone());
         let read = spawn_blocking(move || values.secret(&app, &of).map_err(|why| why.to_string()));
         read.await.map_err(|error| format!("can't read the values of this node: {error}"))?
     }
@@ -120,12 +167,12 @@ impl Node {
     /// Which version of the secret `name` of `source` there is, if any.
     pub(crate) fn secret_version(&self, source: &ComponentId, name: &str) -> Option<Version> {
         let about = ConfigKey { component: source.clone(), name: name.parse().ok()? };
-        secret_in(&self.mesh()?.records(), &about).map(|(_, version)| version)
+        secret_in(&self.state.mesh()?.records(), &about).map(|(_, version)| version)
     }
 
     /// All secrets of `source`, each with its version.
     pub(crate) fn secret_versions(&self, source: &ComponentId) -> BTreeMap<String, Version> {
-        let records = self.mesh().map(Mesh::records).unwrap_or_default();
+        let records = self.state.mesh().map(Mesh::records).unwrap_or_default();
         let of_source = records.iter().filter_map(|record| match (&record.key, &record.body) {
             (RecordKey::Secret(about), RecordBody::Secret(_)) if about.component == *source => {
                 Some((about.name.to_string(), record.version))
@@ -144,13 +191,13 @@ impl Node {
     ) -> Result<Zeroizing<Vec<u8>>, String> {
         // Only the key to what the record holds is taken from another node, never a value.
         let open = |resealed: &Secret| match resealed.sealed == secret.sealed {
-            true => self.secrets().open(about, resealed).map_err(|error| error.to_string()),
+            true => self.keys.open(about, resealed).map_err(|error| error.to_string()),
             false => Err(SecretError::Damaged.to_string()),
         };
-        if let Some(resealed) = self.secrets().resealed(about, version) {
+        if let Some(resealed) = self.keys.resealed(about, version) {
             return open(&resealed);
         }
-        let mesh = self.mesh_started().map_err(|error| error.message)?;
+        let mesh = self.state.mesh_started().map_err(|error| error.message)?;
         let view = mesh.view();
         let holders = view.nodes.values().filter(|node| !node.is_self && node.is_reachable());
         let holders: Vec<NodeId> =
@@ -164,7 +211,7 @@ impl Node {
             let opened = asked.and_then(|resealed| Ok((open(&resealed)?, resealed)));
             match opened {
                 Ok((opened, resealed)) => {
-                    self.secrets().keep(about.clone(), version, resealed);
+                    self.keys.keep(about.clone(), version, resealed);
                     return Ok(opened);
                 }
                 Err(error) => {
@@ -186,10 +233,10 @@ impl Node {
     ) -> Result<Secret, String> {
         let context = CallContext::new(Source::Secrets, Instant::now() + SECRET_REQUEST_TIMEOUT);
         let contract = contract(RESEAL_CONTRACT).map_err(|error| error.message)?;
-        let header = self.header(&context, &about.component, &contract, "seal", Encoding::Message);
+        let header = call_header(&context, &about.component, &contract, "seal", Encoding::Message);
         let asks = ResealRequest { about: about.clone(), version };
         let payload = wire::encode(&asks).map_err(|error| error.to_string())?;
-        let reply = self.send_to(holder, header, payload.into(), None).await;
+        let reply = self.peers.send_to(holder, header, payload.into(), None).await;
         let reply = reply.map_err(|error| error.message)?;
         wire::decode(&reply.payload).map_err(|error| error.to_string())
     }
@@ -209,13 +256,13 @@ impl Node {
         if about.component != header.route.target {
             return Err(refused("it asks for the secret of another component".into()));
         }
-        let records = self.mesh_started()?.records();
+        let records = self.state.mesh_started()?.records();
         let (secret, version) = secret_in(&records, &about)
             .ok_or_else(|| refused(format!("there is no secret `{about}`, as far as is known")))?;
         if version != asks.version {
             return Err(refused(format!("of `{about}` another version is known here")));
         }
-        if !self.may_have(&self.desired(), &about.component)?.contains(&from) {
+        if !self.may_have(&self.state.desired(), &about.component)?.contains(&from) {
             let message = format!(
                 "node {from} may not have `{about}`: it does not carry the labels that \
                  `{}` is placed by",
@@ -223,10 +270,10 @@ impl Node {
             );
             return Err(refused(message));
         }
-        let sealed = self.secrets().seal_on(&about, secret, from);
+        let sealed = self.keys.seal_on(&about, secret, from);
         let sealed = sealed.map_err(|error| refused(format!("`{about}`: {error}")))?;
         let (component, name) = (about.component.clone(), about.name.to_string());
-        self.audit().note(AuditEvent::SecretHandedOver { component, name, to: from });
+        self.audit.note(AuditEvent::SecretHandedOver { component, name, to: from });
         let payload = wire::encode(&sealed)
             .map_err(|error| CallError::new(ErrorKind::Internal, error.to_string()))?;
         Ok(Reply::new(payload))
@@ -234,7 +281,7 @@ impl Node {
 
     /// The nodes that may run `component`: those known that carry its labels, have not left and
     /// were not revoked.
-    fn may_have(
+    pub(crate) fn may_have(
         &self,
         desired: &DesiredState,
         component: &ComponentId,
@@ -256,36 +303,18 @@ impl Node {
 
     /// The known nodes that carry the labels `on`, have not left and were not revoked.
     fn members_with(&self, on: &Labels) -> Result<Vec<NodeId>, CallError> {
-        let view = self.mesh_started()?.view();
-        let rights = self.mesh_started()?.rights();
+        let view = self.state.mesh_started()?.view();
+        let rights = self.state.mesh_started()?.rights();
         let may = view.nodes.values().filter(|node| carries(&node.about.labels, on));
         let may = may.filter(|node| node.status != NodeStatus::Left && !rights.is_revoked(node.id));
         Ok(may.map(|node| node.id).collect())
-    }
-
-    /// To whom a secret of `component` is to be sealed.
-    pub(crate) fn secret_nodes(&self, component: &ComponentId) -> Result<Vec<NodeId>, ChangeError> {
-        let desired = self.fresh_desired_state();
-        if owner(&desired, component).is_err() {
-            // Its labels are unknown. This node hands the secret over to the nodes that turn out to carry them.
-            return Ok(vec![self.id()]);
-        }
-        let nodes = self.may_have(&desired, component);
-        let nodes = nodes.map_err(|error| ChangeError::Unknown(error.message))?;
-        match nodes.is_empty() {
-            true => Err(ChangeError::Unknown(format!(
-                "no known node may run `{component}`: none carries the labels that it asks for, so \
-                 there is nobody to seal a secret to"
-            ))),
-            false => Ok(nodes),
-        }
     }
 
     /// Notes about the secrets that components of `app` get when they are first declared: those put in advance, and those
     /// that a removed component has left. Also about secrets whose component or provider is still not declared.
     pub(crate) fn earlier_secrets(&self, app: &App) -> Notes {
         let (desired, records) =
-            (self.desired(), self.mesh().map(Mesh::records).unwrap_or_default());
+            (self.state.desired(), self.state.mesh().map(Mesh::records).unwrap_or_default());
         let notes = records.iter().filter_map(|record| {
             let (RecordKey::Secret(about), RecordBody::Secret(secret)) = (&record.key, &record.body)
             else {
@@ -316,36 +345,5 @@ impl Node {
             Some(note)
         });
         notes.collect()
-    }
-
-    /// Puts a sealed secret, or takes one back.
-    pub(crate) async fn put_secret(
-        &self,
-        about: ConfigKey,
-        secret: Option<Secret>,
-    ) -> Result<Notes, ChangeError> {
-        let node_error = |error: CallError| ChangeError::Node(error.message);
-        let records = self.mesh_started().map_err(node_error)?.records();
-        let (desired, id) = (self.fresh_desired_state(), &about.component);
-        let unknown = owner(&desired, id).err().filter(|_| secret.is_some());
-        let note = unknown.map(|unknown| {
-            format!("{}: the secret takes effect when `{id}` is declared", unknown.message)
-        });
-        let body = match secret {
-            Some(secret) => {
-                secret
-                    .check()
-                    .map_err(|why| ChangeError::Invalid(format!("secret `{about}`: {why}")))?;
-                let checked = self.check_provider_secret(&about).await;
-                checked.map_err(|error| ChangeError::Unknown(error.to_string()))?;
-                RecordBody::Secret(Box::new(secret))
-            }
-            None if secret_in(&records, &about).is_none() => {
-                return Err(ChangeError::NotThere(format!("there is no secret `{about}`")));
-            }
-            None => RecordBody::Tombstone,
-        };
-        self.change(RecordKey::Secret(about), body).await?;
-        Ok(note.into_iter().collect())
     }
 }

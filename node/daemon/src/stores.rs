@@ -9,8 +9,73 @@ mod move_steps;
 mod move_task;
 mod questions;
 mod requests;
+mod sessions;
 mod transfer_protocol;
 
-pub use check::check_folder;
-pub(crate) use check::check_stores;
-pub(crate) use move_recovery::look_after_stores;
+use std::sync::Arc;
+
+use wattle_contracts::key::SigningKey;
+use wattle_node_local::data_dir::DataDir;
+use wattle_node_storage::state::{
+    ArtifactStore, Database, KeyValueTables, KnownDamage, ProviderFiles,
+};
+
+pub use self::check::check_folder;
+pub(crate) use self::check::check_stores;
+pub(crate) use self::home_lookup::find_switched;
+pub(crate) use self::move_recovery::look_after_stores;
+pub(crate) use self::requests::{check_takes_part, no_move};
+use self::sessions::StoreSessions;
+pub(crate) use self::transfer_protocol::STORE_TRANSFER;
+use crate::apps::StoreHomes;
+use crate::providers::ProviderHost;
+use crate::refresh::StateRefresher;
+use crate::state::NodeState;
+
+/// Administers the stores of this node: lists, checks, repairs, moves, copies and deletes them.
+pub(crate) struct StoreAdmin {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    providers: Arc<ProviderHost>,
+    data_dir: DataDir,
+    database: Database,
+    keyvalue: KeyValueTables,
+    artifacts: ArtifactStore,
+    homes: Arc<StoreHomes>,
+    known_damage: Arc<KnownDamage>,
+    key: Arc<SigningKey>,
+    provider_files: ProviderFiles,
+    store_sessions: Arc<StoreSessions>,
+}
+
+impl StoreAdmin {
+    #[expect(clippy::too_many_arguments, reason = "each handle is an argument of its own type")]
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        refresher: Arc<StateRefresher>,
+        providers: Arc<ProviderHost>,
+        data_dir: DataDir,
+        database: Database,
+        keyvalue: KeyValueTables,
+        artifacts: ArtifactStore,
+        homes: Arc<StoreHomes>,
+        known_damage: Arc<KnownDamage>,
+        key: Arc<SigningKey>,
+    ) -> Self {
+        let provider_files = ProviderFiles::new(data_dir.providers());
+        Self {
+            state,
+            refresher,
+            providers,
+            data_dir,
+            database,
+            keyvalue,
+            artifacts,
+            homes,
+            known_damage,
+            key,
+            provider_files,
+            store_sessions: Arc::default(),
+        }
+    }
+}

@@ -5,6 +5,7 @@
     allow(dead_code, unused_imports, reason = "only an exporter takes spans and log lines")
 )]
 
+pub(crate) mod call_spans;
 mod logs;
 mod node_log;
 mod outlet;
@@ -15,6 +16,7 @@ mod tracer;
 
 use std::sync::Arc;
 
+pub(crate) use call_spans::{SYSTEM, handle_timer, http_method, operator_call};
 pub(crate) use logs::Logs;
 pub use node_log::NodeLogExport;
 pub(crate) use node_log::NodeLogLine;

@@ -17,18 +17,30 @@ use wattle_mesh_core::timers::{Firing, Output, Timers};
 use wattle_mesh_net::{Mesh, WallClock};
 use wattle_runtime::{CallContext, TimerFiring};
 
-use crate::calls::{Node, handle_timer};
-use crate::telemetry::{ClientTrace, end_span};
-pub(crate) use report::{LastRun, last_runs};
+pub(crate) use self::report::{LastRun, last_runs};
+use crate::apps::Running;
+use crate::calls::CallExecutor;
+use crate::refresh::StateRefresher;
+use crate::state::NodeState;
+use crate::telemetry::{ClientTrace, Tracer, end_span, handle_timer};
 
 /// The contract that a component exports which timers call.
 pub(crate) const HANDLER: &str = "wattle:timers/handler";
 
+/// The handles with which timers find and call their components.
+pub(crate) struct TimerHost {
+    pub(crate) state: Arc<NodeState>,
+    pub(crate) refresher: Arc<StateRefresher>,
+    pub(crate) running: Arc<Running>,
+    pub(crate) executor: Arc<CallExecutor>,
+    pub(crate) tracer: Tracer,
+}
+
 /// Runs timers until the node stops: then it begins nothing more, and ends once what is under way has ended, or with
 /// `stop`.
-pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
+pub(crate) async fn run(host: Arc<TimerHost>, mesh: Mesh, stop: CancellationToken) {
     let (mut view, mut records) = (mesh.watch_view(), mesh.watch_records());
-    let mut driver = Driver::new(node, mesh);
+    let mut driver = Driver::new(host, mesh);
     // Reading the records takes longer the more there are, and thousands may change one after the other.
     let mut rests_until = Instant::now();
     let mut is_stopping = false;
@@ -49,10 +61,10 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
                 None => std::future::pending().await,
             }
         };
-        let stopping = Arc::clone(&driver.node);
+        let state = Arc::clone(&driver.host.state);
         tokio::select! {
             () = stop.cancelled() => return,
-            () = stopping.stopping().cancelled(), if !is_stopping => is_stopping = true,
+            () = state.stopping().cancelled(), if !is_stopping => is_stopping = true,
             Some(ended) = driver.calls.join_next_with_id() => driver.ended(ended).await,
             changed = records.changed(), if !rests => {
                 if changed.is_err() {
@@ -74,7 +86,7 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
 
 /// What stands between the state machine and the rest of the node.
 struct Driver {
-    node: Arc<Node>,
+    host: Arc<TimerHost>,
     mesh: Mesh,
     clock: WallClock,
     timers: Timers,
@@ -87,10 +99,10 @@ struct Driver {
 }
 
 impl Driver {
-    fn new(node: Arc<Node>, mesh: Mesh) -> Self {
+    fn new(host: Arc<TimerHost>, mesh: Mesh) -> Self {
         Self {
-            timers: Timers::new(node.id()),
-            node,
+            timers: Timers::new(host.state.id()),
+            host,
             mesh,
             clock: WallClock::default(),
             read: None,
@@ -103,7 +115,7 @@ impl Driver {
     /// When there is something to do although nothing happens.
     fn wakes(&self) -> Option<Instant> {
         let at = self.timers.next_deadline();
-        (at != Time::NEVER).then(|| self.node.started() + at.elapsed())
+        (at != Time::NEVER).then(|| self.host.state.started() + at.elapsed())
     }
 
     /// Does what is due.
@@ -113,10 +125,10 @@ impl Driver {
         }
         let (view, mut out) = (self.mesh.view(), Vec::new());
         self.timers.advance(
-            (self.node.now(), self.clock.now()),
+            (self.host.state.now(), self.clock.now()),
             &self.members,
-            &view.live_nodes(self.node.id()),
-            |component| self.node.running().actor(component).is_some(),
+            &view.live_nodes(self.host.state.id()),
+            |component| self.host.running.actor(component).is_some(),
             &mut out,
         );
         self.perform(out).await;
@@ -125,7 +137,7 @@ impl Driver {
     /// Takes over what is declared, and what others have run.
     async fn read_records(&mut self) {
         let mut out = Vec::new();
-        self.timers.handle_desired(&self.node.fresh_desired_state(), &mut out);
+        self.timers.handle_desired(&self.host.refresher.fresh_desired_state(), &mut out);
         if self.timers.is_empty() {
             return self.perform(out).await;
         }
@@ -158,7 +170,13 @@ impl Driver {
         };
         let Some(firing) = self.firings.remove(&id) else { return };
         let mut out = Vec::new();
-        self.timers.handle_ended(self.node.now(), self.clock.now(), &firing, result, &mut out);
+        self.timers.handle_ended(
+            self.host.state.now(),
+            self.clock.now(),
+            &firing,
+            result,
+            &mut out,
+        );
         self.perform(out).await;
     }
 
@@ -166,16 +184,16 @@ impl Driver {
         for output in outputs {
             match output {
                 Output::Write(report) => {
-                    let (key, body) = report.to_record(self.node.id());
+                    let (key, body) = report.to_record(self.host.state.id());
                     if let Err(error) = self.mesh.put_record(key, body).await {
                         let app = &report.app;
                         tracing::warn!(%app, %error, "can't store what timers have run; trying again");
                     }
                 }
                 // A node that stops begins nothing. What it has noted as begun, another one takes over.
-                Output::Fire(_) if self.node.stopping().is_cancelled() => {}
+                Output::Fire(_) if self.host.state.stopping().is_cancelled() => {}
                 Output::Fire(firing) => {
-                    let call = call(Arc::clone(&self.node), firing.clone());
+                    let call = call(Arc::clone(&self.host), firing.clone());
                     self.firings.insert(self.calls.spawn(call).id(), firing);
                 }
                 other => report::log(&other),
@@ -185,20 +203,20 @@ impl Driver {
 }
 
 /// Calls the component of a timer on this node.
-async fn call(node: Arc<Node>, firing: Firing) -> Result<(), CallError> {
+async fn call(host: Arc<TimerHost>, firing: Firing) -> Result<(), CallError> {
     let Firing { timer, component, planned, attempt } = firing;
-    let actor = node.running().actor(&component).ok_or_else(|| {
+    let actor = host.running.actor(&component).ok_or_else(|| {
         let message = format!("`{component}` does not run on this node (any more)");
         CallError::new(ErrorKind::Unreachable, message)
     })?;
     // As a message, it comes from no caller. The component's own limit says how long it may take.
     let context = CallContext::new(Source::Messages, Instant::now() + LimitSpec::MAX_TIME);
     let start = || handle_timer(timer.name.as_str(), &component);
-    let (trace, span) = node.tracer().begin_trace(ClientTrace::default(), start);
+    let (trace, span) = host.tracer.begin_trace(ClientTrace::default(), start);
     let context = CallContext { trace, ..context };
     let firing = TimerFiring { timer: timer.name.to_string(), planned: planned.0, attempt };
     let call = async move { actor.handle_timer(context, firing).await };
-    let handled = node.call_executor().run(&component, call).await;
+    let handled = host.executor.run(&component, call).await;
     end_span(span, &handled);
     handled
 }

@@ -12,25 +12,36 @@ use wattle_mesh_core::rollout::{Outcome, Output, Progress};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, View, WallClock};
 
-use crate::calls::Node;
+use crate::apps::{Replicas, Running, Updates};
+use crate::refresh::StateRefresher;
+use crate::state::NodeState;
+
+/// The handles of the task that drives updates.
+pub(crate) struct UpdateDriver {
+    pub(crate) state: Arc<NodeState>,
+    pub(crate) refresher: Arc<StateRefresher>,
+    pub(crate) updates: Arc<Updates>,
+    pub(crate) running: Arc<Running>,
+    pub(crate) replicas: Arc<Replicas>,
+}
 
 /// Takes part in updates until `stop`.
-pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
+pub(crate) async fn run(driver: UpdateDriver, mesh: Mesh, stop: CancellationToken) {
     let mut view = mesh.watch_view();
     loop {
-        let due = step(&node, &mesh).await;
+        let due = step(&driver, &mesh).await;
         let woken = async {
             match due == Time::NEVER {
                 true => std::future::pending().await,
-                false => tokio::time::sleep_until(node.started() + due.elapsed()).await,
+                false => tokio::time::sleep_until(driver.state.started() + due.elapsed()).await,
             }
         };
         // Whose turn it is depends on who is there.
         let is_under_way =
-            node.desired().updates().any(|update| update.outcome == Outcome::UnderWay);
+            driver.state.desired().updates().any(|update| update.outcome == Outcome::UnderWay);
         tokio::select! {
             () = stop.cancelled() => return,
-            () = node.updates().woken() => {}
+            () = driver.updates.woken() => {}
             changed = view.changed(), if is_under_way => if changed.is_err() { return },
             () = woken => {}
         }
@@ -38,9 +49,9 @@ pub(crate) async fn run(node: Arc<Node>, mesh: Mesh, stop: CancellationToken) {
 }
 
 /// Does what is due, and says when something is next.
-async fn step(node: &Arc<Node>, mesh: &Mesh) -> Time {
+async fn step(driver: &UpdateDriver, mesh: &Mesh) -> Time {
     // With an outdated desired state, the state machine would drop the update that has just replaced another.
-    let (due, out) = node.with_desired(|desired| advance(node, mesh, desired));
+    let (due, out) = driver.refresher.with_desired(|desired| advance(driver, mesh, desired));
     // What this node says is on its disk before it goes by it.
     let (writes, others): (Vec<_>, Vec<_>) =
         out.into_iter().partition(|output| matches!(output, Output::Write(_)));
@@ -48,7 +59,7 @@ async fn step(node: &Arc<Node>, mesh: &Mesh) -> Time {
     for output in writes.into_iter().chain(others) {
         match output {
             Output::Write(report) => {
-                let (key, body) = report.to_record(node.id());
+                let (key, body) = report.to_record(driver.state.id());
                 if let Err(error) = mesh.put_record(key, body).await {
                     tracing::warn!(%error, "can't store how updates of apps are doing; trying again");
                 }
@@ -58,32 +69,32 @@ async fn step(node: &Arc<Node>, mesh: &Mesh) -> Time {
         }
     }
     if has_changed {
-        node.reconsider_desired_state(mesh);
-        node.wake_scheduler();
+        driver.refresher.reconsider_desired_state(mesh);
+        driver.state.wake_scheduler();
     }
     due
 }
 
 /// Tells the state machine how things are, and gives back what it wants done, and when it is to be asked next.
-fn advance(node: &Node, mesh: &Mesh, desired: &DesiredState) -> (Time, Vec<Output>) {
+fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time, Vec<Output>) {
     if desired.updates().next().is_none() {
         return (Time::NEVER, Vec::new());
     }
     let (view, wall) = (mesh.view(), WallClock::default().now());
     let inputs = RolloutInputs {
         desired,
-        nodes: &view.live_nodes(node.id()),
-        replicas: &node.running().table(),
-        replica_count: &|id, spec| node.replicas().scaled(id, spec).replicas,
+        nodes: &view.live_nodes(driver.state.id()),
+        replicas: &driver.running.table(),
+        replica_count: &|id, spec| driver.replicas.scaled(id, spec).replicas,
         call_counts: &|id| {
-            let stats = node.running().actor(id).map(|actor| actor.stats()).unwrap_or_default();
+            let stats = driver.running.actor(id).map(|actor| actor.stats()).unwrap_or_default();
             (stats.calls, stats.failures)
         },
-        is_only_member: &|| mesh.members(wall).iter().all(|member| *member == node.id()),
+        is_only_member: &|| mesh.members(wall).iter().all(|member| *member == driver.state.id()),
     };
-    let has_joined = inputs.has_joined(node.now());
-    node.updates().with(|rollouts| {
-        let out = inputs.advance(rollouts, node.now(), wall, has_joined);
+    let has_joined = inputs.has_joined(driver.state.now());
+    driver.updates.with(|rollouts| {
+        let out = inputs.advance(rollouts, driver.state.now(), wall, has_joined);
         (rollouts.next_deadline(), out)
     })
 }
@@ -102,16 +113,24 @@ fn log(app: &AppName, outcome: &Outcome) {
 
 /// The nodes that an update of a component goes through.
 pub(crate) fn placed(
-    node: &Node,
+    state: &NodeState,
+    replicas: &Replicas,
     view: &View,
     id: &ComponentId,
     spec: &ComponentSpec,
 ) -> Vec<NodeId> {
-    let count = node.replicas().scaled(id, spec).replicas;
-    placed_on_trial(&view.live_nodes(node.id()), id, spec, count)
+    let count = replicas.scaled(id, spec).replicas;
+    placed_on_trial(&view.live_nodes(state.id()), id, spec, count)
 }
 
 /// How far the update of `app` has come.
-pub(crate) fn progress(node: &Node, view: &View, app: &App) -> Progress {
-    node.updates().with(|rollouts| rollouts.progress(app, |id, spec| placed(node, view, id, spec)))
+pub(crate) fn progress(
+    state: &NodeState,
+    replicas: &Replicas,
+    updates: &Updates,
+    view: &View,
+    app: &App,
+) -> Progress {
+    updates
+        .with(|rollouts| rollouts.progress(app, |id, spec| placed(state, replicas, view, id, spec)))
 }

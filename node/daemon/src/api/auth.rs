@@ -17,6 +17,7 @@ use wattle_contracts::id::OperatorKey;
 use wattle_contracts::trust::AccessToken;
 use wattle_mesh_core::rights::Role;
 use wattle_mesh_net::WallClock;
+use wattle_node_storage::audit::Audit;
 
 use super::caller::{Caller, Needs};
 use super::handlers::failure;
@@ -24,7 +25,7 @@ use super::hosts::{Hosts, Misdirected, check_no_origin};
 use super::server::Peer;
 use super::tcp::ConnectionSlot;
 use super::uploads::{self, Uploads};
-use crate::calls::Node;
+use crate::state::NodeState;
 
 /// The largest body of a request that brings no artifact, in bytes.
 const MAX_BODY: usize = 8 * 1024 * 1024;
@@ -40,7 +41,8 @@ const MAX_LOGGED_REQUEST_CHARS: usize = 120;
 
 /// Lets nothing through from the network that does not show for whom.
 pub(super) struct AuthMiddleware {
-    node: Arc<Node>,
+    state: Arc<NodeState>,
+    audit: Arc<Audit>,
     hosts: Hosts,
     uploads: Uploads,
 }
@@ -70,8 +72,8 @@ pub(super) fn before_group(app: Router) -> Router {
 }
 
 impl AuthMiddleware {
-    pub(super) fn new(node: Arc<Node>, hosts: Hosts) -> Self {
-        Self { node, hosts, uploads: Uploads::new() }
+    pub(super) fn new(state: Arc<NodeState>, audit: Arc<Audit>, hosts: Hosts) -> Self {
+        Self { state, audit, hosts, uploads: Uploads::new() }
     }
 
     /// Stands before the paths of `app`.
@@ -100,14 +102,14 @@ impl AuthMiddleware {
             .map_err(|error| of(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
         Needs::of(request.method(), request.uri().path())
             .check(&role)
-            .map_err(|why| of(StatusCode::FORBIDDEN, why))?;
+            .map_err(|why| of(StatusCode::FORBIDDEN, why.to_string()))?;
         Ok(Caller::Operator { key, role })
     }
 
     /// Whose token this is, and what that one may now.
     fn identify(&self, headers: &HeaderMap) -> Result<(OperatorKey, Role), Refusal> {
         let refuse = |why: String| Refusal::new(StatusCode::UNAUTHORIZED, why);
-        let Some(mesh) = self.node.mesh() else {
+        let Some(mesh) = self.state.mesh() else {
             let why = "this node is still starting";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
         };
@@ -117,7 +119,7 @@ impl AuthMiddleware {
         let not_taken = |why: String| refuse(format!("this token is not taken: {why}"));
         let token = AccessToken::from_text(token).map_err(|error| not_taken(error.to_string()))?;
         token
-            .verify(mesh.mesh_id(), self.node.id(), WallClock::default().now())
+            .verify(mesh.mesh_id(), self.state.id(), WallClock::default().now())
             .map_err(|error| not_taken(error.to_string()))?;
         let (key, rights) = (token.body.key, mesh.rights());
         let proven = |why: String| Refusal { operator: Some(key), ..not_taken(why) };
@@ -164,7 +166,7 @@ impl AuthMiddleware {
         status: StatusCode,
     ) {
         let Caller::Operator { key, .. } = caller else { return };
-        self.node.audit().note(AuditEvent::ApiUsed {
+        self.audit.note(AuditEvent::ApiUsed {
             operator: *key,
             from: slot.from().to_string(),
             request,
@@ -216,7 +218,7 @@ async fn pass(
         Err(Refusal { status, operator, why }) => {
             let response = turn_away(status, &why);
             let from = slot.from().to_string();
-            auth.node.audit().note(AuditEvent::ApiRefused { operator, from, request: asked, why });
+            auth.audit.note(AuditEvent::ApiRefused { operator, from, request: asked, why });
             return response;
         }
     };

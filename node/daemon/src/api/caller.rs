@@ -70,6 +70,20 @@ pub(super) enum Needs<'a> {
     Owner,
 }
 
+/// The reason why a caller may not make a request.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Forbidden {
+    #[error(
+        "only root may ask that of this machine's service: sudo wattle … --data {}",
+        SERVICE_DATA
+    )]
+    NotRoot,
+    #[error("it is not for the network: ask the node through its own socket")]
+    LocalOnly,
+    #[error("it needs {wanted}, and this token is one of a {role}")]
+    Role { wanted: String, role: Role },
+}
+
 impl<'a> Needs<'a> {
     /// What a request needs. What is not named here is not for the network.
     pub(super) fn of(method: &Method, path: &'a str) -> Self {
@@ -107,31 +121,24 @@ impl<'a> Needs<'a> {
 
     /// Whether a member of the socket's group may ask it: what an admin may from elsewhere. The node's key and its
     /// certificates are its owner's.
-    pub(super) fn check_member(self) -> Result<(), String> {
+    pub(super) fn check_member(self) -> Result<(), Forbidden> {
         match self {
-            Self::Owner => Err(format!(
-                "only root may ask that of this machine's service: sudo wattle … --data {SERVICE_DATA}"
-            )),
+            Self::Owner => Err(Forbidden::NotRoot),
             _ => Ok(()),
         }
     }
 
     /// Whether a caller with `role` may ask it; if not, why.
-    pub(super) fn check(self, role: &Role) -> Result<(), String> {
+    pub(super) fn check(self, role: &Role) -> Result<(), Forbidden> {
         let named = |app: &str| app.parse::<AppName>().is_ok_and(|app| role.covers(&app));
         let (enough, wanted) = match self {
             Self::Viewer => (true, "a viewer".into()),
             Self::Deployer => (*role != Role::Viewer, "a deployer".into()),
             Self::DeployerOf(app) => (named(app), format!("a deployer of `{app}`")),
             Self::Admin => (role.covers_all(), "an admin".into()),
-            Self::Owner => {
-                return Err("it is not for the network: ask the node through its own socket".into());
-            }
+            Self::Owner => return Err(Forbidden::LocalOnly),
         };
-        match enough {
-            true => Ok(()),
-            false => Err(format!("it needs {wanted}, and this token is one of a {role}")),
-        }
+        if enough { Ok(()) } else { Err(Forbidden::Role { wanted, role: role.clone() }) }
     }
 }
 

@@ -1,20 +1,19 @@
 //! What each path of the API does.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::JsonRejection;
-use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::extract::{DefaultBodyLimit, FromRef, Path, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, patch, post, put};
 use axum::{Extension, Json, Router};
-use tokio::time::Instant;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::artifact::MAX_ARTIFACT;
-use wattle_contracts::call::{CallError, ErrorKind, Source};
+use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{AppName, ComponentId, Digest};
 use wattle_contracts::record::RecordKey;
 use wattle_contracts::redact::redact;
@@ -23,14 +22,23 @@ use wattle_node_api::{
     ApiError, ApplyReply, ApplyRequest, AppsReply, ArtifactReply, CallReply, CallRequest, CallWay,
     CallWayReply, LeaveReply, MetricsReply, SignedCall, SignedCallRequest,
 };
-use wattle_node_storage::state::StoreArtifactError;
-use wattle_runtime::CallContext;
+use wattle_node_local::data_dir::DataDir;
+use wattle_node_storage::state::{Database, StoreArtifactError};
 
 use super::caller::Caller;
-use crate::calls::{Node, operator_call};
-use crate::deploy::ApplyError;
-use crate::exporters;
-use crate::telemetry::{ClientTrace, end_span};
+use crate::apps::{Replicas, Running, Updates};
+use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::calls::CallRouter;
+use crate::deploy::{ApplyError, Deployer};
+use crate::exporters::{self, MetricSources};
+use crate::node::Node;
+use crate::providers::ProviderHost;
+use crate::questions::QuestionService;
+use crate::refresh::StateRefresher;
+use crate::secrets::SecretService;
+use crate::state::NodeState;
+use crate::stores::StoreAdmin;
+use crate::telemetry::Logs;
 
 pub(super) mod backup;
 mod commands;
@@ -47,10 +55,49 @@ mod stores;
 mod survive;
 mod trust;
 
+/// The state of the API. A handler extracts only the services that it uses.
 #[derive(Clone)]
 pub(super) struct Shared {
     node: Arc<Node>,
     stop: CancellationToken,
+}
+
+/// Lets handlers extract these fields of the node with `State`.
+macro_rules! extractable {
+    ($($field:ident: $service:ty,)*) => {$(
+        impl FromRef<Shared> for $service {
+            fn from_ref(shared: &Shared) -> Self {
+                shared.node.$field.clone()
+            }
+        }
+    )*};
+}
+
+extractable! {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    policy: Arc<PublisherPolicy>,
+    loader: Arc<ArtifactLoader>,
+    secrets: Arc<SecretService>,
+    providers: Arc<ProviderHost>,
+    stores: Arc<StoreAdmin>,
+    router: Arc<CallRouter>,
+    questions: Arc<QuestionService>,
+    deployer: Arc<Deployer>,
+    sources: Arc<MetricSources>,
+    running: Arc<Running>,
+    replicas: Arc<Replicas>,
+    updates: Arc<Updates>,
+    logs: Arc<Logs>,
+    data_dir: DataDir,
+    database: Database,
+    leave: Arc<Notify>,
+}
+
+impl FromRef<Shared> for CancellationToken {
+    fn from_ref(shared: &Shared) -> Self {
+        shared.stop.clone()
+    }
 }
 
 /// The API's paths, and `more` of them.
@@ -88,8 +135,8 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .merge(secrets::routes())
         .merge(trust::routes())
         .fallback(async || failure(StatusCode::NOT_FOUND, Reason::NoSuchPath))
-        .layer(axum::middleware::from_fn_with_state(Arc::clone(&node), trust::draft))
-        .layer(axum::middleware::from_fn_with_state(Arc::clone(&node), notice::downgrade))
+        .layer(axum::middleware::from_fn_with_state(Arc::clone(&node.state), trust::draft))
+        .layer(axum::middleware::from_fn_with_state(Arc::clone(&node.deployer), notice::downgrade))
         .layer(DefaultBodyLimit::max(MAX_ARTIFACT))
         .with_state(Shared { node, stop })
 }
@@ -99,40 +146,53 @@ pub(super) fn failure(status: StatusCode, error: impl ToString) -> Response {
     (status, Json(ApiError { error, kind: None })).into_response()
 }
 
-async fn nodes(State(shared): State<Shared>, Extension(caller): Extension<Caller>) -> Response {
-    match describe::nodes(&shared.node) {
+async fn nodes(
+    State(state): State<Arc<NodeState>>,
+    Extension(caller): Extension<Caller>,
+) -> Response {
+    match describe::nodes(&state) {
         Some(reply) => Json(caller.filter_nodes(reply)).into_response(),
         None => failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting"),
     }
 }
 
 async fn apps(
-    State(shared): State<Shared>,
+    State(state): State<Arc<NodeState>>,
+    State(loader): State<Arc<ArtifactLoader>>,
+    State(running): State<Arc<Running>>,
+    State(replicas): State<Arc<Replicas>>,
+    State(updates): State<Arc<Updates>>,
     Extension(caller): Extension<Caller>,
 ) -> Json<AppsReply> {
-    Json(describe::apps(&shared.node, &caller))
+    Json(describe::apps(&state, &loader, &running, &replicas, &updates, &caller))
 }
 
 async fn metrics(
-    State(shared): State<Shared>,
+    State(state): State<Arc<NodeState>>,
+    State(loader): State<Arc<ArtifactLoader>>,
+    State(sources): State<Arc<MetricSources>>,
     Extension(caller): Extension<Caller>,
 ) -> Json<MetricsReply> {
-    Json(describe::metrics(&shared.node, &caller))
+    Json(describe::metrics(&state, &loader, &sources, &caller))
 }
 
 /// The same for Prometheus.
-async fn metrics_page(State(shared): State<Shared>) -> impl IntoResponse {
-    let page = exporters::page(&exporters::families(&shared.node));
+async fn metrics_page(State(sources): State<Arc<MetricSources>>) -> impl IntoResponse {
+    let page = exporters::page(&exporters::families(&sources));
     ([(CONTENT_TYPE, exporters::CONTENT_TYPE)], page)
 }
 
-async fn leave(State(shared): State<Shared>) -> Json<LeaveReply> {
-    shared.node.leave();
-    Json(LeaveReply { node: shared.node.id() })
+async fn leave(
+    State(state): State<Arc<NodeState>>,
+    State(leave): State<Arc<Notify>>,
+) -> Json<LeaveReply> {
+    leave.notify_one();
+    Json(LeaveReply { node: state.id() })
 }
 
 async fn artifact(
-    State(shared): State<Shared>,
+    State(loader): State<Arc<ArtifactLoader>>,
+    State(state): State<Arc<NodeState>>,
     Path(digest): Path<String>,
     bytes: Bytes,
 ) -> Response {
@@ -140,22 +200,12 @@ async fn artifact(
         Ok(digest) => digest,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    let node = Arc::clone(&shared.node);
-    let keep = move || {
-        let desired = node.desired();
-        let trusted = desired.publishers().keys(node.trusted());
-        let publishers = node.artifacts().put(digest, &bytes, &trusted)?;
-        // It comes before the app that needs it, which may never come.
-        if !desired.artifacts().contains(&digest) {
-            node.artifacts().set_aside(digest);
-        }
-        Ok(publishers)
-    };
+    let keep = move || loader.keep_upload(digest, &bytes);
     let kept = tokio::task::spawn_blocking(keep).await;
     match kept {
         Ok(Ok(publishers)) => {
             // Others are told that it can be fetched here.
-            shared.node.wake_scheduler();
+            state.wake_scheduler();
             Json(ArtifactReply { digest, publishers }).into_response()
         }
         Ok(Err(error @ StoreArtifactError::Disk(_))) => {
@@ -167,7 +217,9 @@ async fn artifact(
 }
 
 async fn apply(
-    State(shared): State<Shared>,
+    State(deployer): State<Arc<Deployer>>,
+    State(providers): State<Arc<ProviderHost>>,
+    State(state): State<Arc<NodeState>>,
     Extension(caller): Extension<Caller>,
     request: Result<Json<ApplyRequest>, JsonRejection>,
 ) -> Response {
@@ -175,14 +227,14 @@ async fn apply(
         Ok(Json(request)) => request,
         Err(error) => return failure(error.status(), error.body_text()),
     };
-    match shared.node.apply(&request, |app| caller.covers(app)).await {
+    match deployer.apply(&request, |app| caller.covers(app)).await {
         Ok((app, mut notes)) => {
-            notes.extend(shared.node.overrides_of(&app));
+            notes.extend(deployer.overrides_of(&app));
             // A draft is not signed yet, and connecting to its backends uses the app's secrets.
             if caller.covers(&app.name) {
-                notes.extend(shared.node.silent_backends(&app).await);
+                notes.extend(providers.silent_backends(&app).await);
             }
-            let clock_off = shared.node.mesh().and_then(|mesh| mesh.wrong_clock());
+            let clock_off = state.mesh().and_then(|mesh| mesh.wrong_clock());
             notes.extend(clock_off.map(|off| format!("{off}: set it right")));
             Json(ApplyReply { app: app.name, notes }).into_response()
         }
@@ -190,19 +242,20 @@ async fn apply(
     }
 }
 
-async fn remove(State(shared): State<Shared>, Path(name): Path<String>) -> Response {
+async fn remove(State(deployer): State<Arc<Deployer>>, Path(name): Path<String>) -> Response {
     let name: AppName = match name.parse() {
         Ok(name) => name,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    match shared.node.remove(&name).await {
+    match deployer.remove(&name).await {
         Ok(notes) => Json(ApplyReply { app: name, notes }).into_response(),
         Err(error) => apply_failure(&error),
     }
 }
 
 async fn changes(
-    State(shared): State<Shared>,
+    State(state): State<Arc<NodeState>>,
+    State(deployer): State<Arc<Deployer>>,
     Extension(caller): Extension<Caller>,
     Path(key): Path<String>,
 ) -> Response {
@@ -213,7 +266,7 @@ async fn changes(
             failure(StatusCode::FORBIDDEN, why)
         }
         Ok(key) => {
-            let reply = history::history(&shared.node, &key).await;
+            let reply = history::history(&state, &deployer, &key).await;
             Json(caller.filter_history(&key, reply)).into_response()
         }
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
@@ -238,27 +291,16 @@ fn apply_failure(error: &ApplyError) -> Response {
 }
 
 async fn call(
-    State(shared): State<Shared>,
+    State(router): State<Arc<CallRouter>>,
     Extension(caller): Extension<Caller>,
     request: Result<Json<CallRequest>, JsonRejection>,
 ) -> Response {
     let signed = |request: &mut CallRequest| (request.target.clone(), request.signed.take());
-    let (request, signed) = match read_call(&shared, &caller, request, signed) {
+    let (request, signed) = match read_call(&router, &caller, request, signed) {
         Ok(read) => read,
         Err(refused) => return *refused,
     };
-    let deadline = Instant::now() + Duration::from_millis(request.timeout_millis);
-    let context = CallContext::new(Source::Operator, deadline);
-    let CallRequest { target, function, arguments, .. } = request;
-    let node = Arc::clone(&shared.node);
-    let start = || operator_call(&target, &function);
-    let (trace, span) = node.tracer().begin_trace(ClientTrace::default(), start);
-    let context = CallContext { trace, ..context };
-    let called = target.clone();
-    let call = async move { node.wave(context, &called, &function, &arguments, signed).await };
-    let called = shared.node.call_executor().run_in_task(&target, call).await;
-    end_span(span, &called);
-    match called {
+    match router.call_for_operator(request, signed).await {
         Ok(result) => Json(CallReply { result }).into_response(),
         Err(error) => call_failure(error),
     }
@@ -267,7 +309,7 @@ async fn call(
 /// A request for a call, if `caller` may make it, and what an operator has signed of it. `parts`
 /// gives its target, and takes the signature out of it.
 fn read_call<R>(
-    shared: &Shared,
+    router: &CallRouter,
     caller: &Caller,
     request: Result<Json<R>, JsonRejection>,
     parts: impl FnOnce(&mut R) -> (ComponentId, Option<SignedCallRequest>),
@@ -275,22 +317,23 @@ fn read_call<R>(
     let Json(mut request) =
         request.map_err(|error| Box::new(failure(error.status(), error.body_text())))?;
     let (target, signed) = parts(&mut request);
-    check_call(shared, caller, &target)?;
+    check_call(router, caller, &target)?;
     let signed = signed.map(SignedCallRequest::read).transpose();
     let signed = signed.map_err(|error| Box::new(failure(StatusCode::BAD_REQUEST, error)))?;
     Ok((request, signed))
 }
 
 /// Whether `caller` may call components of the target's app through this node.
-fn check_call(shared: &Shared, caller: &Caller, target: &ComponentId) -> Result<(), Box<Response>> {
+fn check_call(
+    router: &CallRouter,
+    caller: &Caller,
+    target: &ComponentId,
+) -> Result<(), Box<Response>> {
     if !caller.covers(&target.app) {
         let why = format!("this token is not one of a deployer of `{}`", target.app);
         return Err(Box::new(failure(StatusCode::FORBIDDEN, why)));
     }
-    if caller.signs()
-        && !shared.node.takes_remote_operators()
-        && shared.node.running().actor(target).is_some()
-    {
+    if caller.signs() && router.refuses_remote_operators(target) {
         let why =
             "this node accepts operators' calls through its own socket alone (rule: operator)";
         return Err(Box::new(call_failure(CallError::new(ErrorKind::NotAllowed, why))));
@@ -305,14 +348,14 @@ fn call_failure(error: CallError) -> Response {
 
 /// For whom an operator is to sign a call, so that it can be made now.
 async fn call_way(
-    State(shared): State<Shared>,
+    State(router): State<Arc<CallRouter>>,
     Path((app, component)): Path<(String, String)>,
 ) -> Response {
     let target: ComponentId = match format!("{app}/{component}").parse() {
         Ok(target) => target,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    match shared.node.to_be_signed(&target).await {
+    match router.to_be_signed(&target).await {
         Ok(way) => {
             let sign = way.map(|(mesh, to)| CallWay { mesh, to });
             Json(CallWayReply { sign }).into_response()

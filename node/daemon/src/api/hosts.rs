@@ -23,13 +23,16 @@ pub struct HostName {
     port: Option<u16>,
 }
 
-impl FromStr for HostName {
-    type Err = String;
+/// A text that is not a [`HostName`].
+#[derive(Debug, thiserror::Error)]
+#[error("`{0}` is no host: expected NAME, or NAME:PORT ([ADDRESS]:PORT for IPv6)")]
+pub struct InvalidHostName(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || {
-            format!("`{text}` is no host: expected NAME, or NAME:PORT ([ADDRESS]:PORT for IPv6)")
-        };
+impl FromStr for HostName {
+    type Err = InvalidHostName;
+
+    fn from_str(text: &str) -> Result<Self, InvalidHostName> {
+        let expected = || InvalidHostName(text.to_owned());
         // An IPv6 address needs its brackets in a header.
         let bracketed = match text.parse() {
             Ok(IpAddr::V6(address)) => format!("[{address}]"),

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_node_local::data_dir::SERVICE_SOCKET;
 
 use super::{auth, handlers};
-use crate::calls::Node;
+use crate::node::Node;
 
 /// The API's socket. Its file goes away with it.
 pub(crate) struct Socket {

@@ -20,12 +20,11 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::key::SigningKey;
 use wattle_node_api::tls;
 
-pub(super) use connection_limiter::{ConnectionLimiter, ConnectionSlot};
-
 use super::auth::AuthMiddleware;
 use super::handlers;
 use super::hosts::{HostName, Hosts};
-use crate::calls::Node;
+use crate::node::Node;
+pub(super) use connection_limiter::{ConnectionLimiter, ConnectionSlot};
 
 /// A client has so long for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,7 +73,8 @@ impl Remote {
     pub(crate) async fn serve(self, node: Arc<Node>, stop: CancellationToken) {
         let Self { listener, acceptor, hosts } = self;
         let limiter = Arc::new(ConnectionLimiter::new());
-        let auth = Arc::new(AuthMiddleware::new(Arc::clone(&node), hosts));
+        let auth =
+            Arc::new(AuthMiddleware::new(Arc::clone(&node.state), Arc::clone(&node.audit), hosts));
         let app = auth.before(handlers::router(node, stop.clone(), axum::Router::new()));
         let graceful = GracefulShutdown::new();
         loop {

@@ -20,16 +20,16 @@ use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::blobstore::{body_of, data_of, limited, serve};
 use wattle_runtime::{BlobAnswer, BlobData, CallContext, MovingDeadline};
 
-use super::contract;
+use super::CallRouter;
 use super::grants::AuthorizedCall;
-use super::node::Node;
 use super::provider_calls::{Route, encode, unreadable_request, wire_error};
+use crate::peers::{call_header, contract};
 
 /// How long nothing of an object may move that is written on another node: its component may compute, and a server may
 /// take long to put the parts together.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 
-impl Node {
+impl CallRouter {
     /// Does what `request` says for a component of this node.
     pub(super) async fn ask_containers(
         &self,
@@ -38,9 +38,9 @@ impl Node {
         request: BlobRequest,
         data: Option<BlobData>,
     ) -> Result<BlobAnswer, CallError> {
-        let (desired, function) = (self.desired(), request.function());
+        let (desired, function) = (self.state.desired(), request.function());
         let contract = contract(request.interface())?;
-        let import = self.import(&desired, source, &contract)?;
+        let import = self.authorizer.import(&desired, source, &contract)?;
         // As with stores: of several providers, the container's name says which.
         let named = |container: &str| {
             let none = || CallError::new(ErrorKind::Internal, "an import without any link");
@@ -55,7 +55,7 @@ impl Node {
         let link = {
             let asked = AccessRequest::Containers(request.containers());
             let leaving = EgressCall { source, contract: &contract, function, asked };
-            self.authorize_egress(&leaving, &link.to, [(import.contract(), link)], 0)?
+            self.authorizer.authorize_egress(&leaving, &link.to, [(import.contract(), link)], 0)?
         };
         let data = data.map(|data| limited(data, &link.options.grant));
         let provider = &link.to;
@@ -65,16 +65,16 @@ impl Node {
             && let Target::Provider(spec) = desired.target(provider)?
             && let Some(home) = spec.node
         {
-            self.check_home(link, self.mesh().map_or(home, |mesh| mesh.present(home)))?;
+            self.check_home(link, self.state.mesh().map_or(home, |mesh| mesh.present(home)))?;
         }
         let to = match route {
             Route::Local(server) => {
-                return serve(self, (provider, server), request, data).await;
+                return serve(&*self.providers, (provider, server), request, data).await;
             }
             Route::Remote(to) => to,
         };
         let payload = encode(provider, &request)?;
-        let header = self.header(context, provider, &contract, function, Encoding::Message);
+        let header = call_header(context, provider, &contract, function, Encoding::Message);
         let reply = match data {
             Some(data) => self.send_data(to, link, header, payload, data).await?,
             None => self.forward(to, link, header, (payload, None)).await?,
@@ -153,15 +153,17 @@ impl Node {
                 // The links were looked up for what the route names: another one may grant more.
                 if route.contract.to_string() != request.interface() {
                     let what = format!("it asks for `{}`", request.interface());
-                    return Err(self.deny_unserved(route, &Denial::new(Rule::Contract, what)));
+                    return Err(self
+                        .authorizer
+                        .deny_unserved(route, &Denial::new(Rule::Contract, what)));
                 }
                 self.check_function(route, request.function())?;
                 let link = {
                     let asked = AccessRequest::Containers(request.containers());
-                    self.authorize_request_ingress(authorized, route, &asked, 0)?
+                    self.authorizer.authorize_request_ingress(authorized, route, &asked, 0)?
                 };
                 let data = body.map(|body| limited(data_of(body), &link.options.grant));
-                serve(self, (provider, server), request, data).await?
+                serve(&*self.providers, (provider, server), request, data).await?
             }
             Err(why) => BlobReply::Failed(why.to_string()).into(),
         };

@@ -38,7 +38,7 @@ pub(crate) struct CallExecutor {
 }
 
 impl CallExecutor {
-    pub(super) fn new(work: Handle) -> Self {
+    pub(crate) fn new(work: Handle) -> Self {
         Self { work, known: RwLock::default() }
     }
 

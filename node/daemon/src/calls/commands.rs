@@ -13,9 +13,10 @@ use wattle_mesh_net::BodyStream;
 use wattle_node_api::{COMMAND, CommandLine, CommandStart, MAX_STDIN, RUN, SignedCall};
 use wattle_runtime::{Actor, CallContext, Command, CommandEvent, CommandEvents};
 
-use super::node::Node;
-use super::node_selection::UNCONSTRAINED;
-use super::operator_calls::{WAIT_TO_SIGN, check_callable, contract};
+use super::CallRouter;
+use super::operator_calls::{WAIT_TO_SIGN, check_callable};
+use super::selection::UNCONSTRAINED;
+use crate::peers::{call_header, contract};
 
 fn command(start: CommandStart, stdin: Bytes) -> Command {
     Command { arguments: start.arguments, environment: start.environment, stdin }
@@ -30,7 +31,7 @@ fn command_line(event: CommandEvent) -> CommandLine {
     }
 }
 
-impl Node {
+impl CallRouter {
     /// Runs `target` as a command, and gives back what it does as lines of JSON ([`CommandLine`]).
     pub(crate) async fn run_command(
         self: &Arc<Self>,
@@ -40,8 +41,8 @@ impl Node {
         stdin: Bytes,
         signed: Option<SignedCall>,
     ) -> Result<BodyStream, CallError> {
-        check_callable(&self.desired().target(target)?, target)?;
-        if let Some(actor) = self.running().actor(target) {
+        check_callable(&self.state.desired().target(target)?, target)?;
+        if let Some(actor) = self.running.actor(target) {
             return Ok(lines(actor.run_command(context, command(start, stdin))?));
         }
         let (contract, text) = (contract(COMMAND)?, start.text()?);
@@ -57,7 +58,7 @@ impl Node {
                 let until = context.deadline.min(Instant::now() + WAIT_TO_SIGN);
                 match (
                     self.wait_for_node(target, &UNCONSTRAINED, until).await,
-                    self.running().actor(target),
+                    self.running.actor(target),
                 ) {
                     // It runs here in the meantime.
                     (Err(_), Some(actor)) => {
@@ -68,9 +69,9 @@ impl Node {
             }
         };
         self.check_runs_commands(to, target)?;
-        let header = self.header(&context, target, &contract, RUN, encoding);
+        let header = call_header(&context, target, &contract, RUN, encoding);
         let stdin = Some(stdin).filter(|stdin| !stdin.is_empty()).map(BodyStream::from_bytes);
-        let reply = self.send_to(to, header, payload.into(), stdin).await?;
+        let reply = self.peers.send_to(to, header, payload.into(), stdin).await?;
         reply.body.ok_or_else(|| {
             let message = format!("{} did not say what `{target}` does", to.short());
             CallError::new(ErrorKind::Internal, message)
@@ -78,7 +79,7 @@ impl Node {
     }
 
     fn check_runs_commands(&self, node: NodeId, target: &ComponentId) -> Result<(), CallError> {
-        if self.view()?.node(node).is_some_and(|node| node.reads > wire::VERSION) {
+        if self.state.view()?.node(node).is_some_and(|node| node.reads > wire::VERSION) {
             return Ok(());
         }
         let message = format!(

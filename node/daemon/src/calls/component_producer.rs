@@ -13,12 +13,13 @@ use wattle_mesh_net::Reply;
 use wattle_node_providers::keyvalue::in_parts;
 use wattle_runtime::{Actor, CallContext};
 
+use super::CallRouter;
 use super::grants::AuthorizedCall;
 use super::messaging::PRODUCER;
-use super::node::Node;
 use super::provider_calls::{encode, nested, wire_error};
+use crate::peers::call_header;
 
-impl Node {
+impl CallRouter {
     /// Gives a message to the component that `link` leads to, wherever that runs.
     pub(super) async fn publish_by_component(
         &self,
@@ -28,11 +29,11 @@ impl Node {
     ) -> PublishReply {
         request.check()?;
         let asked = async {
-            if let Some(actor) = self.linked_here(&self.desired(), link) {
+            if let Some(actor) = self.linked_here(&self.state.desired(), link) {
                 return self.ask_producer(&actor, nested(context), request).await;
             }
             let header =
-                self.header(context, &link.to, &PRODUCER, request.function(), Encoding::Message);
+                call_header(context, &link.to, &PRODUCER, request.function(), Encoding::Message);
             let request = in_parts(encode(&link.to, &request)?);
             let reply = self.forward(RemoteNode::Any, link, header, request).await?;
             wire::decode(&reply.payload).map_err(|error| wire_error(&link.to, &error))
@@ -56,7 +57,7 @@ impl Node {
         let request: PublishRequest = wire::decode(payload).map_err(unreadable)?;
         self.check_function(route, request.function())?;
         let (asked, bytes) = (AccessRequest::Publish(&request.subject), request.body.len() as u64);
-        self.authorize_request_ingress(authorized, route, &asked, bytes)?;
+        self.authorizer.authorize_request_ingress(authorized, route, &asked, bytes)?;
         let reply = match request.check() {
             Ok(()) => self.ask_producer(&actor, context, request).await?,
             Err(error) => Err(error),
@@ -72,7 +73,7 @@ impl Node {
     ) -> Result<PublishReply, CallError> {
         // A component that names no node as the publisher has taken the message on this one.
         let named = |(publisher, sequence): (String, u64)| MessageId {
-            publisher: publisher.parse().unwrap_or(self.id()),
+            publisher: publisher.parse().unwrap_or(self.state.id()),
             sequence,
         };
         Ok(actor.publish(context, request).await?.map(|id| id.map(named)))

@@ -1,25 +1,32 @@
 //! The node's side of call authorization: counters, logs, cached decisions and waiting for records to propagate. The
 //! decisions are in [`wattle_mesh_core::authorization`].
 
-mod egress;
 mod ingress;
 mod operator_call;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, CallRoute, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
+use wattle_contracts::provider::KeyValueRequest;
 use wattle_contracts::record::{AccessRequest, Denial, Rule};
+use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::authorization::{self, Granted};
+use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::grants::Meters;
-use wattle_mesh_core::links::Target as Link;
+use wattle_mesh_core::links::{Import, Target as Link};
 use wattle_mesh_core::routing::replay_cache::ReplayCache;
 use wattle_mesh_net::WallClock;
+use wattle_node_storage::audit::Audit;
 
 pub(super) use self::ingress::AuthorizedCall;
 use self::ingress::DecisionCache;
-use super::node::Node;
+use crate::providers::ProviderHost;
+use crate::refresh::StateRefresher;
+use crate::state::NodeState;
+use crate::telemetry::Logs;
 
 /// Between two lines of the log about one rule.
 const LOG_INTERVAL_MILLIS: u64 = 1000;
@@ -33,18 +40,6 @@ pub(super) enum End {
     In,
 }
 
-/// What a node remembers of the calls that it has granted and refused.
-pub(crate) struct Grants {
-    meters: Mutex<Meters>,
-    decisions: Mutex<DecisionCache>,
-    /// The calls that operators have signed and this node has taken.
-    operator_calls: Mutex<ReplayCache>,
-    /// How many calls were refused, where and by which rule.
-    refused: [[Refused; Rule::ALL.len()]; 2],
-    /// Whether operators may call this node's components through other nodes.
-    remote_operators: bool,
-}
-
 #[derive(Default)]
 struct Refused {
     count: AtomicU64,
@@ -52,9 +47,47 @@ struct Refused {
     told: AtomicU64,
 }
 
-impl Grants {
-    pub(super) fn new(remote_operators: bool) -> Self {
+impl End {
+    fn name(self) -> &'static str {
+        match self {
+            End::Out => "out",
+            End::In => "in",
+        }
+    }
+}
+
+/// Grants and refuses calls at both ends, and remembers what it has decided.
+pub(crate) struct CallAuthorizer {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    providers: Arc<ProviderHost>,
+    audit: Arc<Audit>,
+    logs: Arc<Logs>,
+    meters: Mutex<Meters>,
+    decisions: Mutex<DecisionCache>,
+    /// The calls that operators have signed and this node has taken.
+    operator_calls: Mutex<ReplayCache>,
+    /// The number of refused calls, by end and rule.
+    refused: [[Refused; Rule::ALL.len()]; 2],
+    /// Whether operators may call this node's components through other nodes.
+    remote_operators: bool,
+}
+
+impl CallAuthorizer {
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        refresher: Arc<StateRefresher>,
+        providers: Arc<ProviderHost>,
+        audit: Arc<Audit>,
+        logs: Arc<Logs>,
+        remote_operators: bool,
+    ) -> Self {
         Self {
+            state,
+            refresher,
+            providers,
+            audit,
+            logs,
             meters: Mutex::default(),
             decisions: Mutex::default(),
             operator_calls: Mutex::new(ReplayCache::new(WallClock::default().now())),
@@ -73,18 +106,7 @@ impl Grants {
         })
         .collect()
     }
-}
 
-impl End {
-    fn name(self) -> &'static str {
-        match self {
-            End::Out => "out",
-            End::In => "in",
-        }
-    }
-}
-
-impl Node {
     /// Counts a refused call, tells of it, and makes the error.
     pub(super) fn denied(
         &self,
@@ -97,18 +119,18 @@ impl Node {
         let message =
             format!("{source} may not call `{function}` of `{contract}` of `{target}`: {denial}");
         let place = Rule::ALL.iter().position(|rule| *rule == denial.rule).unwrap_or_default();
-        let [out, arrived] = &self.grants().refused;
+        let [out, arrived] = &self.refused;
         let refused = if end == End::Out { out } else { arrived };
         if let Some(refused) = refused.get(place) {
             refused.count.fetch_add(1, Ordering::Relaxed);
-            let now = u64::try_from(self.uptime().as_millis()).unwrap_or(u64::MAX).max(1);
+            let now = u64::try_from(self.state.uptime().as_millis()).unwrap_or(u64::MAX).max(1);
             let told = refused.told.load(Ordering::Relaxed);
             // A flood of refusals must not be one of log lines.
             if told == 0 || now.saturating_sub(told) >= LOG_INTERVAL_MILLIS {
                 refused.told.store(now, Ordering::Relaxed);
                 tracing::warn!(end = end.name(), rule = denial.rule.name(), message, "refused");
                 if let (End::Out, Source::Component(id)) = (end, source) {
-                    self.logs().push(id, TraceContext::default(), "warn", "wattle", &message);
+                    self.logs.push(id, TraceContext::default(), "warn", "wattle", &message);
                 }
             }
         }
@@ -137,8 +159,99 @@ impl Node {
         bytes: u64,
     ) -> Result<&'t Link, Denial> {
         authorization::authorize(of, links, function, asked, bytes, |link, grant| {
-            let mut meters = self.grants().meters.lock().unwrap_or_else(PoisonError::into_inner);
-            meters.take(self.now(), link, from, grant, bytes)
+            let mut meters = self.meters.lock().unwrap_or_else(PoisonError::into_inner);
+            meters.take(self.state.now(), link, from, grant, bytes)
         })
+    }
+}
+
+impl CallAuthorizer {
+    /// The import of `source` for `contract`; that there is none is a call that was not granted, and is written
+    /// down as one.
+    pub(super) fn import<'t>(
+        &self,
+        desired: &'t DesiredState,
+        source: &ComponentId,
+        contract: &ContractId,
+    ) -> Result<&'t Import, CallError> {
+        desired.import(source, contract).inspect_err(|error| {
+            let source = Source::Component(source.clone());
+            self.note_denied(&source, None, &contract.to_string(), error);
+        })
+    }
+
+    /// Refuses a call that a component of this node wants to make.
+    pub(super) fn deny_egress(
+        &self,
+        leaving: &EgressCall<'_>,
+        target: &ComponentId,
+        denial: &Denial,
+    ) -> CallError {
+        let what = (leaving.function, leaving.contract, target);
+        self.denied(End::Out, &Source::Component(leaving.source.clone()), what, denial)
+    }
+
+    /// Counts a call that leaves along one of `links`, each of which leads to `target`; refuses it
+    /// where none of them grants it.
+    pub(super) fn authorize_egress<'t>(
+        &self,
+        leaving: &EgressCall<'_>,
+        target: &ComponentId,
+        links: impl IntoIterator<Item = Granted<'t>>,
+        bytes: u64,
+    ) -> Result<&'t Link, CallError> {
+        let EgressCall { source, function, asked, .. } = leaving;
+        self.spend(None, source, links, function, asked, bytes)
+            .map_err(|denial| self.deny_egress(leaving, target, &denial))
+    }
+
+    /// Counts an operation on a store that leaves, and gives back the link that grants it; `None` where no link leads to
+    /// the store.
+    pub(super) fn authorize_store_egress<'t>(
+        &self,
+        desired: &'t DesiredState,
+        source: &ComponentId,
+        store: &ComponentId,
+        request: &KeyValueRequest,
+    ) -> Result<Option<&'t Link>, CallError> {
+        let (contract, function, asked, bytes) = request.access();
+        let leaving = EgressCall { source, contract, function, asked };
+        let mut links = desired.links_between(source, contract, store, self.state.now()).peekable();
+        if links.peek().is_none() {
+            return Ok(None);
+        }
+        self.authorize_egress(&leaving, store, links, bytes).map(Some)
+    }
+
+    /// Refuses an operation on a store to which no link leads.
+    pub(super) fn deny_store_egress(
+        &self,
+        source: &ComponentId,
+        store: &ComponentId,
+        request: &KeyValueRequest,
+    ) -> CallError {
+        let (contract, function, asked, _) = request.access();
+        let leaving = EgressCall { source, contract, function, asked };
+        self.deny_egress(&leaving, store, &Denial::new(Rule::Contract, "no link grants it"))
+    }
+
+    /// Writes down that `caller`, on the node `from` or on this one, was not allowed to call
+    /// `target`; any other failure of a call is none of the audit log's business.
+    pub(crate) fn note_denied(
+        &self,
+        caller: &Source,
+        from: Option<NodeId>,
+        target: &str,
+        error: &CallError,
+    ) {
+        if !matches!(error.kind, ErrorKind::NotAllowed | ErrorKind::NotLinked) {
+            return;
+        }
+        self.audit.note(AuditEvent::CallDenied {
+            caller: caller.to_string(),
+            from: from.filter(|from| *from != self.state.id()),
+            target: target.to_string(),
+            why: error.message.clone(),
+        });
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use wattle_contracts::call::{CallError, Encoding, ErrorKind, TraceContext};
+use wattle_contracts::call::{Encoding, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::MessageId;
 use wattle_contracts::provider::{BlobRequest, SqlError};
@@ -24,25 +24,21 @@ use wattle_runtime::{
 
 use super::import_route::LinkedImport;
 use super::messaging::Publication;
-use super::node::Node;
-use super::provider_calls::without_home;
-use super::{keyvalue, spans, sql};
-use crate::telemetry::{end_span, trace_context};
+use super::{CallRouter, keyvalue, sql};
+use crate::peers::call_header;
+use crate::providers::without_home;
+use crate::state::upgrade;
+use crate::telemetry::{call_spans, end_span, trace_context};
 
 /// Another node has so much longer for a request than the component that makes it: were it late itself, that would be its
 /// fault, and not that of a silent host.
 const REMOTE_GRACE_TIME: Duration = Duration::from_secs(1);
 
-/// The way out of every component on this node. Holds the node weakly: the node holds the
+/// The way out of every component on this node. Holds the router weakly: the router holds the
 /// components.
+#[derive(Clone)]
 pub(crate) struct NodeHostServices {
-    pub(crate) node: Weak<Node>,
-}
-
-impl NodeHostServices {
-    fn node(&self) -> Result<Arc<Node>, CallError> {
-        Node::of(&self.node)
-    }
+    pub(super) router: Weak<CallRouter>,
 }
 
 impl HostServices for NodeHostServices {
@@ -52,7 +48,7 @@ impl HostServices for NodeHostServices {
         contract: &ContractId,
         function: &str,
     ) -> Arc<dyn ImportRoute> {
-        Arc::new(LinkedImport::new(Weak::clone(&self.node), source, contract, function))
+        Arc::new(LinkedImport::new(Weak::clone(&self.router), source, contract, function))
     }
 
     fn key_value(
@@ -60,13 +56,13 @@ impl HostServices for NodeHostServices {
         source: &ComponentId,
         bucket: &str,
     ) -> Result<Arc<dyn KeyValue>, KeyValueError> {
-        let store = keyvalue::open(&self.node, source, bucket).map_err(KeyValueError::from)?;
-        Ok(keyvalue::traced(&self.node, store))
+        let store = keyvalue::open(&self.router, source, bucket).map_err(KeyValueError::from)?;
+        Ok(keyvalue::traced(&self.router, store))
     }
 
     fn sql(&self, source: &ComponentId, database: &str) -> Result<Arc<dyn SqlDatabase>, SqlError> {
-        let opened =
-            sql::open(&self.node, source, database).map_err(wattle_node_providers::sql::failed)?;
+        let opened = sql::open(&self.router, source, database)
+            .map_err(wattle_node_providers::sql::failed)?;
         Ok(Arc::new(opened))
     }
 
@@ -78,10 +74,10 @@ impl HostServices for NodeHostServices {
         data: Option<BlobData>,
     ) -> BoxFuture<'a, Result<BlobAnswer, String>> {
         Box::pin(async move {
-            let node = self.node().map_err(|error| error.to_string())?;
-            let start = || spans::blobs(request.function(), &request.container);
-            let (context, span) = node.span_of_part(&context, start);
-            let answer = node.ask_containers(&context, source, request, data).await;
+            let router = upgrade(&self.router).map_err(|error| error.to_string())?;
+            let start = || call_spans::blobs(request.function(), &request.container);
+            let (context, span) = router.tracer.span_of_part(&context, start);
+            let answer = router.ask_containers(&context, source, request, data).await;
             end_span(span, &answer);
             answer.map_err(|error| error.to_string())
         })
@@ -95,7 +91,7 @@ impl HostServices for NodeHostServices {
         context: &str,
         message: &str,
     ) {
-        let Some(node) = self.node.upgrade() else { return };
+        let Some(router) = self.router.upgrade() else { return };
         let level = match level {
             LogLevel::Trace => "trace",
             LogLevel::Debug => "debug",
@@ -105,12 +101,12 @@ impl HostServices for NodeHostServices {
             LogLevel::Critical => "critical",
         };
         tracing::debug!(component = %source, level, context, message, "component log");
-        node.logs().push(source, trace, level, context, message);
+        router.logs.push(source, trace, level, context, message);
     }
 
     /// The time at which these files were last brought in by a version of the app: the same on all replicas.
     fn files_modified(&self, source: &ComponentId, files: &Digest) -> Option<Duration> {
-        let versions = self.node.upgrade()?.mesh()?.records().versions(&source.app);
+        let versions = self.router.upgrade()?.state.mesh()?.records().versions(&source.app);
         let has_files = |version: &&AppVersion| {
             let app = version.record.as_deref().and_then(|record| record.app());
             let spec = app.and_then(|app| app.components.get(&source.name));
@@ -133,7 +129,7 @@ impl HostServices for NodeHostServices {
         if !context.trace.is_recorded() {
             return None;
         }
-        self.node.upgrade()?.span_here(context.trace, callee, contract, function)
+        self.router.upgrade()?.tracer.span_here(context.trace, callee, contract, function)
     }
 
     fn publish<'a>(
@@ -145,10 +141,12 @@ impl HostServices for NodeHostServices {
         durable: bool,
     ) -> BoxFuture<'a, Result<Option<MessageId>, PublishError>> {
         Box::pin(async move {
-            let node = self.node().map_err(|error| PublishError::Other(error.to_string()))?;
-            let (context, span) = node.span_of_part(&context, || spans::publish(&subject));
+            let router =
+                upgrade(&self.router).map_err(|error| PublishError::Other(error.to_string()))?;
+            let (context, span) =
+                router.tracer.span_of_part(&context, || call_spans::publish(&subject));
             let publication = Publication { subject, body, durable, trace: context.trace };
-            let published = node.publish_for(&context, source, publication).await;
+            let published = router.publish_for(&context, source, publication).await;
             end_span(span, &published);
             published
         })
@@ -161,7 +159,8 @@ impl HostServices for NodeHostServices {
         name: &'a str,
     ) -> BoxFuture<'a, Result<Option<Vec<u8>>, String>> {
         Box::pin(async move {
-            self.node().map_err(|error| error.message)?.secret_of(source, name).await
+            let router = upgrade(&self.router).map_err(|error| error.message)?;
+            router.secrets.secret_of(source, name).await.map_err(|error| error.to_string())
         })
     }
 
@@ -173,20 +172,21 @@ impl HostServices for NodeHostServices {
         timeouts: HttpTimeouts,
     ) -> BoxFuture<'a, Result<Response<HttpBody>, HttpOutError>> {
         Box::pin(async move {
-            let node = self.node()?;
-            let (context, span) = node.span_of_part(&context, || spans::http_out(&request));
+            let router = upgrade(&self.router)?;
+            let (context, span) =
+                router.tracer.span_of_part(&context, || call_spans::http_out(&request));
             // A component that passes on what it was told has said it already.
             if span.is_some() && !trace_context::is_in(request.headers()) {
                 trace_context::put(request.headers_mut(), &context.trace);
             }
-            let answer = node.send_http(&context, source, request, timeouts).await;
-            spans::end_http_out(span, &answer);
+            let answer = router.send_http(&context, source, request, timeouts).await;
+            call_spans::end_http_out(span, &answer);
             answer
         })
     }
 }
 
-impl Node {
+impl CallRouter {
     /// Sends a request that `source` makes to where its link leads.
     async fn send_http(
         self: &Arc<Self>,
@@ -195,13 +195,14 @@ impl Node {
         request: Request<HttpBody>,
         timeouts: HttpTimeouts,
     ) -> Result<Response<HttpBody>, HttpOutError> {
-        let desired = self.desired();
+        let desired = self.state.desired();
         let contract = OUTGOING.clone();
-        let import =
-            self.import(&desired, source, &contract).map_err(|error| match error.kind {
+        let import = self.authorizer.import(&desired, source, &contract).map_err(|error| {
+            match error.kind {
                 ErrorKind::NotLinked => HttpOutError::Denied,
                 _ => error.into(),
-            })?;
+            }
+        })?;
         let asked = outgoing::asked(&request)?;
         let egress_call = EgressCall { source, contract: &contract, function: "handle", asked };
         let link = self.choose_link(&desired, import, &egress_call)?;
@@ -209,10 +210,15 @@ impl Node {
             && let ProviderKind::HttpClient { hosts } = &spec.kind
         {
             http_client::served(hosts, request.uri())
-                .map_err(|denial| self.deny_egress(&egress_call, &link.to, &denial))?;
+                .map_err(|denial| self.authorizer.deny_egress(&egress_call, &link.to, &denial))?;
         }
         let bytes = outgoing::announced(&request);
-        self.authorize_egress(&egress_call, &link.to, [(import.contract(), link)], bytes)?;
+        self.authorizer.authorize_egress(
+            &egress_call,
+            &link.to,
+            [(import.contract(), link)],
+            bytes,
+        )?;
         let request = outgoing::limited(request, &link.options.grant);
         let asked = AccessRequest::Function;
         let egress_call = EgressCall { source, contract: &contract, function: "handle", asked };
@@ -237,15 +243,15 @@ impl Node {
             return Err(HttpOutError::NotFound);
         };
         if self.serving_node(desired, link, without_home(spec), true) == ServingNode::Local {
-            let sent = self.http_client().send(request, hosts, timeouts).await;
+            let sent = self.http_client.send(request, hosts, timeouts).await;
             return sent.map_err(|error| match error {
                 NoResponse::NotAllowed(denial) => {
-                    self.deny_egress(egress_call, &link.to, &denial).into()
+                    self.authorizer.deny_egress(egress_call, &link.to, &denial).into()
                 }
                 NoResponse::Failed(error) => error,
             });
         }
-        let mut header = self.header(
+        let mut header = call_header(
             context,
             &link.to,
             egress_call.contract,

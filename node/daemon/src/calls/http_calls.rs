@@ -12,17 +12,17 @@ use wattle_contracts::record::LinkOptions;
 use wattle_node_providers::http::http_message::{self, INCOMING};
 use wattle_runtime::{CallContext, HttpBody, HttpTimeouts, MovingDeadline};
 
-use super::node::Node;
-use super::node_selection::UNCONSTRAINED;
-use super::operator_calls::contract;
+use super::CallRouter;
 use super::retry::{ForOlderNodes, RetryableCall};
+use super::selection::UNCONSTRAINED;
 use super::sleeping::in_turn;
+use crate::peers::{call_header, contract};
 
 /// [`INCOMING`], read once.
 static INCOMING_CONTRACT: LazyLock<Result<ContractId, CallError>> =
     LazyLock::new(|| contract(INCOMING));
 
-impl Node {
+impl CallRouter {
     /// Lets `target` answer `request`: here if it runs here and has room, else on a node where it runs.
     pub(crate) async fn http(
         self: &Arc<Self>,
@@ -30,12 +30,12 @@ impl Node {
         target: &ComponentId,
         request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, CallError> {
-        if let Some(actor) = self.running().actor(target)
+        if let Some(actor) = self.running.actor(target)
             && !(actor.is_full()
-                && self.is_callable_elsewhere(&self.desired(), target, &UNCONSTRAINED))
+                && self.is_callable_elsewhere(&self.state.desired(), target, &UNCONSTRAINED))
         {
             let request = http_message::for_component(request);
-            if let Some(backlog) = self.replicas().backlog(target) {
+            if let Some(backlog) = self.replicas.backlog(target) {
                 let time_left = context.deadline.saturating_duration_since(Instant::now());
                 let call = Box::pin(actor.http(context, request));
                 return Box::pin(in_turn(backlog, &actor, time_left, call)).await;
@@ -43,7 +43,7 @@ impl Node {
             return actor.http(context, request).await;
         }
         let contract = INCOMING_CONTRACT.as_ref().map_err(Clone::clone)?;
-        let header = self.header(&context, target, contract, "handle", Encoding::Message);
+        let header = call_header(&context, target, contract, "handle", Encoding::Message);
         // In a box, as most requests are answered here, and their futures need no room for this.
         let sent = self.http_over_mesh(&UNCONSTRAINED, header, request, HttpTimeouts::default());
         Box::pin(sent).await?.map_err(|HttpFailure { code, detail }| {
@@ -54,7 +54,7 @@ impl Node {
 
     /// Sends `request` to a node that serves the header's target, as a link wants it. The time that is left counts
     /// from when its body last moved. What fails on a host outside of the mesh is no failure of the call.
-    pub(crate) async fn http_over_mesh(
+    pub(super) async fn http_over_mesh(
         &self,
         options: &LinkOptions,
         header: CallHeader,

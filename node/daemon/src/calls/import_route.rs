@@ -21,14 +21,16 @@ use wattle_mesh_net::View;
 use wattle_node_providers::inference;
 use wattle_runtime::{Actor, CallContext, Destination, ImportRoute, Remote};
 
+use super::CallRouter;
 use super::inference::{LinkedModels, NoModels};
-use super::node::Node;
 use super::retry::RetryableCall;
+use crate::peers::header_along;
+use crate::state::upgrade;
 
 /// An imported function. Holds everything weakly: the node holds the components, and one component
 /// must not keep another that was stopped.
 pub(super) struct LinkedImport {
-    node: Weak<Node>,
+    router: Weak<CallRouter>,
     source: ComponentId,
     contract: ContractId,
     function: String,
@@ -50,13 +52,13 @@ enum To {
 
 impl LinkedImport {
     pub(super) fn new(
-        node: Weak<Node>,
+        router: Weak<CallRouter>,
         source: &ComponentId,
         contract: &ContractId,
         function: &str,
     ) -> Self {
         let (source, contract) = (source.clone(), contract.clone());
-        Self { node, source, contract, function: function.into(), found: Mutex::default() }
+        Self { router, source, contract, function: function.into(), found: Mutex::default() }
     }
 
     fn egress_call(&self) -> EgressCall<'_> {
@@ -77,7 +79,7 @@ impl LinkedImport {
             encoding: Encoding::Values,
         };
         Arc::new(Elsewhere {
-            node: Weak::clone(&self.node),
+            router: Weak::clone(&self.router),
             repeats: may_repeat(&link.options, &self.function),
             written: written.clone(),
             link: link.clone(),
@@ -89,9 +91,9 @@ impl LinkedImport {
 
 impl ImportRoute for LinkedImport {
     fn destination(&self) -> Result<Destination, CallError> {
-        let node = Node::of(&self.node)?;
+        let router = upgrade(&self.router)?;
         // Before it is looked what runs: what changes meanwhile is then seen by the next call.
-        let (desired, changes) = (node.desired(), node.running().changes());
+        let (desired, changes) = (router.state.desired(), router.running.changes());
         let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(found) = &*found
             && found.changes == changes
@@ -101,7 +103,7 @@ impl ImportRoute for LinkedImport {
                 To::Here(actor, counted) => {
                     if let Some(actor) = actor.upgrade().filter(|actor| !actor.is_full()) {
                         if let Some((written, link)) = counted.as_deref() {
-                            node.authorize_egress(
+                            router.authorizer.authorize_egress(
                                 &self.egress_call(),
                                 &link.to,
                                 [(written, link)],
@@ -117,19 +119,19 @@ impl ImportRoute for LinkedImport {
             }
         }
         *found = None;
-        let import = node.import(&desired, &self.source, &self.contract)?;
-        let link = match node.choose_link(&desired, import, &self.egress_call()) {
+        let import = router.authorizer.import(&desired, &self.source, &self.contract)?;
+        let link = match router.choose_link(&desired, import, &self.egress_call()) {
             Err(error) if self.contract.unversioned() == *inference::CONTRACT => {
                 return Ok(Destination::Remote(Arc::new(NoModels(error))));
             }
             link => link?,
         };
-        let here = node.running().actor(&link.to).filter(|_| node.answers(&desired, link));
+        let here = router.running.actor(&link.to).filter(|_| router.answers(&desired, link));
         // What would be refused here goes to another node, as long as that is so.
         let is_passed_on = here.as_ref().is_some_and(|actor| actor.is_full())
-            && (node.is_callable_elsewhere(&desired, &link.to, &link.options)
+            && (router.is_callable_elsewhere(&desired, &link.to, &link.options)
                 // Its retry finds the component here, and joins the backlog.
-                || node.replicas().backlog(&link.to).is_some());
+                || router.replicas.backlog(&link.to).is_some());
         let here = here.filter(|_| !is_passed_on);
         let (destination, to) = match here {
             Some(actor) => {
@@ -137,7 +139,7 @@ impl ImportRoute for LinkedImport {
                 let counted = counted.then(|| Box::new((import.contract().clone(), link.clone())));
                 if counted.is_some() {
                     // What passes no wire is not recorded, and has no length.
-                    node.authorize_egress(
+                    router.authorizer.authorize_egress(
                         &self.egress_call(),
                         &link.to,
                         [(import.contract(), link)],
@@ -148,8 +150,8 @@ impl ImportRoute for LinkedImport {
                 (Destination::Local(actor), to)
             }
             None if leads_to_models(&desired, link) => {
-                let (node, written) = (Weak::clone(&self.node), import.contract().clone());
-                let models = LinkedModels { node, written, link: link.clone() };
+                let (router, written) = (Weak::clone(&self.router), import.contract().clone());
+                let models = LinkedModels { router, written, link: link.clone() };
                 return Ok(Destination::Remote(Arc::new(models)));
             }
             None => {
@@ -178,7 +180,7 @@ pub(super) fn is<T>(known: &Weak<T>, now: &Arc<T>) -> bool {
 
 /// A component that does not run here, or is not to be called here.
 struct Elsewhere {
-    node: Weak<Node>,
+    router: Weak<CallRouter>,
     /// The link, and its contract as it is written.
     link: Link,
     written: ContractId,
@@ -196,9 +198,9 @@ struct Serving {
 }
 
 impl Elsewhere {
-    fn choose(&self, node: &Node) -> Result<NodeId, CallError> {
-        let (view, desired) = (node.view()?, node.desired());
-        let (selector, target) = (node.selector(&desired, &view), &self.route.target);
+    fn choose(&self, router: &CallRouter) -> Result<NodeId, CallError> {
+        let (view, desired) = (router.state.view()?, router.state.desired());
+        let (selector, target) = (router.selector(&desired, &view), &self.route.target);
         let mut serving = self.serving.lock().unwrap_or_else(PoisonError::into_inner);
         let candidates = match &*serving {
             Some(known) if is(&known.view, &view) && is(&known.desired, &desired) => {
@@ -216,7 +218,7 @@ impl Elsewhere {
             }
         };
         drop(serving);
-        selector.or_wake(node.pick(&candidates), target, &self.link.options)
+        selector.or_wake(router.pick(&candidates), target, &self.link.options)
     }
 }
 
@@ -230,29 +232,29 @@ impl Remote for Elsewhere {
         arguments: Vec<u8>,
     ) -> BoxFuture<'a, Result<Vec<u8>, CallError>> {
         Box::pin(async move {
-            let node = Node::of(&self.node)?;
+            let router = upgrade(&self.router)?;
             let egress_call =
                 EgressCall { source, contract, function, asked: AccessRequest::Function };
             let bytes = arguments.len() as u64;
-            node.authorize_egress(
+            router.authorizer.authorize_egress(
                 &egress_call,
                 &self.link.to,
                 [(&self.written, &self.link)],
                 bytes,
             )?;
             let (options, arguments) = (&self.link.options, Bytes::from(arguments));
-            let header = node.header_along(&context, Arc::clone(&self.route));
+            let header = header_along(&context, Arc::clone(&self.route));
             let call = RetryableCall::new(header.clone(), arguments.clone(), None);
             let (to, outcome) = if self.repeats {
                 // In a box of its own: every call's future would else have room for this one's.
-                (None, Box::pin(node.send_again(options, header, arguments)).await)
+                (None, Box::pin(router.send_again(options, header, arguments)).await)
             } else {
-                match self.choose(&node) {
-                    Ok(to) => (Some(to), node.send_to(to, header, arguments, None).await),
+                match self.choose(&router) {
+                    Ok(to) => (Some(to), router.peers.send_to(to, header, arguments, None).await),
                     Err(error) => (None, Err(error)),
                 }
             };
-            let reply = node.or_retry(options, call, to, outcome).await?;
+            let reply = router.or_retry(options, call, to, outcome).await?;
             Ok(reply.payload.into())
         })
     }

@@ -19,13 +19,15 @@ use wattle_node_providers::inference::{CONTRACT, failed, serve};
 use wattle_runtime::value::inference::{InferenceError, InferenceReply};
 use wattle_runtime::{CallContext, Remote};
 
+use super::CallRouter;
 use super::grants::AuthorizedCall;
-use super::node::Node;
 use super::provider_calls::Route;
+use crate::peers::call_header;
+use crate::state::upgrade;
 
 /// Models as one component sees them.
 pub(super) struct LinkedModels {
-    pub(super) node: Weak<Node>,
+    pub(super) router: Weak<CallRouter>,
     /// The contract of the link, as it is written.
     pub(super) written: ContractId,
     pub(super) link: Link,
@@ -38,22 +40,23 @@ impl LinkedModels {
         (source, contract, function): (&ComponentId, &ContractId, &str),
         arguments: Vec<u8>,
     ) -> Result<Vec<u8>, CallError> {
-        let (node, link) = (Node::of(&self.node)?, &self.link);
+        let (router, link) = (upgrade(&self.router)?, &self.link);
         let leaving = EgressCall { source, contract, function, asked: AccessRequest::Function };
         let granted = [(&self.written, link)];
-        node.authorize_egress(&leaving, &link.to, granted, arguments.len() as u64)?;
-        let desired = node.desired();
-        let to = match node.route_along(&desired, link, context, None, "provider of models") {
+        router.authorizer.authorize_egress(&leaving, &link.to, granted, arguments.len() as u64)?;
+        let desired = router.state.desired();
+        let to = match router.route_along(&desired, link, context, None, "provider of models") {
             Ok(Route::Local(LocalProvider::Backend(backend))) => {
                 let until = context.deadline;
-                return serve(&*node, (&link.to, backend), function, &arguments, until).await;
+                return serve(&*router.providers, (&link.to, backend), function, &arguments, until)
+                    .await;
             }
             Ok(Route::Remote(to)) => to,
             // The provider was removed or replaced since the link was chosen. Forwarding retries, or reports that.
             Ok(Route::Local(LocalProvider::Component(..))) | Err(_) => RemoteNode::Any,
         };
-        let header = node.header(context, &link.to, contract, function, Encoding::Message);
-        Ok(node.forward(to, link, header, (Bytes::from(arguments), None)).await?.payload.into())
+        let header = call_header(context, &link.to, contract, function, Encoding::Message);
+        Ok(router.forward(to, link, header, (Bytes::from(arguments), None)).await?.payload.into())
     }
 }
 
@@ -102,7 +105,7 @@ impl Remote for NoModels {
     }
 }
 
-impl Node {
+impl CallRouter {
     /// Answers a call that has come from another node.
     pub(super) async fn serve_models(
         &self,
@@ -113,13 +116,19 @@ impl Node {
     ) -> Result<Reply, CallError> {
         let (route, until) = (&header.route, Instant::now() + header.time_left);
         let provider = &route.target;
-        let backend = self.served_backend(provider, spec)?;
+        let backend = self.providers.served_backend(provider, spec)?;
         if route.contract.unversioned() != *CONTRACT {
             return Err(self.deny_contract(route, &CONTRACT));
         }
         let asked = AccessRequest::Function;
-        self.authorize_request_ingress(authorized, route, &asked, payload.len() as u64)?;
-        let answer = serve(self, (provider, backend), &route.function, payload, until).await?;
+        self.authorizer.authorize_request_ingress(
+            authorized,
+            route,
+            &asked,
+            payload.len() as u64,
+        )?;
+        let answer =
+            serve(&*self.providers, (provider, backend), &route.function, payload, until).await?;
         Ok(Reply::new(answer))
     }
 }

@@ -1,40 +1,49 @@
-//! `wasi:keyvalue` for components: opens a bucket, and routes each operation to the node that serves its store.
+//! `wasi:keyvalue`, at the calling and at the serving end.
 
 mod component;
-mod serving;
-mod traced;
 
 use std::future::ready;
 use std::sync::{Arc, OnceLock, Weak};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use wattle_contracts::call::{CallError, Encoding, ErrorKind};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::{AccessRequest, ProviderSpec};
+use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::links::Target as Link;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_core::routing::{RemoteNode, ServingNode};
-use wattle_node_providers::keyvalue::{CONTRACT, StoreBackend, StoreOutcome, granted};
+use wattle_mesh_net::{BodyStream, Reply};
+use wattle_node_providers::keyvalue::{CONTRACT, StoreBackend, StoreOutcome, granted, whole};
 use wattle_runtime::{CallContext, KeyValue, KeyValueError};
 
 use self::component::ComponentStore;
-pub(super) use self::traced::traced;
-use super::node::Node;
-use super::provider_calls::encode;
+use super::CallRouter;
+use super::grants::AuthorizedCall;
+use super::provider_calls::{body_permit, encode, reply_in_parts, wire_error};
+use crate::peers::{call_header, not_running};
+use crate::state::upgrade;
+use crate::stores::find_switched;
+use crate::telemetry::{call_spans, end_span};
+
+/// Limits the concurrent requests whose values come as a body. Each holds up to one value of the largest size.
+static LARGE_REQUESTS: Semaphore = Semaphore::const_new(4);
 
 /// Opens the store that `source` is linked to for `bucket`.
 pub(super) fn open(
-    weak: &Weak<Node>,
+    weak: &Weak<CallRouter>,
     source: &ComponentId,
     bucket: &str,
 ) -> Result<Arc<dyn KeyValue>, CallError> {
-    let node = Node::of(weak)?;
-    let desired = node.desired();
+    let router = upgrade(weak)?;
+    let desired = router.state.desired();
     let contract = CONTRACT.clone();
-    let import = node.import(&desired, source, &contract)?;
+    let import = router.authorizer.import(&desired, source, &contract)?;
     // Of several stores, the bucket's name says which: a store that is another one with each
     // call would be none.
     let Some(link) = import.named(bucket) else {
@@ -45,22 +54,27 @@ pub(super) fn open(
     let asked = AccessRequest::Store { bucket, keys: Vec::new() };
     let egress_call = EgressCall { source, contract: &contract, function: "open", asked };
     let Target::Provider(spec) = desired.target(&provider)? else {
-        node.authorize_egress(&egress_call, &provider, [(import.contract(), link)], 0)?;
-        let (node, source) = (Weak::clone(weak), source.clone());
-        return Ok(Arc::new(ComponentStore { node, source, target: provider }));
+        router.authorizer.authorize_egress(
+            &egress_call,
+            &provider,
+            [(import.contract(), link)],
+            0,
+        )?;
+        let (router, source) = (Weak::clone(weak), source.clone());
+        return Ok(Arc::new(ComponentStore { router, source, target: provider }));
     };
     if StoreBackend::of(spec).has_home() {
         let no_home = || not_linked(format!("`{provider}` has no home yet"));
-        node.check_home(link, spec.node.ok_or_else(no_home)?)?;
+        router.check_home(link, spec.node.ok_or_else(no_home)?)?;
     }
-    node.authorize_egress(&egress_call, &provider, [(import.contract(), link)], 0)?;
-    let (node, source, spec) = (Weak::clone(weak), source.clone(), spec.clone());
-    Ok(Arc::new(LinkedStore { node, source, provider, spec, switched_to: OnceLock::new() }))
+    router.authorizer.authorize_egress(&egress_call, &provider, [(import.contract(), link)], 0)?;
+    let (router, source, spec) = (Weak::clone(weak), source.clone(), spec.clone());
+    Ok(Arc::new(LinkedStore { router, source, provider, spec, switched_to: OnceLock::new() }))
 }
 
 /// A store as one component sees it.
 struct LinkedStore {
-    node: Weak<Node>,
+    router: Weak<CallRouter>,
     /// The component.
     source: ComponentId,
     /// The provider that the component is linked to.
@@ -78,23 +92,25 @@ impl LinkedStore {
         bucket: &str,
         operation: Op,
     ) -> Result<KeyValueReply, KeyValueError> {
-        let node = Node::of(&self.node)?;
+        let router = upgrade(&self.router)?;
         let request = KeyValueRequest { bucket: bucket.into(), operation };
         // The store asks the same. What is too much is not recorded and sent first.
         request.check().map_err(|why| KeyValueError::Other(why.to_string()))?;
         // Asked again each time: a bucket may be open for longer than its link is there.
-        let before = node.desired();
+        let before = router.state.desired();
         let after;
         let (source, provider) = (&self.source, &self.provider);
-        let linked = node.authorize_store_egress(&before, source, provider, &request)?;
+        let linked =
+            router.authorizer.authorize_store_egress(&before, source, provider, &request)?;
         let (desired, provider, link) = match linked {
             Some(link) => (&before, provider, link),
             // A switched store's links lead to the provider that has its data. A bucket that was opened before goes on there.
             None => {
-                let provider = self.switched_to(&node).await.unwrap_or(provider);
-                after = node.desired();
-                let linked = node.authorize_store_egress(&after, source, provider, &request)?;
-                let unlinked = || node.deny_store_egress(source, provider, &request);
+                let provider = self.switched_to(&router).await.unwrap_or(provider);
+                after = router.state.desired();
+                let linked =
+                    router.authorizer.authorize_store_egress(&after, source, provider, &request)?;
+                let unlinked = || router.authorizer.deny_store_egress(source, provider, &request);
                 (&after, provider, linked.ok_or_else(unlinked)?)
             }
         };
@@ -107,28 +123,34 @@ impl LinkedStore {
         let call = backend.call(spec, spec.node.or(self.spec.node)).ok_or_else(|| {
             CallError::new(ErrorKind::NotLinked, format!("`{provider}` has no home yet"))
         })?;
-        let (to, request) = match node.serving_node(desired, link, call, is_declared) {
+        let (to, request) = match router.serving_node(desired, link, call, is_declared) {
             ServingNode::Remote(to) => (to, request),
             ServingNode::Local => {
-                match node.served_stores().handle(provider, backend, request).await? {
+                match router.providers.served_stores().handle(provider, backend, request).await? {
                     StoreOutcome::Reply(reply) => return Ok(granted(reply, &link.options.grant)),
                     // This call waits for the new home, as one from another node does.
-                    StoreOutcome::Moved(request) => (RemoteNode::Home(node.id()), request),
+                    StoreOutcome::Moved(request) => (RemoteNode::Home(router.state.id()), request),
                 }
             }
         };
         // In a box, as are all ways to other nodes: each operation's future would have room for them.
-        let reply = Box::pin(node.forward_to_store(to, link, context, &request)).await?;
+        let reply = Box::pin(router.forward_to_store(to, link, context, &request)).await?;
         Ok(granted(reply, &link.options.grant))
     }
 
     /// The provider that this one was switched to, as its home reports it.
-    async fn switched_to(&self, node: &Node) -> Option<&ComponentId> {
+    async fn switched_to(&self, router: &CallRouter) -> Option<&ComponentId> {
         if let Some(known) = self.switched_to.get() {
             return Some(known);
         }
         // In a box: hardly any call comes by here.
-        let to = Box::pin(node.find_switched(self.spec.node?, &self.provider)).await?;
+        let to = Box::pin(find_switched(
+            &router.state,
+            &router.providers,
+            self.spec.node?,
+            &self.provider,
+        ))
+        .await?;
         Some(self.switched_to.get_or_init(|| to))
     }
 }
@@ -148,7 +170,7 @@ impl KeyValue for LinkedStore {
     }
 }
 
-impl Node {
+impl CallRouter {
     /// Forwards `request` to the store that `link` leads to.
     async fn forward_to_store(
         &self,
@@ -158,7 +180,7 @@ impl Node {
         request: &KeyValueRequest,
     ) -> Result<KeyValueReply, CallError> {
         let payload = encode(&link.to, request)?;
-        let header = self.header(context, &link.to, &CONTRACT, "handle", Encoding::Message);
+        let header = call_header(context, &link.to, &CONTRACT, "handle", Encoding::Message);
         let (size, most) = (payload.len(), MAX_PAYLOAD);
         // Only a home can run version 0.1, which can't read the declaration of any other store.
         if let RemoteNode::Home(home) = to
@@ -177,6 +199,83 @@ impl Node {
     /// Whether `node` takes the values of a store as a body, where they are too long for one frame. Version 0.1 does
     /// not.
     fn streams_values(&self, node: NodeId) -> bool {
-        self.reads_more(node)
+        self.state.reads_more(node)
+    }
+
+    /// Answers an operation that has come from the node `caller`.
+    pub(crate) async fn serve_key_value(
+        &self,
+        authorized: &AuthorizedCall,
+        spec: &ProviderSpec,
+        caller: NodeId,
+        header: CallHeader,
+        payload: Bytes,
+        body: Option<BodyStream>,
+    ) -> Result<Reply, CallError> {
+        let provider = &header.route.target;
+        // After this error, the caller looks for the store's new home.
+        let moved =
+            || CallError::new(ErrorKind::Unreachable, not_running(provider, self.state.id()));
+        let stores = self.providers.served_stores();
+        let backend = stores
+            .backend(provider, spec)
+            .map_err(|error| if StoreBackend::of(spec).has_home() { moved() } else { error })?;
+        let (request, permit) = receive(provider, payload, body).await?;
+        let link = self.authorizer.authorize_store_ingress(authorized, &header.route, &request)?;
+        let StoreOutcome::Reply(reply) = stores.handle(provider, backend, request).await? else {
+            return Err(moved());
+        };
+        let reply = encode(provider, &granted(reply, &link.options.grant))?;
+        drop(permit);
+        if reply.len() > MAX_PAYLOAD && !self.streams_values(caller) {
+            return Ok(Reply { payload: reply, body: None });
+        }
+        Ok(reply_in_parts(reply))
+    }
+}
+
+/// Reads a request for `store`. One that comes as a body holds a permit.
+async fn receive(
+    store: &ComponentId,
+    payload: Bytes,
+    body: Option<BodyStream>,
+) -> Result<(KeyValueRequest, Option<SemaphorePermit<'static>>), CallError> {
+    let permit = body_permit(&LARGE_REQUESTS, body.is_some()).await;
+    let request = wire::decode_large(&whole(payload, body).await?);
+    Ok((request.map_err(|error| wire_error(store, &error))?, permit))
+}
+
+/// A store with spans around its operations.
+struct TracedStore {
+    router: Weak<CallRouter>,
+    store: Arc<dyn KeyValue>,
+}
+
+/// `store`, with spans where anybody takes them.
+pub(super) fn traced(router: &Weak<CallRouter>, store: Arc<dyn KeyValue>) -> Arc<dyn KeyValue> {
+    match router.upgrade().is_some_and(|router| router.tracer.is_on()) {
+        true => Arc::new(TracedStore { router: Weak::clone(router), store }),
+        false => store,
+    }
+}
+
+impl KeyValue for TracedStore {
+    fn handle<'a>(
+        &'a self,
+        context: &'a CallContext,
+        bucket: &'a str,
+        operation: Op,
+    ) -> BoxFuture<'a, Result<KeyValueReply, KeyValueError>> {
+        if !context.trace.is_recorded() || operation == Op::Open {
+            return self.store.handle(context, bucket, operation);
+        }
+        Box::pin(async move {
+            let router = upgrade(&self.router)?;
+            let start = || call_spans::key_value(bucket, &operation);
+            let (context, span) = router.tracer.span_of_part(context, start);
+            let reply = self.store.handle(&context, bucket, operation).await;
+            end_span(span, &reply);
+            reply
+        })
     }
 }

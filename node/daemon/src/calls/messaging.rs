@@ -15,9 +15,8 @@ use wattle_mesh_core::outbox::MessageOrigin;
 use wattle_mesh_net::{Message, MessageHandler, PublishError as Refused};
 use wattle_runtime::{CallContext, IncomingMessage, PublishError};
 
-use super::node::Node;
-use super::spans;
-use crate::telemetry::end_span;
+use super::CallRouter;
+use crate::telemetry::{call_spans, end_span};
 
 /// The contract that a publisher imports.
 pub(super) static PRODUCER: LazyLock<ContractId> =
@@ -37,9 +36,9 @@ pub(crate) struct Publication {
     pub(crate) trace: TraceContext,
 }
 
-impl Node {
+impl CallRouter {
     /// Publishes for a component, which may do so only along a link.
-    pub(crate) async fn publish_for(
+    pub(super) async fn publish_for(
         &self,
         context: &CallContext,
         source: &ComponentId,
@@ -47,17 +46,20 @@ impl Node {
     ) -> Result<Option<MessageId>, PublishError> {
         let not_allowed = |error: CallError| PublishError::NotAllowed(error.message);
         let subject = subject(&publication)?;
-        let desired = self.desired();
+        let desired = self.state.desired();
         let contract = &*PRODUCER;
-        let import = self.import(&desired, source, contract).map_err(not_allowed)?;
+        let import = self.authorizer.import(&desired, source, contract).map_err(not_allowed)?;
         let leaving = EgressCall::publish(source, contract, &subject, publication.durable);
         let (target, sink, links) =
             leaving.publish_target(&desired, import, &subject).map_err(|denial| {
                 let target = import.targets().first().map_or(source, |link| &link.to);
-                not_allowed(self.deny_egress(&leaving, target, &denial))
+                not_allowed(self.authorizer.deny_egress(&leaving, target, &denial))
             })?;
         let bytes = publication.body.len() as u64;
-        let link = self.authorize_egress(&leaving, target, links, bytes).map_err(not_allowed)?;
+        let link = self
+            .authorizer
+            .authorize_egress(&leaving, target, links, bytes)
+            .map_err(not_allowed)?;
         let origin = match sink {
             MessageSink::Mesh => MessageOrigin::Mesh,
             MessageSink::Component => {
@@ -87,7 +89,7 @@ impl Node {
         publication: Publication,
     ) -> Result<Option<MessageId>, PublishError> {
         let starting = || PublishError::Other("this node is still starting".into());
-        let messenger = self.messenger().ok_or_else(starting)?;
+        let messenger = self.state.messenger().ok_or_else(starting)?;
         let Publication { body, durable, trace, .. } = publication;
         if !durable {
             let groups = messenger.pass_live(origin, subject, body, trace).map_err(refused)?;
@@ -104,7 +106,7 @@ impl Node {
 
     /// Why a live message can't go to the broker of `provider`.
     fn no_way_to(&self, provider: &ComponentId) -> String {
-        let away = self.brokers().away().into_iter().find(|(other, _)| other == provider);
+        let away = self.providers.brokers().away().into_iter().find(|(other, _)| other == provider);
         let why = away.map_or("no node is connected".into(), |(_, why)| why);
         format!(
             "the message did not go to the broker of `{provider}`: {why}. A durable one waits \
@@ -128,13 +130,13 @@ fn subject(publication: &Publication) -> Result<Subject, PublishError> {
 
 /// Gives messages to the components of this node.
 pub(crate) struct LocalHandlers {
-    pub(crate) node: Weak<Node>,
+    pub(crate) router: Weak<CallRouter>,
 }
 
 impl MessageHandler for LocalHandlers {
     fn runs(&self, component: &ComponentId) -> bool {
-        self.node.upgrade().is_some_and(|node| {
-            node.running().actor(component).is_some() || node.has_outlet(component)
+        self.router.upgrade().is_some_and(|router| {
+            router.running.actor(component).is_some() || router.providers.has_outlet(component)
         })
     }
 
@@ -148,13 +150,13 @@ impl MessageHandler for LocalHandlers {
                 let message = format!("`{component}` does not run on this node (any more)");
                 CallError::new(ErrorKind::Unreachable, message)
             };
-            let node = self.node.upgrade().ok_or_else(not_here)?;
+            let router = self.router.upgrade().ok_or_else(not_here)?;
             let mut trace = message.trace;
-            let start = || spans::handle_message(message.subject.as_str(), component);
-            let span = node.tracer().begin(&mut trace, start);
-            let Some(actor) = node.running().actor(component) else {
-                let given = match node.has_outlet(component) {
-                    true => node.give_to_broker(component, message).await,
+            let start = || call_spans::handle_message(message.subject.as_str(), component);
+            let span = router.tracer.begin(&mut trace, start);
+            let Some(actor) = router.running.actor(component) else {
+                let given = match router.providers.has_outlet(component) {
+                    true => router.providers.give_to_broker(component, message).await,
                     false => Err(not_here()),
                 };
                 end_span(span, &given);
@@ -165,7 +167,7 @@ impl MessageHandler for LocalHandlers {
             let Message { subject, body, id, .. } = message;
             let message = IncomingMessage { subject: subject.to_string(), body, id };
             let call = async move { actor.handle_message(context, message).await };
-            let handled = node.call_executor().run(component, call).await;
+            let handled = router.executor.run(component, call).await;
             end_span(span, &handled);
             handled
         })

@@ -4,46 +4,68 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wattle_contracts::call::{CallError, Encoding, ErrorKind};
+use wattle_contracts::call::{CallError, Encoding, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, ContractId, MeshId, NodeId};
 use wattle_contracts::record::{Denial, Rule};
 use wattle_mesh_core::desired_state::Target;
-use wattle_node_api::{ANY_CONTRACT, SignedCall, addressed};
+use wattle_node_api::{ANY_CONTRACT, CallRequest, SignedCall, addressed};
 use wattle_runtime::{Actor, CallContext};
 
+use super::CallRouter;
 use super::grants::End;
-use super::node::Node;
-use super::node_selection::UNCONSTRAINED;
 use super::retry::RetryableCall;
+use super::selection::UNCONSTRAINED;
+use crate::peers::call_header;
+use crate::telemetry::{ClientTrace, end_span, operator_call};
 
-impl Node {
-    /// Whether only operators declare, and call through other nodes.
-    pub(crate) fn has_operators(&self) -> bool {
-        self.mesh().is_some_and(|mesh| mesh.rights().has_operators())
-    }
-
+impl CallRouter {
     /// The mesh and the node for which an operator is to sign a call of `target`, so that it can be
     /// made now; `None` where nothing needs to be signed.
     pub(crate) async fn to_be_signed(
         &self,
         target: &ComponentId,
     ) -> Result<Option<(MeshId, NodeId)>, CallError> {
-        check_callable(&self.desired().target(target)?, target)?;
-        if self.running().actor(target).is_some() || !self.has_operators() {
+        check_callable(&self.state.desired().target(target)?, target)?;
+        if self.running.actor(target).is_some() || !self.state.has_operators() {
             return Ok(None);
         }
-        let mesh = self.mesh_started()?.mesh_id();
+        let mesh = self.state.mesh_started()?.mesh_id();
         match self.wait_for_node(target, &UNCONSTRAINED, Instant::now() + WAIT_TO_SIGN).await {
             // It runs here in the meantime.
-            Err(_) if self.running().actor(target).is_some() => Ok(None),
+            Err(_) if self.running.actor(target).is_some() => Ok(None),
             chosen => Ok(Some((mesh, chosen?))),
         }
+    }
+
+    /// Whether `target` runs here, where operators may call it only through this node's own socket.
+    pub(crate) fn refuses_remote_operators(&self, target: &ComponentId) -> bool {
+        !self.authorizer.takes_remote_operators() && self.running.actor(target).is_some()
+    }
+
+    /// Makes an operator's call in a task of its own, as the root of a trace.
+    pub(crate) async fn call_for_operator(
+        self: Arc<Self>,
+        request: CallRequest,
+        signed: Option<SignedCall>,
+    ) -> Result<String, CallError> {
+        let deadline = Instant::now() + Duration::from_millis(request.timeout_millis);
+        let context = CallContext::new(Source::Operator, deadline);
+        let CallRequest { target, function, arguments, .. } = request;
+        let start = || operator_call(&target, &function);
+        let (trace, span) = self.tracer.begin_trace(ClientTrace::default(), start);
+        let context = CallContext { trace, ..context };
+        let (router, called) = (Arc::clone(&self), target.clone());
+        let call =
+            async move { router.wave(context, &called, &function, &arguments, signed).await };
+        let called = self.executor.run_in_task(&target, call).await;
+        end_span(span, &called);
+        called
     }
 
     /// Calls a function with arguments in WAVE text, and returns its result so. `function` is
     /// `name`, or `contract#name` where several contracts have one of that name. Where there are
     /// operators, another node only answers what one of them has signed for it.
-    pub(crate) async fn wave(
+    async fn wave(
         self: &Arc<Self>,
         context: CallContext,
         target: &ComponentId,
@@ -51,9 +73,9 @@ impl Node {
         arguments: &str,
         signed: Option<SignedCall>,
     ) -> Result<String, CallError> {
-        check_callable(&self.desired().target(target)?, target)?;
+        check_callable(&self.state.desired().target(target)?, target)?;
         let (contract, function) = addressed(function)?;
-        if let Some(actor) = self.running().actor(target) {
+        if let Some(actor) = self.running.actor(target) {
             return wave_here(&actor, context, &contract, function, arguments).await;
         }
         let reply = match signed {
@@ -61,12 +83,12 @@ impl Node {
                 let payload = proof
                     .with(arguments)
                     .map_err(|error| CallError::new(ErrorKind::Internal, error.to_string()))?;
-                let header = self.header(&context, target, &contract, function, Encoding::Signed);
-                self.send_to(to, header, payload.into(), None).await?
+                let header = call_header(&context, target, &contract, function, Encoding::Signed);
+                self.peers.send_to(to, header, payload.into(), None).await?
             }
             None => {
                 self.check_unsigned(&context, target, &contract, function)?;
-                let header = self.header(&context, target, &contract, function, Encoding::Wave);
+                let header = call_header(&context, target, &contract, function, Encoding::Wave);
                 let call = RetryableCall::new(header, arguments.to_string().into(), None);
                 self.send_along(&UNCONSTRAINED, call).await?
             }
@@ -83,12 +105,17 @@ impl Node {
         contract: &ContractId,
         function: &str,
     ) -> Result<(), CallError> {
-        if !self.has_operators() {
+        if !self.state.has_operators() {
             return Ok(());
         }
         self.choose(target, &UNCONSTRAINED, &[])?;
         let denial = Denial::new(Rule::Operator, UNSIGNED);
-        Err(self.denied(End::Out, &context.source, (function, contract, target), &denial))
+        Err(self.authorizer.denied(
+            End::Out,
+            &context.source,
+            (function, contract, target),
+            &denial,
+        ))
     }
 }
 
@@ -137,8 +164,4 @@ pub(super) async fn wave_here(
             Err(CallError::new(ErrorKind::NotLinked, message))
         }
     }
-}
-
-pub(crate) fn contract(text: &str) -> Result<ContractId, CallError> {
-    text.parse().map_err(|error| CallError::new(ErrorKind::NotLinked, format!("{error}")))
 }

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, Encoding, ErrorKind};
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
-use wattle_contracts::record::{Backend, Denial, ProviderKind, ProviderSpec, Rule};
+use wattle_contracts::record::{Denial, ProviderKind, ProviderSpec, Rule};
 use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::Target as Link;
@@ -24,12 +24,13 @@ use wattle_node_providers::keyvalue::{self, in_parts, whole};
 use wattle_node_providers::sql;
 use wattle_runtime::{Actor, CallContext};
 
+use super::CallRouter;
 use super::grants::AuthorizedCall;
 use super::inbound_calls::context_of;
 use super::messaging::PRODUCER;
-use super::node::Node;
-use super::node_selection::not_running;
 use super::retry::RetryableCall;
+use crate::peers::not_running;
+use crate::providers::too_old;
 
 /// The route of one call.
 pub(super) enum Route<'a> {
@@ -39,7 +40,7 @@ pub(super) enum Route<'a> {
 
 /// This node as the caller along a link.
 struct Caller<'a> {
-    node: &'a Node,
+    router: &'a CallRouter,
     desired: &'a DesiredState,
     link: &'a Link,
     /// False for a component that does not run here, and for a provider that is no longer declared.
@@ -48,46 +49,25 @@ struct Caller<'a> {
 
 impl LocalNode for Caller<'_> {
     fn id(&self) -> NodeId {
-        self.node.id()
+        self.router.state.id()
     }
 
     fn current_id(&self, node: NodeId) -> NodeId {
-        self.node.mesh().map_or(node, |mesh| mesh.present(node))
+        self.router.state.mesh().map_or(node, |mesh| mesh.present(node))
     }
 
     fn carries(&self, labels: &Labels) -> bool {
-        self.node.carries(labels)
+        self.router.state.carries(labels)
     }
 
     fn may_answer(&self) -> bool {
-        self.is_available && self.node.answers(self.desired, self.link)
-    }
-}
-
-/// This node at the serving end. The caller has applied its link already, and a home counts as it is declared.
-struct Callee<'a>(&'a Node);
-
-impl LocalNode for Callee<'_> {
-    fn id(&self) -> NodeId {
-        self.0.id()
-    }
-
-    fn current_id(&self, node: NodeId) -> NodeId {
-        node
-    }
-
-    fn carries(&self, labels: &Labels) -> bool {
-        self.0.carries(labels)
-    }
-
-    fn may_answer(&self) -> bool {
-        true
+        self.is_available && self.router.answers(self.desired, self.link)
     }
 }
 
 /// The contracts whose requests are no calls with values.
 #[derive(Clone, Copy)]
-pub(super) enum Provided {
+pub(crate) enum Provided {
     Store,
     Databases,
     Containers,
@@ -96,7 +76,7 @@ pub(super) enum Provided {
 
 impl Provided {
     /// The one whose request a call brings.
-    pub(super) fn by(route: &CallRoute) -> Option<Self> {
+    pub(crate) fn by(route: &CallRoute) -> Option<Self> {
         match &route.contract {
             _ if route.encoding != Encoding::Message => None,
             contract if *contract == *keyvalue::CONTRACT => Some(Self::Store),
@@ -110,17 +90,12 @@ impl Provided {
     }
 }
 
-/// A call of a provider that keeps no data in the mesh, such as an HTTP client or a broker.
-pub(super) fn without_home(spec: &ProviderSpec) -> ProviderCall<'_> {
-    ProviderCall { home: None, ..ProviderCall::to(spec) }
-}
-
 /// The context for a component of this node that the one of `context` calls.
 pub(super) fn nested(context: &CallContext) -> CallContext {
     CallContext { depth: context.depth.saturating_add(1), ..context.clone() }
 }
 
-impl Node {
+impl CallRouter {
     /// Chooses the node that serves `call` along `link`. A target without a home is served here only if it `is_available`.
     pub(super) fn serving_node(
         &self,
@@ -129,7 +104,7 @@ impl Node {
         call: ProviderCall<'_>,
         is_available: bool,
     ) -> ServingNode {
-        call.serving_node(&Caller { node: self, desired, link, is_available })
+        call.serving_node(&Caller { router: self, desired, link, is_available })
     }
 
     /// Routes a call along `link` to a backend or component. Fails if the link leads to another provider than the `expected` kind.
@@ -150,7 +125,7 @@ impl Node {
                 let message = format!("`{provider}` is no {expected}");
                 return Err(CallError::new(ErrorKind::NotLinked, message));
             }
-            Target::Component(_) => (ProviderCall::default(), None, self.running().actor(provider)),
+            Target::Component(_) => (ProviderCall::default(), None, self.running.actor(provider)),
         };
         let (call, is_available) =
             (ProviderCall { pinned, ..call }, backend.is_some() || actor.is_some());
@@ -164,14 +139,14 @@ impl Node {
             }
             // The call is pinned to this node, and the component has stopped since.
             (ServingNode::Local, None, None) => {
-                Err(CallError::new(ErrorKind::Unreachable, not_running(provider, self.id())))
+                Err(CallError::new(ErrorKind::Unreachable, not_running(provider, self.state.id())))
             }
         }
     }
 
     /// The component that `link` leads to, if this node serves the call.
     pub(super) fn linked_here(&self, desired: &DesiredState, link: &Link) -> Option<Arc<Actor>> {
-        let actor = self.running().actor(&link.to);
+        let actor = self.running.actor(&link.to);
         let serving = self.serving_node(desired, link, ProviderCall::default(), actor.is_some());
         actor.filter(|_| serving == ServingNode::Local)
     }
@@ -185,7 +160,7 @@ impl Node {
         (payload, body): (Bytes, Option<BodyStream>),
     ) -> Result<Reply, CallError> {
         match to {
-            RemoteNode::Pinned(node) => self.send_to(node, header, payload, body).await,
+            RemoteNode::Pinned(node) => self.peers.send_to(node, header, payload, body).await,
             RemoteNode::Home(home) => self.send_home(home, header, payload, body).await,
             RemoteNode::Any => {
                 self.send_along(&link.options, RetryableCall::new(header, payload, body)).await
@@ -206,35 +181,10 @@ impl Node {
         wire::decode_large(&reply).map_err(|error| wire_error(&link.to, &error))
     }
 
-    /// Whether this node serves a provider: as the home of its data, or as one that reaches it.
-    pub(super) fn serves(&self, spec: &ProviderSpec) -> bool {
-        self.serves_call(ProviderCall::to(spec))
-    }
-
-    /// Whether this node serves `call` when it arrives from another node.
-    pub(super) fn serves_call(&self, call: ProviderCall<'_>) -> bool {
-        call.serving_node(&Callee(self)) == ServingNode::Local
-    }
-
-    /// The backend of a provider, for calls that have come from other nodes.
-    pub(super) fn served_backend<'a>(
-        &self,
-        provider: &ComponentId,
-        spec: &'a ProviderSpec,
-    ) -> Result<&'a Backend, CallError> {
-        match &spec.kind {
-            ProviderKind::Backend(backend) if self.serves(spec) => Ok(backend),
-            ProviderKind::Backend(_) => {
-                Err(CallError::new(ErrorKind::Unreachable, not_running(provider, self.id())))
-            }
-            _ => Err(too_old(provider)),
-        }
-    }
-
     /// Refuses a call that names another contract than the `served` one, which could match a wider link.
     pub(super) fn deny_contract(&self, route: &CallRoute, served: &dyn Display) -> CallError {
         let what = format!("`{}` serves `{served}`, and is called by that name", route.target);
-        self.deny_unserved(route, &Denial::new(Rule::Contract, what))
+        self.authorizer.deny_unserved(route, &Denial::new(Rule::Contract, what))
     }
 
     /// Refuses a request for another function than the one that its route names, for which the links were looked up.
@@ -247,11 +197,11 @@ impl Node {
             return Ok(());
         }
         let what = format!("it asks for `{requested}`");
-        Err(self.deny_unserved(route, &Denial::new(Rule::Function, what)))
+        Err(self.authorizer.deny_unserved(route, &Denial::new(Rule::Function, what)))
     }
 
     /// Answers a call from another node for a declared provider.
-    pub(super) async fn serve_provider(
+    pub(crate) async fn serve_provider(
         &self,
         authorized: &AuthorizedCall,
         spec: &ProviderSpec,
@@ -261,11 +211,11 @@ impl Node {
         let provider = &header.route.target;
         match &spec.kind {
             kind if kind.is_sql() => {
-                let server = LocalProvider::Backend(self.served_backend(provider, spec)?);
+                let server = LocalProvider::Backend(self.providers.served_backend(provider, spec)?);
                 self.serve_databases(authorized, server, header, payload, body).await
             }
             kind if kind.is_blob_store() => {
-                let server = LocalProvider::Backend(self.served_backend(provider, spec)?);
+                let server = LocalProvider::Backend(self.providers.served_backend(provider, spec)?);
                 self.serve_containers(authorized, server, header, payload, body).await
             }
             kind if kind.is_inference() => {
@@ -279,7 +229,7 @@ impl Node {
     }
 
     /// Answers a request that has come for a component of this node.
-    pub(super) async fn serve_as_provider(
+    pub(crate) async fn serve_as_provider(
         &self,
         provided: Provided,
         authorized: &AuthorizedCall,
@@ -338,8 +288,4 @@ pub(super) fn unreadable_request(provider: &ComponentId, error: &WireError) -> C
         "this node can't read what `{provider}` is asked; a later version may have sent it: {error}"
     );
     CallError::new(ErrorKind::Internal, message)
-}
-
-fn too_old(provider: &ComponentId) -> CallError {
-    CallError::new(ErrorKind::Unreachable, format!("this node is too old to serve `{provider}`"))
 }

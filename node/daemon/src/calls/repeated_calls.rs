@@ -19,7 +19,7 @@ use wattle_mesh_core::invoke::{Budget, Budgets, Call, Step, Verdict};
 use wattle_mesh_core::routing::MeshView as _;
 use wattle_mesh_net::{Reply, View};
 
-use super::node::Node;
+use super::CallRouter;
 
 /// What repeated calls share.
 pub(crate) struct Repeats {
@@ -29,7 +29,7 @@ pub(crate) struct Repeats {
 }
 
 impl Repeats {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let state = Mutex::new((Budgets::default(), SmallRng::from_os_rng()));
         Self { state, retried: AtomicU64::new(0), hedged: AtomicU64::new(0) }
     }
@@ -54,7 +54,7 @@ impl Repeats {
     }
 }
 
-impl Node {
+impl CallRouter {
     /// Calls the header's target on the best node that serves it; if no answer comes, on the next
     /// best, within the deadline.
     pub(super) async fn send_again(
@@ -63,15 +63,15 @@ impl Node {
         header: CallHeader,
         payload: Bytes,
     ) -> Result<Reply, CallError> {
-        let (target, repeats) = (header.route.target.clone(), self.repeats());
+        let (target, repeats) = (header.route.target.clone(), &self.repeats);
         let deadline = Instant::now() + header.time_left;
         let hedge = options.hedge_millis.map(|millis| Duration::from_millis(millis.into()));
-        let mut call = Call::new(self.now(), self.now().plus(header.time_left), hedge);
+        let mut call = Call::new(self.state.now(), self.state.now().plus(header.time_left), hedge);
         let mut under_way = FuturesUnordered::new();
         let mut failed = None;
-        let mut view = self.mesh().map(|mesh| mesh.watch_view());
+        let mut view = self.state.mesh().map(|mesh| mesh.watch_view());
         loop {
-            match repeats.with(&target, |budget, _| call.next(self.now(), budget)) {
+            match repeats.with(&target, |budget, _| call.next(self.state.now(), budget)) {
                 Step::Begin { attempt, hedge } => {
                     let to = call.place(hedge, |tried| self.choose(&target, options, tried));
                     let Some(to) = to else {
@@ -92,24 +92,24 @@ impl Node {
                     under_way.push(async {
                         let node = to.as_ref().ok().copied();
                         let outcome = match to {
-                            Ok(to) => self.send_to(to, header, payload, None).await,
+                            Ok(to) => self.peers.send_to(to, header, payload, None).await,
                             Err(error) => Err(error),
                         };
                         (node, outcome)
                     });
                 }
                 Step::Wait(until) => {
-                    let until = self.started() + until.elapsed();
+                    let until = self.state.started() + until.elapsed();
                     let (node, outcome) = tokio::select! {
                         Some(ended) = under_way.next() => ended,
                         () = tokio::time::sleep_until(until) => continue,
                         view = changed(&mut view) => {
-                            call.check_silence(self.now(), |node| view.is_silent(*node));
+                            call.check_silence(self.state.now(), |node| view.is_silent(*node));
                             continue;
                         }
                     };
                     let kind = outcome.as_ref().map(drop).map_err(|error| error.kind);
-                    let now = self.now();
+                    let now = self.state.now();
                     let verdict =
                         repeats.with(&target, |_, random| call.ended(now, node, kind, random));
                     match (verdict, outcome) {
@@ -117,7 +117,7 @@ impl Node {
                         (_, outcome) => {
                             // What else is under way is given up with this.
                             if outcome.is_ok() {
-                                self.lost_hedge(call.waiting());
+                                self.peers.lost_hedge(call.waiting());
                             }
                             return outcome;
                         }

@@ -1,6 +1,6 @@
-//! Drives the [retries](wattle_mesh_core::invoke::retry) of unprocessed calls.
+//! Sends a call to a node, and drives the [retries](wattle_mesh_core::invoke::retry) of unprocessed calls.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,16 +9,17 @@ use tokio::time::{Instant, timeout};
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::LinkOptions;
-use wattle_mesh_core::invoke::retry::{
-    Departures, Retry, RetryContext, RetryStep, WaitTimer, may_retry,
-};
+use wattle_mesh_core::invoke::retry::{Retry, RetryContext, RetryStep, WaitTimer, may_retry};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{BodyStream, Reply, View};
+use wattle_node_api::HOME_IS_GONE;
 use wattle_node_providers::http::http_message::{self, OlderRequest};
 use wattle_runtime::MovingDeadline;
 
-use super::node::Node;
+use super::CallRouter;
 use super::replay_buffer::ReplayBuffer;
+use super::selection::UNCONSTRAINED;
+use crate::state::NodeState;
 use crate::telemetry::end_span;
 
 fn too_late() -> CallError {
@@ -74,20 +75,16 @@ impl RetryableCall {
     }
 }
 
-impl Node {
+impl CallRouter {
     /// Makes a call once, on `to`.
-    pub(super) async fn attempt(
-        &self,
-        to: NodeId,
-        call: &RetryableCall,
-    ) -> Result<Reply, CallError> {
+    async fn attempt(&self, to: NodeId, call: &RetryableCall) -> Result<Reply, CallError> {
         let (mut header, body) = (call.header(), call.body());
         let Some(http) = &call.http else {
-            return self.send_to(to, header, call.payload.clone(), body).await;
+            return self.peers.send_to(to, header, call.payload.clone(), body).await;
         };
-        if !self.reads_more(to) {
+        if !self.state.reads_more(to) {
             let body = body.map(http_message::plain);
-            let sent = self.send_to(to, header, http.older.request.payload()?, body);
+            let sent = self.peers.send_to(to, header, http.older.request.payload()?, body);
             return match http.older.longest {
                 Some(longest) => timeout(longest, sent).await.unwrap_or_else(|_| Err(too_late())),
                 None => sent.await,
@@ -95,12 +92,12 @@ impl Node {
         }
         // Both nodes see for themselves how long nothing moves.
         header.time_left = CallHeader::MAX_TIME_LEFT;
-        let (route, mesh) = (Arc::clone(&header.route), self.mesh_started()?);
-        let span = self.span_out(to, &mut header);
+        let (route, mesh) = (Arc::clone(&header.route), self.state.mesh_started()?);
+        let span = self.tracer.span_out(to, &mut header);
         // In a box, as in `send_to`.
         let sent = Box::pin(mesh.call(to, header, call.payload.clone(), body));
         let in_time = async { http.deadline.limit(sent).await.unwrap_or_else(|_| Err(too_late())) };
-        let outcome = self.answered(to, &route, in_time).await;
+        let outcome = self.peers.answered(to, &route, in_time).await;
         end_span(span, &outcome);
         outcome
     }
@@ -130,8 +127,8 @@ impl Node {
         call: RetryableCall,
         mut retry: Retry,
     ) -> Result<Reply, CallError> {
-        let mut changes = ViewChanges::of(self)?;
-        let _waiting = self.wait_for_replica(&self.desired(), &call.header.route.target);
+        let mut changes = ViewChanges::of(&self.state)?;
+        let _waiting = self.wait_for_replica(&self.state.desired(), &call.header.route.target);
         loop {
             match self.next_retry_step(&mut retry, options, &call)? {
                 RetryStep::Attempt(to) => match self.attempt(to, &call).await {
@@ -158,19 +155,19 @@ impl Node {
         options: &LinkOptions,
         call: &RetryableCall,
     ) -> Result<RetryStep, CallError> {
-        let (desired, view) = (self.fresh_desired_state(), self.view()?);
+        let (desired, view) = (self.refresher.fresh_desired_state(), self.state.view()?);
         let target = &call.header.route.target;
         let context = RetryContext {
             selector: self.selector(&desired, &view),
             target,
             options,
-            deadline: self.time_at(call.deadline()),
+            deadline: self.state.time_at(call.deadline()),
             is_replayable: call.body.as_ref().is_none_or(ReplayBuffer::is_whole),
-            runs_here: self.running().actor(target).is_some(),
-            is_stopping: self.stopping().is_cancelled(),
-            departures: &self.departures(),
+            runs_here: self.running.actor(target).is_some(),
+            is_stopping: self.state.stopping().is_cancelled(),
+            departures: &self.peers.departures(),
         };
-        Ok(retry.next(self.now(), &context, |candidates| self.pick(candidates)))
+        Ok(retry.next(self.state.now(), &context, |candidates| self.pick(candidates)))
     }
 
     /// Chooses the node to call, and waits for one until `deadline` if there is none yet.
@@ -189,59 +186,81 @@ impl Node {
             let news = match &mut news {
                 Some(news) => news,
                 None => {
-                    _waiting = self.wait_for_replica(&self.desired(), target);
-                    news.insert(ViewChanges::of(self)?)
+                    _waiting = self.wait_for_replica(&self.state.desired(), target);
+                    news.insert(ViewChanges::of(&self.state)?)
                 }
             };
-            if self.running().actor(target).is_some() || !news.next(deadline).await {
+            if self.running.actor(target).is_some() || !news.next(deadline).await {
                 return Err(error);
             }
         }
     }
 
     fn may_become_available(&self, target: &ComponentId) -> bool {
-        let (desired, Ok(view)) = (self.desired(), self.view()) else { return false };
-        self.departures().may_become_available(self.now(), &self.selector(&desired, &view), target)
+        let (desired, Ok(view)) = (self.state.desired(), self.state.view()) else { return false };
+        self.peers.departures().may_become_available(
+            self.state.now(),
+            &self.selector(&desired, &view),
+            target,
+        )
     }
 
-    /// Records the time at which the nodes of `view` became unreachable.
-    pub(crate) fn update_departures(&self, view: &View) {
-        self.departures().update(self.now(), self.id(), view);
+    /// Calls the target on the best of the nodes that a link wants called; on the next best, or a moment
+    /// later, where that one has not begun it.
+    pub(super) async fn send_along(
+        &self,
+        options: &LinkOptions,
+        call: RetryableCall,
+    ) -> Result<Reply, CallError> {
+        let (to, outcome) = match self.choose(&call.header.route.target, options, &[]) {
+            Ok(to) => (Some(to), self.attempt(to, &call).await),
+            Err(error) => (None, Err(error)),
+        };
+        self.or_retry(options, call, to, outcome).await
     }
 
-    fn departures(&self) -> MutexGuard<'_, Departures> {
-        self.routes().departures.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn time_at(&self, instant: Instant) -> Time {
-        Time::since_start(instant.saturating_duration_since(self.started()))
+    /// Calls the header's target, a store, on its `home`; a moment later, where that is restarting.
+    pub(super) async fn send_home(
+        &self,
+        home: NodeId,
+        header: CallHeader,
+        payload: Bytes,
+        body: Option<BodyStream>,
+    ) -> Result<Reply, CallError> {
+        let call = RetryableCall::new(header, payload, body);
+        let outcome = self.attempt(home, &call).await;
+        if outcome.is_err() && self.state.is_gone(home) {
+            let message = format!("`{}`: {HOME_IS_GONE}", call.header.route.target);
+            return Err(CallError::new(ErrorKind::Unreachable, message));
+        }
+        self.or_retry(&UNCONSTRAINED, call, Some(home), outcome).await
     }
 }
 
 /// Changes of the view, which may let a waiting call proceed.
 pub(super) struct ViewChanges<'a> {
-    node: &'a Node,
+    state: &'a NodeState,
     view: watch::Receiver<Arc<View>>,
     timer: WaitTimer,
 }
 
 impl<'a> ViewChanges<'a> {
-    pub(super) fn of(node: &'a Node) -> Result<Self, CallError> {
-        Ok(Self { node, view: node.mesh_started()?.watch_view(), timer: WaitTimer::default() })
+    pub(super) fn of(state: &'a NodeState) -> Result<Self, CallError> {
+        Ok(Self { state, view: state.mesh_started()?.watch_view(), timer: WaitTimer::default() })
     }
 
     /// Waits a moment for the next change. Returns false at the deadline.
     pub(super) async fn next(&mut self, deadline: Instant) -> bool {
-        let (node, is_stopping) = (self.node, self.node.stopping().is_cancelled());
-        let until = self.timer.begin(node.now(), node.time_at(deadline), is_stopping);
-        self.wait_until(until).await && !self.timer.has_expired(node.now())
+        let (state, is_stopping) = (self.state, self.state.stopping().is_cancelled());
+        let until = self.timer.begin(state.now(), state.time_at(deadline), is_stopping);
+        self.wait_until(until).await && !self.timer.has_expired(state.now())
     }
 
     /// Waits for the next change, or `until` then. Returns false if the mesh has stopped.
     async fn wait_until(&mut self, until: Time) -> bool {
         tokio::select! {
             changed = self.view.changed() => changed.is_ok(),
-            () = tokio::time::sleep_until(self.node.started() + until.elapsed()) => true,
+            () = tokio::time::sleep_until(self.state.started() + until.elapsed()) => true,
         }
     }
 }

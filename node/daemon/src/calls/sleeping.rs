@@ -11,7 +11,7 @@ use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_node_api::Status;
 use wattle_runtime::Actor;
 
-use super::node::Node;
+use super::CallRouter;
 use super::retry::ViewChanges;
 use crate::apps::{Backlog, WaitingCall};
 
@@ -21,27 +21,30 @@ const MAX_BACKLOG_WAIT: Duration = Duration::from_secs(30);
 /// Interval at which the first call of a backlog checks for a free instance.
 const BACKLOG_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
-impl Node {
+impl CallRouter {
     /// `target`, which does not run here, once it does, if this node is the one that starts it when it is called.
     pub(super) async fn wake_here(
         &self,
         target: &ComponentId,
         deadline: Instant,
     ) -> Option<Arc<Actor>> {
-        let desired = self.fresh_desired_state();
-        if self.selector(&desired, &*self.view().ok()?).waker(target) != Some(self.id()) {
+        let desired = self.refresher.fresh_desired_state();
+        if self.selector(&desired, &*self.state.view().ok()?).waker(target) != Some(self.state.id())
+        {
             return None;
         }
         let _waiting = self.wait_for_replica(&desired, target);
-        let mut news = ViewChanges::of(self).ok()?;
+        let mut news = ViewChanges::of(&self.state).ok()?;
         loop {
-            if let Some(actor) = self.running().actor(target) {
+            if let Some(actor) = self.running.actor(target) {
                 return Some(actor);
             }
             // The caller hears of it, and tries the next one.
-            let has_failed = matches!(self.running().status(target), Some(Status::Failed(_)));
+            let has_failed = matches!(self.running.status(target), Some(Status::Failed(_)));
             // A new version that fails gives way to the previous one.
-            if (has_failed && !self.desired().is_on_trial(target)) || !news.next(deadline).await {
+            if (has_failed && !self.state.desired().is_on_trial(target))
+                || !news.next(deadline).await
+            {
                 return None;
             }
         }
@@ -55,11 +58,11 @@ impl Node {
     ) -> Option<WaitingCall> {
         let may_sleep =
             matches!(desired.target(target), Ok(Target::Component(spec)) if spec.may_sleep());
-        if !may_sleep || self.running().actor(target).is_some() {
+        if !may_sleep || self.running.actor(target).is_some() {
             return None;
         }
-        let waiting = self.replicas().wait_for(target);
-        self.wake_scheduler();
+        let waiting = self.replicas.wait_for(target);
+        self.state.wake_scheduler();
         Some(waiting)
     }
 }

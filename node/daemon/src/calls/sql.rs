@@ -14,31 +14,33 @@ use wattle_contracts::record::AccessRequest;
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_net::{BodyStream, NodeStatus, Reply, View};
+use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::whole;
 use wattle_node_providers::sql::{CONTRACT, DatabaseLink, RoutedDatabase, ServedDatabases, failed};
 use wattle_runtime::CallContext;
 
+use super::CallRouter;
 use super::grants::AuthorizedCall;
-use super::node::Node;
 use super::provider_calls::{Route, body_permit, encode, reply_in_parts, unreadable_request};
-use super::spans::SYSTEM;
-use crate::telemetry::{SpanError, SpanKind, SpanStart, end_span};
+use crate::peers::call_header;
+use crate::providers::ProviderHost;
+use crate::state::upgrade;
+use crate::telemetry::{SYSTEM, SpanError, SpanKind, SpanStart, end_span};
 
 /// So many requests of other nodes are read at once that are too long for one frame.
 static LARGE_REQUESTS: Semaphore = Semaphore::const_new(4);
 
 /// Opens the database `name` that `source` is linked to.
 pub(super) fn open(
-    weak: &Weak<Node>,
+    weak: &Weak<CallRouter>,
     source: &ComponentId,
     name: &str,
 ) -> Result<RoutedDatabase<LinkedDatabase>, CallError> {
-    let node = Node::of(weak)?;
-    let desired = node.desired();
+    let router = upgrade(weak)?;
+    let desired = router.state.desired();
     let contract = CONTRACT.clone();
-    let import = node.import(&desired, source, &contract)?;
+    let import = router.authorizer.import(&desired, source, &contract)?;
     // As with stores: of several providers, the name says which.
     let Some(link) = import.named(name) else {
         return Err(CallError::new(ErrorKind::Internal, "an import without any link"));
@@ -46,13 +48,13 @@ pub(super) fn open(
     if let Ok(Target::Provider(spec)) = desired.target(&link.to)
         && let Some(home) = spec.node
     {
-        node.check_home(link, home)?;
+        router.check_home(link, home)?;
     }
     let asked = AccessRequest::Database(name);
     let leaving = EgressCall { source, contract: &contract, function: "open", asked };
-    node.authorize_egress(&leaving, &link.to, [(import.contract(), link)], 0)?;
+    router.authorizer.authorize_egress(&leaving, &link.to, [(import.contract(), link)], 0)?;
     Ok(RoutedDatabase(LinkedDatabase {
-        node: Weak::clone(weak),
+        router: Weak::clone(weak),
         source: source.clone(),
         provider: link.to.clone(),
         database: name.to_owned(),
@@ -62,7 +64,7 @@ pub(super) fn open(
 /// A database as one component sees it.
 #[derive(Clone)]
 pub(super) struct LinkedDatabase {
-    node: Weak<Node>,
+    router: Weak<CallRouter>,
     /// The component.
     source: ComponentId,
     /// The provider that the component is linked to.
@@ -84,9 +86,9 @@ impl DatabaseLink for LinkedDatabase {
         let request = SqlRequest { database: self.database.clone(), operation };
         // Who serves it asks the same. What is too much is not recorded and sent first.
         request.check()?;
-        let node = Node::of(&self.node).map_err(failed)?;
-        let (context, span) = node.span_of_part(context, || span_of(&request));
-        let reply = match self.send(&node, &context, request, at).await.map_err(failed) {
+        let router = upgrade(&self.router).map_err(failed)?;
+        let (context, span) = router.tracer.span_of_part(context, || span_of(&request));
+        let reply = match self.send(&router, &context, request, at).await.map_err(failed) {
             Ok(SqlReply::Failed(error)) => Err(error),
             reply => reply,
         };
@@ -98,15 +100,16 @@ impl DatabaseLink for LinkedDatabase {
 impl LinkedDatabase {
     async fn send(
         &self,
-        node: &Node,
+        router: &CallRouter,
         context: &CallContext,
         request: SqlRequest,
         at: Option<NodeId>,
     ) -> Result<SqlReply, CallError> {
-        let (desired, function) = (node.desired(), request.function());
+        let (desired, function) = (router.state.desired(), request.function());
         let (provider, sql) = (&self.provider, &*CONTRACT);
         // Asked each time: a database may be open for longer than its link is there.
-        let mut links = desired.links_between(&self.source, sql, provider, node.now()).peekable();
+        let mut links =
+            desired.links_between(&self.source, sql, provider, router.state.now()).peekable();
         let link = match request.operation {
             // Who may begin a transaction may end it, however much has been done.
             Op::Commit(_) | Op::RollBack(_) => links.peek().map(|(_, link)| *link),
@@ -117,38 +120,33 @@ impl LinkedDatabase {
             None => {
                 let asked = AccessRequest::Database(&self.database);
                 let leaving = EgressCall { source: &self.source, contract: sql, function, asked };
-                node.authorize_egress(&leaving, provider, links, request.size() as u64)?
+                router.authorizer.authorize_egress(
+                    &leaving,
+                    provider,
+                    links,
+                    request.size() as u64,
+                )?
             }
         };
-        match node.route_along(&desired, link, context, at, "provider of SQL databases")? {
+        match router.route_along(&desired, link, context, at, "provider of SQL databases")? {
             Route::Local(server) => {
-                let caller = (node.id(), &self.source);
-                Ok(node
-                    .databases()
-                    .execute(caller, (provider, server), request, context.deadline)
-                    .await)
+                let caller = (router.state.id(), &self.source);
+                let databases = router.databases();
+                Ok(databases.execute(caller, (provider, server), request, context.deadline).await)
             }
             Route::Remote(to) => {
                 let request = encode(provider, &request)?;
-                let header = node.header(context, provider, sql, function, Encoding::Message);
-                node.forward_request(to, link, header, request).await
+                let header = call_header(context, provider, sql, function, Encoding::Message);
+                router.forward_request(to, link, header, request).await
             }
         }
     }
 }
 
-impl Node {
-    fn databases(&self) -> ServedDatabases<'_, Self> {
-        let transactions = self.backends().transactions();
-        ServedDatabases { node: self.id(), backends: self, transactions }
-    }
-
-    /// Ends the transactions of components whose nodes have left, or are reached by no node.
-    pub(crate) fn end_abandoned_transactions(&self, view: &View) {
-        let is_gone = |status| matches!(status, NodeStatus::Unreachable | NodeStatus::Left);
-        self.backends().transactions().end_all_of(|node| {
-            view.node(node).is_some_and(|node| !node.is_self && is_gone(node.status))
-        });
+impl CallRouter {
+    fn databases(&self) -> ServedDatabases<'_, ProviderHost> {
+        let transactions = self.providers.backends().transactions();
+        ServedDatabases { node: self.state.id(), backends: &*self.providers, transactions }
     }
 
     /// Answers an operation that has come from another node.
@@ -176,7 +174,7 @@ impl Node {
                 if !matches!(request.operation, Op::Commit(_) | Op::RollBack(_)) {
                     let asked = AccessRequest::Database(&request.database);
                     let bytes = request.size() as u64;
-                    self.authorize_request_ingress(authorized, route, &asked, bytes)?;
+                    self.authorizer.authorize_request_ingress(authorized, route, &asked, bytes)?;
                 }
                 let Source::Component(component) = &route.source else {
                     let message = format!("{} may not call a provider", route.source);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use wattle_contracts::id::{AppName, ComponentId, ContractId, LocalName, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_contracts::manifest::{Manifest, ManifestComponent, ManifestError};
 use wattle_contracts::record::{
     App, Hlc, HttpRoute, ImportSpec, ProviderKind, RecordBody, RecordKey, Version,
@@ -19,11 +19,11 @@ use wattle_node_providers::backends::shared_data_warnings;
 use wattle_node_providers::http::http_message;
 use wattle_runtime::{Actor, ActorConfig, Component, is_host_contract};
 
-use super::component_loader::{Adapters, limits, load};
+use super::Deployer;
 use super::downgrade::VERSION_NOT_KEPT;
 use super::stores::StoreError;
-use super::{Notes, link_check, process};
-use crate::calls::{Node, NodeHostServices};
+use crate::apps::{Notes, link_check};
+use crate::artifacts::{Adapters, check_provider_file, file_named_by, limits, load};
 
 /// Why an app is not declared. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -81,21 +81,21 @@ pub(crate) enum ApplyError {
     Node(String),
 }
 
-impl Node {
+impl Deployer {
     /// Declares an app, or declares it again. The notes report the effect on its stores and secrets.
     ///
     /// Connecting to its backends uses the app's secrets, so that is done only if the caller `has_rights_to` the app.
     pub(crate) async fn apply(
-        self: &Arc<Self>,
+        &self,
         request: &ApplyRequest,
         has_rights_to: impl Fn(&AppName) -> bool,
     ) -> Result<(App, Notes), ApplyError> {
         let manifest = Manifest::parse(&request.file, &request.manifest)?;
-        if let Some(mesh) = self.mesh() {
-            self.refresh_desired_state(mesh);
+        if let Some(mesh) = self.state.mesh() {
+            self.refresher.refresh_desired_state(mesh);
         }
         self.check_version(&manifest.app, request.if_version).await?;
-        let desired = self.desired();
+        let desired = self.state.desired();
         if !request.take_over {
             check_routes(&desired, &manifest)?;
         }
@@ -107,12 +107,12 @@ impl Node {
                 fail(format!("its file {} was not sent along", declared.wasm.display()))
             })?;
             let id = ComponentId::new(manifest.app.clone(), name.clone());
-            let publishers = self.desired().publishers().keys(self.trusted());
+            let publishers = self.policy.publishers();
             let adapters = request.files.adapters_of(name).to_vec();
             let files = adapters.iter().copied().chain([digest]);
-            self.fetch_missing(&id, files).await.map_err(|error| fail(error.to_string()))?;
+            self.loader.fetch_missing(&id, files).await.map_err(|error| fail(error.to_string()))?;
             let adapters = Adapters::Chosen(adapters);
-            let found = load(self, &id, digest, &publishers, adapters).await;
+            let found = load(&self.loader, &id, digest, &publishers, adapters).await;
             let found = found.map_err(|error| fail(error.to_string()))?;
             loaded.insert(name.clone(), (digest, found));
         }
@@ -141,9 +141,10 @@ impl Node {
             let id = ComponentId::new(manifest.app.clone(), name.clone());
             let checked = async {
                 if let ProviderKind::Backend(backend) = &declared.kind {
-                    let fetched = self.fetch_missing(&id, process::file_named_by(backend)).await;
+                    let fetched = self.loader.fetch_missing(&id, file_named_by(backend)).await;
                     fetched.map_err(|error| error.to_string())?;
-                    process::check(self, &id, backend).await.map_err(|error| error.to_string())?;
+                    let checked = check_provider_file(&self.loader, &id, backend).await;
+                    checked.map_err(|error| error.to_string())?;
                 }
                 self.check_escapes(&manifest, name).await.map_err(|error| error.to_string())?;
                 let checked = self.check_provider_settings(&id, &declared.kind).await;
@@ -170,20 +171,21 @@ impl Node {
             self.check_servers(&app, &manifest, request).await?;
         }
         notes.extend(self.check_stores_for_apply(&app, request).await?);
-        notes.extend(self.earlier_secrets(&app));
+        notes.extend(self.secrets.earlier_secrets(&app));
         for earlier in desired.app(&app.name).into_iter().flat_map(|earlier| &earlier.timers) {
             notes.extend(app.timers.iter().filter_map(|timer| timer.change_from(earlier)));
         }
-        notes.extend(self.left_at_brokers(&app.name, Some(&app)));
+        notes.extend(self.providers.left_at_brokers(&app.name, Some(&app)));
         // Loading its components may have taken minutes.
-        let _one_by_one = self.declaring().lock().await;
+        let _one_by_one = self.declaring.lock().await;
         self.check_version(&app.name, request.if_version).await?;
         let (app, unguarded) = self.updating(app, &manifest.update, request).await?;
         notes.extend(unguarded);
         let body = RecordBody::of_app(app.clone());
         if !(request.at_once && self.allows_downgrade_after(&body)) {
             self.keep_version(&app.name, Some(&app)).await;
-        } else if self.desired().app(&app.name).is_some_and(|old| !is_same_version(old, &app)) {
+        } else if self.state.desired().app(&app.name).is_some_and(|old| !is_same_version(old, &app))
+        {
             notes.push(VERSION_NOT_KEPT.into());
         }
         self.put(RecordKey::App(app.name.clone()), body).await?;
@@ -199,7 +201,7 @@ impl Node {
     ) -> Result<(), ApplyError> {
         let checks = app.providers.iter().map(|(name, spec)| async move {
             let id = ComponentId::new(app.name.clone(), name.clone());
-            self.preflight(&id, spec).await.map_err(|why| {
+            self.providers.preflight(&id, spec).await.map_err(|why| {
                 let declared = manifest.providers.get(name);
                 let (line, column) = declared.map(|declared| declared.position).unwrap_or_default();
                 let (file, provider) = (request.file.clone(), name.clone());
@@ -211,13 +213,13 @@ impl Node {
 
     /// Removes an app. The notes report the data that stays.
     pub(crate) async fn remove(&self, name: &AppName) -> Result<Notes, ApplyError> {
-        if self.desired().app(name).is_none() {
+        if self.state.desired().app(name).is_none() {
             return Err(ApplyError::NoSuchApp(name.clone()));
         }
-        let _one_by_one = self.declaring().lock().await;
+        let _one_by_one = self.declaring.lock().await;
         let mut notes = self.check_stores_for_removal(name)?;
         notes.extend(self.overrides_left_by(name));
-        notes.extend(self.left_at_brokers(name, None));
+        notes.extend(self.providers.left_at_brokers(name, None));
         self.keep_version(name, None).await;
         self.put(RecordKey::App(name.clone()), RecordBody::Tombstone).await?;
         Ok(notes)
@@ -225,7 +227,7 @@ impl Node {
 
     /// The links of `app` and all overrides, as they are once it is declared.
     pub(super) fn links_with(&self, app: &App) -> Links {
-        let records = self.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+        let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
         let overrides = records.iter().filter_map(|record| match (&record.key, &record.body) {
             (RecordKey::Link(key), RecordBody::Link(link)) => {
                 Some((&**key, &**link, record.version))
@@ -233,14 +235,14 @@ impl Node {
             _ => None,
         });
         // Which of two links counts does not depend on their versions.
-        let unsigned = Version { at: Hlc::default(), writer: self.id() };
+        let unsigned = Version { at: Hlc::default(), writer: self.state.id() };
         Links::new([(app, unsigned)], overrides)
     }
 
     /// Whether every import of a component is served: by the node itself, or through a link to
     /// something that has what is imported.
     fn check_component(
-        self: &Arc<Self>,
+        &self,
         app: &App,
         name: &LocalName,
         component: &Component,
@@ -331,7 +333,7 @@ impl Node {
         }
         // The runtime knows best what else it can't bind.
         let config = ActorConfig { id, config: spec.config.clone(), limits: limits(spec) };
-        let host_services = Arc::new(NodeHostServices { node: Arc::downgrade(self) });
+        let host_services = Arc::new(self.host_services.clone());
         Actor::new(component, config, host_services).map(drop).map_err(|error| error.to_string())
     }
 
@@ -344,7 +346,7 @@ impl Node {
             true => "no labels".to_string(),
             false => labels.iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(","),
         };
-        let nodes = self.mesh().map(|mesh| {
+        let nodes = self.state.mesh().map(|mesh| {
             let view = mesh.view();
             let one = |id: NodeId, labels| format!("{} ({})", id.short(), written(labels));
             view.alive().map(|node| one(node.id, &node.about.labels)).collect::<Vec<_>>().join(", ")
@@ -380,20 +382,6 @@ fn check_routes(desired: &DesiredState, manifest: &Manifest) -> Result<(), Apply
         }
     }
     Ok(())
-}
-
-/// Whether every component has this without a link: it leads to nothing beyond the component.
-pub(super) fn is_built_in(contract: &ContractId) -> bool {
-    match contract.namespace() {
-        "wasi" => match contract.package() {
-            "keyvalue" => false,
-            "blobstore" | "http" => contract.interface() == Some("types"),
-            _ => is_host_contract(contract),
-        },
-        // Secrets are put for one component by name.
-        "wattle" => contract.package() == "secrets" && is_host_contract(contract),
-        _ => false,
-    }
 }
 
 /// What an app has, for an error.

@@ -3,15 +3,15 @@
 use wattle_contracts::record::RecordBody;
 use wattle_contracts::wire;
 
-use crate::calls::Node;
+use super::Deployer;
 
 /// The note of a change with `--at-once` that leaves a downgrade possible.
 pub(super) const VERSION_NOT_KEPT: &str = "the previous version is not kept for wattle revert, so that a downgrade to Wattle 0.1 stays possible";
 
-impl Node {
+impl Deployer {
     /// Whether Wattle 0.1 can read all records of the mesh. A mesh for development is never downgraded.
     pub(crate) fn allows_downgrade(&self) -> bool {
-        !self.is_dev() && self.mesh().is_some_and(|mesh| mesh.needs() == wire::VERSION)
+        !self.is_dev && self.state.mesh().is_some_and(|mesh| mesh.needs() == wire::VERSION)
     }
 
     /// Whether a downgrade stays possible after an app's record gets `body`, provided that no earlier version is kept.

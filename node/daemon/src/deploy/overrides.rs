@@ -5,37 +5,19 @@
 //! a request with `ahead` is accepted, and its caller told what is missing.
 
 use wattle_contracts::id::{AppName, ComponentId, ConfigName, ContractId};
-use wattle_contracts::record::{App, Config, ImportSpec, Link, LinkKey, LinkOptions, ProviderKind};
-use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey};
+use wattle_contracts::record::{
+    App, Config, ConfigKey, ImportSpec, Link, LinkKey, LinkOptions, ProviderKind, RecordBody,
+    RecordKey,
+};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::Origin;
 use wattle_node_api::{ConfigRequest, LinkRequest};
 
-use super::apply::{ApplyError, is_built_in, offers};
-use super::link_check;
-use crate::calls::Node;
+use super::Deployer;
+use super::apply::{ApplyError, offers};
+use crate::apps::{ChangeError, Notes, is_built_in, link_check};
 
-/// Why something is not changed. Nothing was.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ChangeError {
-    /// It makes no sense, whatever is declared.
-    #[error("{0}")]
-    Invalid(String),
-    /// It makes no sense by what is declared here.
-    #[error("{0}")]
-    Unknown(String),
-    /// There is no such override.
-    #[error("{0}")]
-    NotThere(String),
-    /// This node failed.
-    #[error("{0}")]
-    Node(String),
-}
-
-/// What an operator who has changed something should know.
-pub(crate) type Notes = Vec<String>;
-
-impl Node {
+impl Deployer {
     /// Makes the link `key` a record of its own.
     pub(crate) async fn put_link(
         &self,
@@ -51,7 +33,7 @@ impl Node {
             );
             return Err(ChangeError::Invalid(why));
         }
-        let desired = self.fresh_desired_state();
+        let desired = self.refresher.fresh_desired_state();
         let mut problems = Vec::new();
         let in_place = ProviderKind::in_whose_place(contract, !options.grant.subjects.is_empty());
         let kind = match desired.target(&to) {
@@ -87,7 +69,7 @@ impl Node {
 
     /// Removes the link `key`, where it is a record of its own.
     pub(crate) async fn remove_link(&self, key: LinkKey) -> Result<Notes, ChangeError> {
-        let desired = self.fresh_desired_state();
+        let desired = self.refresher.fresh_desired_state();
         let LinkKey { from, contract, name } = &key;
         let found = desired.links().iter().find(|(other, written, target)| {
             (*other, *written, &target.name) == (from, contract, name)
@@ -127,7 +109,7 @@ impl Node {
         component: ComponentId,
         request: ConfigRequest,
     ) -> Result<Notes, ChangeError> {
-        let desired = self.fresh_desired_state();
+        let desired = self.refresher.fresh_desired_state();
         let sets = request.values.values().any(Option::is_some);
         let problem = check_component(&desired, &component).err().filter(|_| sets);
         let notes = expected(problem.into_iter().collect(), request.ahead)?;
@@ -157,7 +139,7 @@ impl Node {
     /// The overrides that take precedence over the manifest of `app`, for the operator who applies
     /// it.
     pub(crate) fn overrides_of(&self, app: &App) -> Notes {
-        let desired = self.desired();
+        let desired = self.state.desired();
         let links = desired
             .links()
             .iter()
@@ -185,7 +167,7 @@ impl Node {
         })
     }
 
-    pub(crate) async fn change(&self, key: RecordKey, body: RecordBody) -> Result<(), ChangeError> {
+    pub(super) async fn change(&self, key: RecordKey, body: RecordBody) -> Result<(), ChangeError> {
         self.put(key, body).await.map_err(|error: ApplyError| ChangeError::Node(error.to_string()))
     }
 }

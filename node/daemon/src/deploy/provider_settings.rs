@@ -8,8 +8,8 @@ use wattle_mesh_net::WallClock;
 use wattle_node_providers::backends::{self, Kind, is_known_to_0_2};
 
 use super::apply::listed;
-use super::{Notes, counts_versions};
-use crate::calls::Node;
+use super::{Deployer, counts_versions};
+use crate::apps::Notes;
 
 /// A setting or secret of a provider that would have no effect.
 #[derive(Debug, thiserror::Error)]
@@ -34,10 +34,10 @@ pub(crate) enum SettingError {
     EscapeTooNew { pattern: SubjectPattern, nodes: Vec<NodeId> },
 }
 
-impl Node {
+impl Deployer {
     /// Checks a secret that is about to be put. During an update, either version of the provider may read it. Secrets of
     /// components, and of providers that are not declared yet, always pass.
-    pub(crate) async fn check_provider_secret(
+    pub(super) async fn check_provider_secret(
         &self,
         secret: &ConfigKey,
     ) -> Result<(), SettingError> {
@@ -58,7 +58,7 @@ impl Node {
         kind: &ProviderKind,
     ) -> Result<Notes, SettingError> {
         let mut notes = Notes::new();
-        let secrets = self.secret_versions(provider).into_keys();
+        let secrets = self.secrets.secret_versions(provider).into_keys();
         for name in secrets.filter_map(|name| name.parse().ok()) {
             let secret = ConfigKey { component: provider.clone(), name };
             let Err(unread) = check_is_read(kind, &secret) else {
@@ -92,7 +92,7 @@ impl Node {
         provider: &LocalName,
     ) -> Result<(), SettingError> {
         let kind = manifest.providers.get(provider).map(|declared| &declared.kind);
-        let (Some(ProviderKind::Backend(backend)), Some(mesh)) = (kind, self.mesh()) else {
+        let (Some(ProviderKind::Backend(backend)), Some(mesh)) = (kind, self.state.mesh()) else {
             return Ok(());
         };
         let subscriptions =
@@ -112,7 +112,7 @@ impl Node {
 
     /// The provider as it runs here, and as an update declares it.
     fn declared_kinds(&self, provider: &ComponentId) -> Vec<ProviderKind> {
-        let desired = self.fresh_desired_state();
+        let desired = self.refresher.fresh_desired_state();
         let updated = desired.update(&provider.app).map(|update| &update.declared);
         let versions: Vec<&App> = desired.app(&provider.app).into_iter().chain(updated).collect();
         if versions.iter().any(|app| app.components.contains_key(&provider.name)) {
@@ -128,7 +128,7 @@ impl Node {
         kind: &ProviderKind,
         name: &str,
     ) -> Result<(), SettingError> {
-        let (ProviderKind::Backend(backend), Some(mesh)) = (kind, self.mesh()) else {
+        let (ProviderKind::Backend(backend), Some(mesh)) = (kind, self.state.mesh()) else {
             return Ok(());
         };
         if is_known_to_0_2(backend, name) {

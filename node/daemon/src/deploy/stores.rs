@@ -12,8 +12,9 @@ use wattle_mesh_core::links::{Links, Origin};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
 
-use super::{ApplyError, Notes};
-use crate::calls::Node;
+use super::{ApplyError, Deployer};
+use crate::apps::Notes;
+use crate::stores::find_switched;
 
 /// The reason why a declaration or removal would cut an app off from its data.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,7 +70,7 @@ enum HomeStatus {
     Revoked,
 }
 
-impl Node {
+impl Deployer {
     /// Chooses the home of each embedded store of a manifest. A store keeps the home that it has, or had last.
     pub(super) async fn choose_homes(
         &self,
@@ -77,7 +78,7 @@ impl Node {
         request: &ApplyRequest,
         notes: &mut Notes,
     ) -> Result<BTreeMap<LocalName, NodeId>, ApplyError> {
-        let (desired, mut homes) = (self.desired(), BTreeMap::new());
+        let (desired, mut homes) = (self.state.desired(), BTreeMap::new());
         let before = desired.app(&manifest.app);
         for (name, wanted) in manifest.providers.iter().filter(|(_, one)| one.kind.is_stateful()) {
             let store = ComponentId::new(manifest.app.clone(), name.clone());
@@ -85,16 +86,16 @@ impl Node {
             let declared = declared.filter(|spec| spec.node.is_some());
             let last = match declared {
                 Some(spec) => spec.node,
-                None => self.find_home(&store).await,
+                None => self.stores.find_home(&store).await,
             };
-            let last = last.map(|home| self.mesh().map_or(home, |mesh| mesh.present(home)));
+            let last = last.map(|home| self.state.mesh().map_or(home, |mesh| mesh.present(home)));
             let home = match last {
                 Some(home) if self.keeps_home(&store, home, declared.is_some(), request)? => {
                     notes.extend(self.check_kept_home(&store, home, declared, wanted)?);
                     home
                 }
                 _ => {
-                    let home = self.new_home(&store, &wanted.on).await;
+                    let home = self.stores.new_home(&store, &wanted.on).await;
                     let home = home.ok_or_else(|| self.no_home(name.clone(), &wanted.on))?;
                     notes.extend(last.map(|last| {
                         let (home, last) = (self.name_of(home), self.name_of(last));
@@ -154,7 +155,7 @@ impl Node {
                 "store `{store}` is on node {name}, which is unreachable: calls to it fail until that node is back"
             ));
         }
-        let view = self.view().unwrap_or_default();
+        let view = self.state.view().unwrap_or_default();
         if view.node(home).is_none_or(|node| carries(&node.about.labels, &wanted.on)) {
             return Ok(notes);
         }
@@ -177,7 +178,7 @@ impl Node {
         app: &App,
         request: &ApplyRequest,
     ) -> Result<Notes, StoreError> {
-        let (desired, links) = (self.fresh_desired_state(), self.links_with(app));
+        let (desired, links) = (self.refresher.fresh_desired_state(), self.links_with(app));
         let (empty, before) = (App::new(app.name.clone()), desired.app(&app.name));
         let before = before.unwrap_or(&empty);
         let change = Change { before, after: app, links_before: desired.links(), links: &links };
@@ -197,7 +198,7 @@ impl Node {
 
     /// Checks that no other app uses a store of the app `name`, and returns notes about the data that its removal leaves.
     pub(super) fn check_stores_for_removal(&self, name: &AppName) -> Result<Notes, StoreError> {
-        let (desired, empty) = (self.fresh_desired_state(), App::new(name.clone()));
+        let (desired, empty) = (self.refresher.fresh_desired_state(), App::new(name.clone()));
         let (before, links) = (desired.app(name).unwrap_or(&empty), desired.links());
         let change = Change { before, after: &empty, links_before: links, links };
         change.check_overrides(|from| desired.target(from).is_ok())?;
@@ -216,7 +217,9 @@ impl Node {
             let is_affected = drops_any || !change.before.providers.contains_key(name);
             let Some(home) = spec.node.filter(|_| is_affected) else { continue };
             let store = change.id(name);
-            asked.push(async move { (self.find_switched(home, &store).await, store) });
+            asked.push(async move {
+                (find_switched(&self.state, &self.providers, home, &store).await, store)
+            });
         }
         for (to, store) in join_all(asked).await {
             let Some(to) = to else { continue };
@@ -239,7 +242,7 @@ impl Node {
         };
         let left = change.before.providers.iter().filter(|(name, spec)| !is_kept(*name, spec));
         let left = left.filter_map(|(name, spec)| Some((change.id(name), spec.node?)));
-        let left = left.filter(|(_, home)| !self.is_gone(*home));
+        let left = left.filter(|(_, home)| !self.state.is_gone(*home));
         left.map(|(store, home)| {
             format!(
                 "the data of store `{store}` stays unused on node {}, until the store is declared again as it was; to delete \
@@ -250,15 +253,10 @@ impl Node {
         .collect()
     }
 
-    /// Whether the home of a store was revoked, under the key that it has now.
-    pub(crate) fn is_gone(&self, home: NodeId) -> bool {
-        self.mesh().is_some_and(|mesh| mesh.rights().is_revoked(mesh.present(home)))
-    }
-
     fn home_status(&self, home: NodeId) -> HomeStatus {
-        if self.is_gone(home) {
+        if self.state.is_gone(home) {
             HomeStatus::Revoked
-        } else if self.view().is_ok_and(|view| view.alive().any(|node| node.id == home)) {
+        } else if self.state.view().is_ok_and(|view| view.alive().any(|node| node.id == home)) {
             HomeStatus::Alive
         } else {
             HomeStatus::Unreachable
@@ -267,7 +265,7 @@ impl Node {
 
     /// The short id of a node, after its name if it has one.
     fn name_of(&self, node: NodeId) -> String {
-        let name = self.view().ok().and_then(|view| view.node(node)?.name.clone());
+        let name = self.state.view().ok().and_then(|view| view.node(node)?.name.clone());
         name.map_or_else(|| node.short(), |name| format!("{name} {}", node.short()))
     }
 }

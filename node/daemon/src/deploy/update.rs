@@ -8,8 +8,7 @@ use wattle_mesh_net::WallClock;
 use wattle_node_api::ApplyRequest;
 
 use super::apply::{ApplyError, listed};
-use super::{counts_versions, drafts};
-use crate::calls::Node;
+use super::{Deployer, counts_versions, drafts};
 use crate::updates::placed;
 
 /// Room in a record for its key, its signature and what it says of its past, in bytes.
@@ -34,7 +33,7 @@ pub(crate) enum Unguarded {
     TooLarge,
 }
 
-impl Node {
+impl Deployer {
     /// `app` as it is to be recorded, and a note for the operator if the change is not guarded as usual.
     pub(super) async fn updating(
         &self,
@@ -42,11 +41,13 @@ impl Node {
         policy: &UpdatePolicy,
         request: &ApplyRequest,
     ) -> Result<(App, Option<String>), ApplyError> {
-        let Some(mesh) = self.mesh().filter(|_| !request.at_once) else { return Ok((app, None)) };
+        let Some(mesh) = self.state.mesh().filter(|_| !request.at_once) else {
+            return Ok((app, None));
+        };
         let (records, now) = (mesh.records(), WallClock::default().now());
         let record = records.get(&RecordKey::App(app.name.clone()));
         let update = record.and_then(|record| {
-            self.updates().with(|rollouts| rollouts.begin(record, &app, policy, request.pause, now))
+            self.updates.with(|rollouts| rollouts.begin(record, &app, policy, request.pause, now))
         });
         let Some(mut update) = update else { return Ok((app, None)) };
         let at_once = |app: App, why: Unguarded| {
@@ -81,8 +82,10 @@ impl Node {
         }
         if update.is_paused {
             let view = mesh.view();
-            update.canaries = self.updates().with(|rollouts| {
-                rollouts.canaries(&app, &update, |id, spec| placed(self, &view, id, spec))
+            update.canaries = self.updates.with(|rollouts| {
+                rollouts.canaries(&app, &update, |id, spec| {
+                    placed(&self.state, &self.replicas, &view, id, spec)
+                })
             });
         }
         let update = Update { mesh: Some(mesh.mesh_id()), ..update };

@@ -6,13 +6,12 @@ use wattle_mesh_net::{Mesh, PutError};
 use wattle_node_api::Draft;
 
 use super::apply::ApplyError;
-use super::drafts;
-use crate::calls::Node;
+use super::{Deployer, drafts};
 
 /// So many records are written at once: they share a write to the disk.
 const RECORDS_PER_WRITE: usize = 64;
 
-impl Node {
+impl Deployer {
     /// Writes a record.
     pub(super) async fn put(&self, key: RecordKey, body: RecordBody) -> Result<(), ApplyError> {
         self.put_all(vec![(key, body)]).await
@@ -39,7 +38,7 @@ impl Node {
     pub(crate) async fn take(&self, record: Record) -> Result<(), ApplyError> {
         let _one_by_one = match &record.key {
             RecordKey::App(name) => {
-                let held = self.declaring().lock().await;
+                let held = self.declaring.lock().await;
                 // The command line of version 0.1 signs no earlier versions.
                 if !self.allows_downgrade_after(&record.body) {
                     self.keep_version(name, record.app()).await;
@@ -65,13 +64,13 @@ impl Node {
         let written: Result<Vec<_>, _> =
             stream::iter(writes).buffered(RECORDS_PER_WRITE).try_collect().await;
         // The next caller of this node sees what it was just told, also if that was only a part.
-        self.refresh_desired_state(mesh);
-        self.wake_scheduler();
+        self.refresher.refresh_desired_state(mesh);
+        self.state.wake_scheduler();
         written.map(drop).map_err(not_written)
     }
 
     fn mesh_to_write(&self) -> Result<&Mesh, ApplyError> {
-        self.mesh_started().map_err(|error| ApplyError::Node(error.message))
+        self.state.mesh_started().map_err(|error| ApplyError::Node(error.message))
     }
 }
 

@@ -2,15 +2,32 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::outbox::GroupStatus;
 use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot};
+use wattle_node_storage::state::KnownDamage;
 use wattle_runtime::{LatencyHistogram, Measures};
 
-use crate::calls::Node;
+use crate::apps::Running;
+use crate::calls::{CallAuthorizer, Repeats};
 use crate::memory::resident_memory;
+use crate::providers::ProviderHost;
+use crate::state::NodeState;
+use crate::telemetry::Telemetry;
+
+/// The parts of a node that count and measure.
+pub(crate) struct MetricSources {
+    pub(crate) state: Arc<NodeState>,
+    pub(crate) running: Arc<Running>,
+    pub(crate) known_damage: Arc<KnownDamage>,
+    pub(crate) repeats: Arc<Repeats>,
+    pub(crate) authorizer: Arc<CallAuthorizer>,
+    pub(crate) providers: Arc<ProviderHost>,
+    pub(crate) telemetry: Telemetry,
+}
 
 /// One thing that is counted or measured, with all its labels.
 #[derive(Debug)]
@@ -48,24 +65,24 @@ pub(super) enum Value {
     Latency(LatencyHistogram),
 }
 
-/// Everything that is counted and measured on `node` now.
-pub(crate) fn families(node: &Node) -> Vec<Family> {
-    let running = node.running();
+/// Everything that is counted and measured on this node now.
+pub(crate) fn families(sources: &MetricSources) -> Vec<Family> {
+    let running = &sources.running;
     let components = running.ids().into_iter().filter_map(|id| {
         let (actor, since) = running.actor_since(&id)?;
         Some(Component { id, since, running: actor.in_flight(), measures: actor.measures() })
     });
-    let (messenger, exported) = (node.messenger(), node.telemetry().exported.iter());
+    let (messenger, exported) = (sources.state.messenger(), sources.telemetry.exported.iter());
     Counted {
-        node: node.id(),
-        uptime: node.uptime().as_secs(),
+        node: sources.state.id(),
+        uptime: sources.state.uptime().as_secs(),
         memory: resident_memory(),
-        damaged: node.known_damage().stores().len() as u64,
-        mesh: node.mesh().map(|mesh| mesh.metrics()),
-        repeats: node.repeats().counts(),
-        denied: node.grants().counts(),
+        damaged: sources.known_damage.stores().len() as u64,
+        mesh: sources.state.mesh().map(|mesh| mesh.metrics()),
+        repeats: sources.repeats.counts(),
+        denied: sources.authorizer.counts(),
         messages: messenger.map(|messenger| messenger.counts()),
-        broker_drops: node.brokers().dropped(),
+        broker_drops: sources.providers.brokers().dropped(),
         groups: messenger.map(|messenger| messenger.status()).unwrap_or_default(),
         exported: exported.map(|(signal, counts)| (*signal, counts.read())).collect(),
         components: components.collect(),

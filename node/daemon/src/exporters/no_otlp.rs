@@ -6,8 +6,8 @@ use anyhow::{Result, bail};
 use tokio_util::sync::CancellationToken;
 
 use super::OtlpSettings;
-use crate::calls::Node;
-use crate::telemetry::Telemetry;
+use super::families::MetricSources;
+use crate::telemetry::{Logs, Telemetry};
 
 /// Nothing that there could be one of.
 pub(crate) enum Exporter {}
@@ -17,7 +17,13 @@ impl Exporter {
         bail!("this wattle was built without OTLP (cargo feature `otlp`): leave out --otlp")
     }
 
-    pub(crate) async fn run(self, _: Arc<Node>, _: String, _: CancellationToken) {
+    pub(crate) async fn run(
+        self,
+        _: Arc<MetricSources>,
+        _: Arc<Logs>,
+        _: String,
+        _: CancellationToken,
+    ) {
         match self {}
     }
 }

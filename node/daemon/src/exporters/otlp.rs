@@ -19,10 +19,10 @@ use wattle_node_api::LogLine;
 
 use self::collector::Collector;
 use self::messages::{NodeResource, SentLine};
+use super::OtlpSettings;
+use super::families::{self, MetricSources};
 use super::otlp_settings::Destination;
-use super::{OtlpSettings, families};
-use crate::calls::Node;
-use crate::telemetry::{NodeLogExport, NodeLogLine, Outlet, Span, Telemetry, Tracer};
+use crate::telemetry::{Logs, NodeLogExport, NodeLogLine, Outlet, Span, Telemetry, Tracer};
 
 /// So many spans may wait, and as many lines of each log: some megabytes, where names are long.
 const MAX_WAITING: usize = 4096;
@@ -89,12 +89,18 @@ impl Exporter {
         Ok((exporter, telemetry))
     }
 
-    /// Exports what `node`, which is called `name`, does until `stop`, and then the rest.
-    pub(crate) async fn run(self, node: Arc<Node>, name: String, stop: CancellationToken) {
+    /// Exports the telemetry of the node `name` until `stop`, and then the rest.
+    pub(crate) async fn run(
+        self,
+        sources: Arc<MetricSources>,
+        logs: Arc<Logs>,
+        name: String,
+        stop: CancellationToken,
+    ) {
         let Self { attributes, spans, component_log, node_log, metrics, metrics_interval } = self;
-        let resource = NodeResource::new(node.id(), name, attributes);
+        let resource = NodeResource::new(sources.state.id(), name, attributes);
         let component_log = component_log.map(|(outlet, queue)| {
-            node.logs().export(outlet);
+            logs.export(outlet);
             queue
         });
         let node_log = node_log.map(|(outlet, queue)| {
@@ -111,7 +117,7 @@ impl Exporter {
             export(spans, &stop, |spans| messages::traces(&resource, spans)),
             export(component_log, &stop, lines),
             export(node_log, &stop, node_lines),
-            export_metrics(&node, metrics.as_deref(), metrics_interval, &resource, &stop),
+            export_metrics(&sources, metrics.as_deref(), metrics_interval, &resource, &stop),
         );
     }
 }
@@ -168,7 +174,7 @@ async fn next_batch<T>(queue: &mut Receiver<T>, stop: &CancellationToken) -> (Ve
 }
 
 async fn export_metrics(
-    node: &Node,
+    sources: &MetricSources,
     collector: Option<&Collector>,
     period: Duration,
     resource: &NodeResource,
@@ -176,7 +182,8 @@ async fn export_metrics(
 ) {
     let Some(collector) = collector else { return };
     // Computed once: collectors take any change of a start time for a reset of the series.
-    let started = SystemTime::now().checked_sub(node.uptime()).unwrap_or(SystemTime::UNIX_EPOCH);
+    let started =
+        SystemTime::now().checked_sub(sources.state.uptime()).unwrap_or(SystemTime::UNIX_EPOCH);
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -184,7 +191,7 @@ async fn export_metrics(
             _ = ticks.tick() => false,
             () = stop.cancelled() => true,
         };
-        let (body, count) = points::metrics(resource, &families::families(node), started);
+        let (body, count) = points::metrics(resource, &families::families(sources), started);
         collector.send(body, count, stop).await;
         if is_last {
             return;

@@ -21,8 +21,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::record::is_loopback_target;
 
-use super::{families, prometheus};
-use crate::calls::Node;
+use super::families::{self, MetricSources};
+use super::prometheus;
 
 /// Connections at once: a few servers read it every some seconds.
 const MAX_CONNECTIONS: usize = 16;
@@ -53,7 +53,7 @@ impl MetricsPage {
     }
 
     /// Serves until `stop`.
-    pub(crate) async fn serve(self, node: Arc<Node>, stop: CancellationToken) {
+    pub(crate) async fn serve(self, sources: Arc<MetricSources>, stop: CancellationToken) {
         let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let is_local = self.address.ip().is_loopback();
         loop {
@@ -75,11 +75,11 @@ impl MetricsPage {
                 }
                 None => return,
             };
-            let (node, stop) = (Arc::clone(&node), stop.clone());
+            let (sources, stop) = (Arc::clone(&sources), stop.clone());
             tokio::spawn(async move {
                 tokio::select! {
                     () = stop.cancelled() => {}
-                    () = converse(stream, &node, is_local) => {}
+                    () = converse(stream, &sources, is_local) => {}
                 }
                 drop(place);
             });
@@ -87,8 +87,8 @@ impl MetricsPage {
     }
 }
 
-async fn converse(stream: TcpStream, node: &Node, is_local: bool) {
-    let page = || prometheus::page(&families::families(node));
+async fn converse(stream: TcpStream, sources: &MetricSources, is_local: bool) {
+    let page = || prometheus::page(&families::families(sources));
     let answer = service_fn(|request: Request<Incoming>| {
         ready(Ok::<_, Infallible>(answer(&request, is_local, page)))
     });

@@ -23,11 +23,10 @@ use wattle_contracts::http::DirectClient;
 use super::clients::Client;
 use super::disconnect;
 use super::forwarded::Proxies;
-use super::request;
+use super::request::{self, RequestHandler};
 use super::requests::Requests;
 use super::socket::{Socket, SocketView};
 use super::tls::Tls;
-use crate::calls::Node;
 
 /// A client has so long for the head of its request.
 const REQUEST_HEAD_TIMEOUT: Duration = Duration::from_secs(15);
@@ -43,7 +42,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Serves connections, all in the same way.
 pub(super) struct Server {
-    node: Arc<Node>,
+    handler: Arc<RequestHandler>,
     timeout: Duration,
     idle: Duration,
     proxies: Arc<Proxies>,
@@ -55,7 +54,7 @@ pub(super) struct Server {
 impl Server {
     /// Connections end after `stop`, when their requests have.
     pub(super) fn new(
-        node: Arc<Node>,
+        handler: Arc<RequestHandler>,
         timeout: Duration,
         idle: Duration,
         proxies: Arc<Proxies>,
@@ -72,7 +71,7 @@ impl Server {
         // Who has no more to send may still read, but not so inside of TLS.
         let mut http = https.clone();
         http.http1().half_close(true);
-        Self { node, timeout, idle, proxies, http, https, stop }
+        Self { handler, timeout, idle, proxies, http, https, stop }
     }
 
     /// Serves the client at `address` until one of the two ends the connection. With TLS comes a slot that is held
@@ -121,10 +120,10 @@ impl Server {
         let requests = Arc::<Requests>::default();
         let answer = service_fn(|request: Request<Incoming>| {
             requests.begin(request.version());
-            let (node, proxies) = (Arc::clone(&self.node), Arc::clone(&self.proxies));
+            let (handler, proxies) = (Arc::clone(&self.handler), Arc::clone(&self.proxies));
             let (requests, timeout) = (Arc::clone(&requests), self.timeout);
             async move {
-                let response = request::handle(&node, timeout, &proxies, request, client).await;
+                let response = request::handle(&handler, timeout, &proxies, request, client).await;
                 requests.answer();
                 Ok::<_, Infallible>(response)
             }

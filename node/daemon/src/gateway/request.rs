@@ -4,38 +4,48 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST};
+use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::Incoming;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::time::Instant;
-use wattle_contracts::call::{CallError, ErrorKind, Source};
+use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::http::DirectClient;
+use wattle_contracts::id::ComponentId;
 use wattle_node_providers::http::http_message::error_response;
 use wattle_runtime::{CallContext, HttpBody};
 
 use super::forwarded::{self, Proxies};
 use super::request_head;
-use super::traced_request::TracedRequest;
-use crate::calls::Node;
+use crate::calls::CallRouter;
+use crate::state::NodeState;
+use crate::telemetry::{ActiveSpan, SpanKind, SpanStart, Tracer, http_method, trace_context};
 
 /// A node that has just started may not know what is declared: so long after its start, a request
 /// waits for its route.
 const STARTUP_ROUTE_WAIT: Duration = Duration::from_secs(3);
 
+/// The handles with which the gateway answers a request.
+pub(crate) struct RequestHandler {
+    pub(crate) state: Arc<NodeState>,
+    pub(crate) router: Arc<CallRouter>,
+    pub(crate) tracer: Tracer,
+}
+
 /// Answers a request, within `timeout` until the answer begins.
 pub(super) async fn handle(
-    node: &Arc<Node>,
+    handler: &RequestHandler,
     timeout: Duration,
     proxies: &Proxies,
     mut request: Request<Incoming>,
     client: DirectClient,
 ) -> Response<HttpBody> {
     let (is_head, version) = (request.method() == Method::HEAD, request.version());
-    let mut traced = TracedRequest::begin(node, proxies, &mut request, client);
-    let mut response = respond(node, timeout, proxies, request, client, &mut traced).await;
+    let mut traced = TracedRequest::begin(&handler.tracer, proxies, &mut request, client);
+    let mut response = respond(handler, timeout, proxies, request, client, &mut traced).await;
     let status = response.status();
     traced.end(status);
     let has_no_body =
@@ -51,7 +61,7 @@ pub(super) async fn handle(
 }
 
 async fn respond(
-    node: &Arc<Node>,
+    handler: &RequestHandler,
     timeout: Duration,
     proxies: &Proxies,
     mut request: Request<Incoming>,
@@ -74,7 +84,7 @@ async fn respond(
     let outcome = match request_head::target(&request, forwarded::scheme(&request)) {
         Ok(target) => {
             *request.uri_mut() = target;
-            route(node, timeout, request, traced).await
+            route(handler, timeout, request, traced).await
         }
         Err(_) => Err(CallError::new(ErrorKind::NotLinked, "the request's target is malformed")),
     };
@@ -95,17 +105,17 @@ async fn respond(
 }
 
 async fn route(
-    node: &Arc<Node>,
+    handler: &RequestHandler,
     timeout: Duration,
     request: Request<Incoming>,
     traced: &mut TracedRequest,
 ) -> Result<Response<HttpBody>, CallError> {
     let host = request.uri().host().unwrap_or("");
     let path = request.uri().path();
-    let mut desired = node.desired();
-    while desired.route(host, path).is_none() && node.uptime() < STARTUP_ROUTE_WAIT {
+    let mut desired = handler.state.desired();
+    while desired.route(host, path).is_none() && handler.state.uptime() < STARTUP_ROUTE_WAIT {
         tokio::time::sleep(Duration::from_millis(50)).await;
-        desired = node.desired();
+        desired = handler.state.desired();
     }
     let Some(target) = desired.route(host, path) else {
         let message = format!("no route for `{host}{path}`");
@@ -120,7 +130,7 @@ async fn route(
         false => HttpBody::new(body),
     };
     let request = Request::from_parts(head, body);
-    node.http(context, target, request).await
+    handler.router.http(context, target, request).await
 }
 
 /// Lets a client send its body that waits until it may (`expect: 100-continue`). Hyper says so when the body is first
@@ -136,5 +146,73 @@ async fn invite(mut body: Incoming) -> HttpBody {
             let frames = stream::iter([first]).chain(BodyStream::new(body));
             HttpBody::new(StreamBody::new(frames))
         }
+    }
+}
+
+/// What is recorded of one request.
+#[derive(Debug)]
+struct TracedRequest {
+    /// For the calls that are made for it.
+    context: TraceContext,
+    span: Option<ActiveSpan>,
+}
+
+impl TracedRequest {
+    /// Decides whether the request is recorded. The component reads in its headers what it belongs to.
+    fn begin<B>(
+        tracer: &Tracer,
+        proxies: &Proxies,
+        request: &mut Request<B>,
+        client: DirectClient,
+    ) -> Self {
+        let mut said = trace_context::of(request.headers());
+        // Whoever can send a request could else have all of theirs recorded.
+        if !tracer.follows_proxies() || !proxies.may_speak(client.address) {
+            said.is_sampled = None;
+        }
+        let (context, span) = tracer.begin_trace(said, || span_start(request, client));
+        trace_context::put(request.headers_mut(), &context);
+        Self { context, span }
+    }
+
+    /// Notes who answers it.
+    fn leads_to(&mut self, component: &ComponentId) {
+        if let Some(span) = &mut self.span {
+            span.set("wattle.app", component.app.to_string());
+            span.set("wattle.component", component.to_string());
+        }
+    }
+
+    /// The trace's id as text, if there is one.
+    fn id(&self) -> Option<String> {
+        let id = self.context.trace_id;
+        (id != 0).then(|| format!("{id:032x}"))
+    }
+
+    /// The head of the answer is there.
+    fn end(self, status: StatusCode) {
+        let Some(mut span) = self.span else { return };
+        span.set("http.response.status_code", status.as_u16());
+        if status.is_server_error() {
+            span.fail(status.as_str(), &status);
+        }
+        span.end();
+    }
+}
+
+/// What stands after the path may be secret, and is left out.
+fn span_start<B>(request: &Request<B>, client: DirectClient) -> SpanStart {
+    let method = http_method(request.method());
+    let start = SpanStart::new(SpanKind::Server, method)
+        .with("http.request.method", method)
+        .with("url.scheme", if client.is_https { "https" } else { "http" })
+        .with("url.path", request.uri().path())
+        .with("client.address", client.address.to_string());
+    let named = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+    let named = named.and_then(|host| host.parse::<Authority>().ok());
+    let host = named.as_ref().map(Authority::host).or(request.uri().host());
+    match host {
+        Some(host) => start.with("server.address", host),
+        None => start,
     }
 }

@@ -34,15 +34,12 @@ use super::systemd;
 use super::threads::Threads;
 use crate::api;
 use crate::apps::ValueSources;
-use crate::calls::{Node, NodeService, NodeSettings, brokers, check_backends, messenger};
-use crate::deploy::prefetch;
+use crate::calls::messenger;
 use crate::exporters::{Exporter, MetricsPage, OtlpSettings};
 use crate::gateway::{Gateway, GatewayOptions};
-use crate::scheduler;
-use crate::stores::{check_stores, look_after_stores};
+use crate::inbound::NodeService;
+use crate::node::{Node, NodeSettings};
 use crate::telemetry::Telemetry;
-use crate::timers;
-use crate::updates;
 
 /// What `wattle up` is told.
 #[derive(Debug, Clone)]
@@ -192,33 +189,23 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
     let mesh =
         start_mesh(&data_dir, &options, Arc::clone(&key), certificate, about, records, &node)
             .await?;
-    node.attach(mesh.clone());
-    node.refresh_desired_state(&mesh);
+    node.state.attach(mesh.clone());
+    node.refresher.refresh_desired_state(&mesh);
     if let Some(authority) = throw_away {
         credentials::make_admin(&data_dir, &mesh, &authority).await?;
     }
     if options.dev {
         credentials::announce_dev(&data_dir, &key);
     }
-    let messenger = messenger::start(&node, &mesh, kept, options.outbox.clone())?;
+    let messenger = messenger::start(&node.router, &mesh, kept, options.outbox.clone())?;
 
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();
-    tasks.spawn(scheduler::follow_records(Arc::clone(&node), mesh.clone(), stop.clone()));
-    tasks.spawn(scheduler::run(Arc::clone(&node), mesh.clone(), stop.clone()));
-    tasks.spawn(scheduler::follow_values(Arc::clone(&node), stop.clone()));
-    tasks.spawn(check_backends(Arc::clone(&node), mesh.clone(), stop.clone()));
-    tasks.spawn(updates::run(Arc::clone(&node), mesh.clone(), stop.clone()));
-    tasks.spawn(prefetch(Arc::clone(&node), mesh.clone(), stop.clone()));
-    tasks.spawn(look_after_stores(Arc::clone(&node), stop.clone()));
-    tasks.spawn(check_stores(Arc::clone(&node), stop.clone()));
-    tasks.spawn(messenger::run(messenger.clone(), stop.clone()));
-    tasks.spawn(brokers::run(Arc::clone(&node), mesh.clone(), messenger.clone(), stop.clone()));
-    let timers = tasks.spawn(timers::run(Arc::clone(&node), mesh.clone(), stop.clone()));
+    let timers = node.spawn_tasks(&tasks, &mesh, &messenger, &stop);
     tasks.spawn(audit::witness(audit.clone(), mesh.clone(), stop.clone()));
     tasks.spawn(credentials::keep_renewed(data_dir.clone(), mesh.clone(), stop.clone()));
     let gateway_stop = CancellationToken::new();
-    let gateway = work.spawn(gateway.serve(Arc::clone(&node), gateway_stop.clone()));
+    let gateway = work.spawn(gateway.serve(Arc::new(node.request_handler()), gateway_stop.clone()));
     for socket in [Some(socket), for_group].into_iter().flatten() {
         tasks.spawn(socket.serve(Arc::clone(&node), stop.clone()));
     }
@@ -226,10 +213,11 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
         tasks.spawn_on(remote.serve(Arc::clone(&node), stop.clone()), &work);
     }
     if let Some(metrics) = metrics {
-        tasks.spawn_on(metrics.serve(Arc::clone(&node), stop.clone()), &work);
+        tasks.spawn_on(metrics.serve(Arc::clone(&node.sources), stop.clone()), &work);
     }
     if let Some(exporter) = exporter {
-        let exported = exporter.run(Arc::clone(&node), options.name.clone(), stop.clone());
+        let (sources, logs) = (Arc::clone(&node.sources), Arc::clone(&node.logs));
+        let exported = exporter.run(sources, logs, options.name.clone(), stop.clone());
         tasks.spawn_on(exported, &work);
     }
     announce(&mesh, &data_dir, id, [http, https], remote_at, metrics_at);
@@ -240,12 +228,12 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
         _ = interrupt.recv() => "SIGINT",
         _ = terminate.recv() => "SIGTERM",
         () = hung_up => "SIGHUP",
-        () = node.told_to_leave() => "wattle leave",
+        () = node.leave.notified() => "wattle leave",
     };
     tracing::info!(signal, "stopping: finishing the calls under way");
     systemd::stopping(options.drain);
     audit.note(AuditEvent::Stopped { by: signal.into() });
-    node.stopping().cancel();
+    node.state.stopping().cancel();
     // From outside in: no new requests and messages, then no new calls, then nothing.
     messenger.stop();
     let requests = async {
@@ -269,7 +257,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
         _ = interrupt.recv() => tracing::warn!("second interrupt: stopping without draining"),
     }
     mesh.leave(rest()).await;
-    node.stop_processes(rest()).await;
+    node.providers.stop_processes(rest()).await;
     stop.cancel();
     tasks.close();
     if tokio::time::timeout(Duration::from_secs(2), tasks.wait()).await.is_err() {
@@ -289,7 +277,7 @@ async fn start_mesh(
     certificate: NodeCertificate,
     about: About,
     store: Arc<DiskRecords>,
-    node: &Arc<Node>,
+    node: &Node,
 ) -> Result<Mesh> {
     let mut config = MeshConfig::new(key, certificate);
     let fixed_port = options.dev || !options.listen.is_empty();
@@ -309,9 +297,9 @@ async fn start_mesh(
     };
     config.data = Some(data_dir.root().to_path_buf());
     config.about = about;
-    config.work = Some(node.call_executor().work());
-    config.audit = node.audit().clone();
-    let service = Arc::new(NodeService { node: Arc::downgrade(node) });
+    config.work = Some(node.executor.work());
+    config.audit = node.audit.clone();
+    let service = Arc::new(NodeService { dispatcher: Arc::downgrade(&node.dispatcher) });
     let first = Mesh::start(config.clone(), store.clone(), service.clone()).await;
     let started = match first {
         // Another node on this machine has the usual port: any other will do, as they find each

@@ -3,25 +3,53 @@
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
 use wattle_mesh_core::reconciler::{START_RETRY_DELAY, StartRequest};
+use wattle_mesh_core::rollout::ProbeError;
 use wattle_mesh_net::Mesh;
+use wattle_node_api::Status;
+use wattle_node_storage::audit::Audit;
 use wattle_runtime::{Actor, ActorConfig};
 
+use super::MAX_INSTANCES_PER_COMPONENT;
 use super::probe::probe;
-use super::values;
-use crate::apps::ComponentConfig;
-use crate::calls::{MAX_INSTANCES_PER_COMPONENT, Node, NodeHostServices};
-use crate::deploy::{FailedSources, limits, obtain};
+use super::values::RELOAD_INTERVAL;
+use crate::apps::{ComponentConfig, Running, Updates};
+use crate::artifacts::{ArtifactLoader, FailedSources, NotLoaded, limits, obtain};
+use crate::calls::NodeHostServices;
+use crate::refresh::StateRefresher;
+use crate::secrets::SecretService;
+use crate::state::NodeState;
 
 /// Maximum number of components that are fetched and compiled at once.
 const MAX_CONCURRENT_STARTS: usize = 4;
 
+/// The reason why a component did not start.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StartError {
+    #[error(transparent)]
+    Load(#[from] NotLoaded),
+    #[error(
+        "it is allowed {allowed_mib} MiB of memory, and this machine has {available_mib} MiB for one component: lower \
+         `limits.memory`, or choose a larger node with `on`"
+    )]
+    Memory { allowed_mib: usize, available_mib: usize },
+    /// The runtime can't bind its imports.
+    #[error("{0}")]
+    Bind(String),
+    #[error(transparent)]
+    Probe(#[from] ProbeError),
+    /// The task of the start has panicked.
+    #[error("this node has a fault: {0}")]
+    Panic(String),
+}
+
 /// The result of a start.
 pub(super) enum Start {
-    Declared { id: ComponentId, request: StartRequest, outcome: Result<Started, String> },
+    Declared { id: ComponentId, request: StartRequest, outcome: Result<Started, StartError> },
     Fallback { id: ComponentId, spec: ComponentSpec, started: Started },
 }
 
@@ -33,12 +61,12 @@ pub(super) struct Started {
 
 impl Started {
     /// Replaces the instance of `id` that serves, if there is one.
-    pub(super) fn serve(self, node: &Node, id: &ComponentId, spec: ComponentSpec) {
+    pub(super) fn serve(self, starter: &Starter, id: &ComponentId, spec: ComponentSpec) {
         let (digest, publisher) = (spec.digest, spec.publisher);
-        node.running().insert(id.clone(), spec.clone(), self.actor);
-        node.values().give(id, &spec, &self.config);
+        starter.running.insert(id.clone(), spec.clone(), self.actor);
+        starter.secrets.values().give(id, &spec, &self.config);
         tracing::info!(component = %id, %digest, "started");
-        node.audit().note(AuditEvent::ComponentStarted {
+        starter.audit.note(AuditEvent::ComponentStarted {
             component: id.clone(),
             digest,
             publisher,
@@ -46,38 +74,65 @@ impl Started {
     }
 }
 
-/// The state that all starts share.
-pub(super) struct Starter {
+/// Fetches, compiles and probes components, a few at a time.
+pub(crate) struct Starter {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    loader: Arc<ArtifactLoader>,
+    secrets: Arc<SecretService>,
+    running: Arc<Running>,
+    updates: Arc<Updates>,
+    audit: Arc<Audit>,
+    host_services: NodeHostServices,
     places: Semaphore,
     failed_sources: FailedSources,
 }
 
 impl Starter {
-    pub(super) fn new() -> Self {
-        let places = Semaphore::new(MAX_CONCURRENT_STARTS);
-        Self { places, failed_sources: FailedSources::default() }
+    #[expect(clippy::too_many_arguments, reason = "each handle is an argument of its own type")]
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        refresher: Arc<StateRefresher>,
+        loader: Arc<ArtifactLoader>,
+        secrets: Arc<SecretService>,
+        running: Arc<Running>,
+        updates: Arc<Updates>,
+        audit: Arc<Audit>,
+        host_services: NodeHostServices,
+    ) -> Self {
+        Self {
+            state,
+            refresher,
+            loader,
+            secrets,
+            running,
+            updates,
+            audit,
+            host_services,
+            places: Semaphore::new(MAX_CONCURRENT_STARTS),
+            failed_sources: FailedSources::default(),
+        }
     }
 
     /// Starts a component as it is declared, once the node has all values for it.
     pub(super) fn start(
         self: &Arc<Self>,
-        node: &Arc<Node>,
         mesh: &Mesh,
         id: ComponentId,
         request: StartRequest,
     ) -> impl Future<Output = Start> + use<> {
-        let (this, node, mesh) = (Arc::clone(self), Arc::clone(node), mesh.clone());
+        let (starter, mesh) = (Arc::clone(self), mesh.clone());
         async move {
             let outcome = async {
-                let config = values::wait_for(&node, &id, &request.spec).await;
-                let started = this.prepare(&node, &mesh, &id, &request.spec, config).await?;
+                let config = wait_for_config(&starter, &id, &request.spec).await;
+                let started = starter.prepare(&mesh, &id, &request.spec, config).await?;
                 if let Some(check) = &request.check {
                     let probed = probe(&check.probe, &started.actor);
                     let passed = match check.update {
-                        Some(_) => node.as_probed(&mesh, &id.app, probed).await,
+                        Some(_) => starter.refresher.as_probed(&mesh, &id.app, probed).await,
                         None => probed.await,
                     };
-                    passed.map_err(|why| why.to_string())?;
+                    passed?;
                 }
                 Ok(started)
             };
@@ -89,16 +144,18 @@ impl Starter {
     /// Starts the previous version of a component, and retries until that succeeds.
     pub(super) fn start_fallback(
         self: &Arc<Self>,
-        node: &Arc<Node>,
         mesh: &Mesh,
         id: ComponentId,
         spec: ComponentSpec,
     ) -> impl Future<Output = Start> + use<> {
-        let (this, node, mesh) = (Arc::clone(self), Arc::clone(node), mesh.clone());
+        let (starter, mesh) = (Arc::clone(self), mesh.clone());
         async move {
             loop {
-                let outcome = match values::read(&node, &id, &spec).await {
-                    Ok(config) => this.prepare(&node, &mesh, &id, &spec, config).await,
+                let outcome = match read_config(&starter, &id, &spec).await {
+                    Ok(config) => starter
+                        .prepare(&mesh, &id, &spec, config)
+                        .await
+                        .map_err(|why| why.to_string()),
                     Err(why) => Err(why),
                 };
                 match outcome {
@@ -114,36 +171,85 @@ impl Starter {
 
     async fn prepare(
         &self,
-        node: &Arc<Node>,
         mesh: &Mesh,
         id: &ComponentId,
         spec: &ComponentSpec,
         config: ComponentConfig,
-    ) -> Result<Started, String> {
+    ) -> Result<Started, StartError> {
         // Released before the probe, which may call a component that has yet to start.
         let _place = self.places.acquire().await;
-        let component = match node.running().component(id, spec) {
+        let component = match self.running.component(id, spec) {
             // Only its configuration has changed, for instance.
             Some(component) => component,
-            None => obtain(node, mesh, &self.failed_sources, id, spec)
-                .await
-                .map_err(|why| why.to_string())?,
+            None => obtain(&self.loader, mesh, &self.failed_sources, id, spec).await?,
         };
         let mut limits = limits(spec);
         if limits.memory > limits.memory_together {
-            return Err(format!(
-                "it is allowed {} MiB of memory, and this machine has {} MiB for one component: lower \
-             `limits.memory`, or choose a larger node with `on`",
-                limits.memory >> 20,
-                limits.memory_together >> 20
-            ));
+            let (allowed_mib, available_mib) = (limits.memory >> 20, limits.memory_together >> 20);
+            return Err(StartError::Memory { allowed_mib, available_mib });
         }
         limits.concurrency =
             limits.concurrency.min(component.instances_within(MAX_INSTANCES_PER_COMPONENT));
         let actor = ActorConfig { id: id.clone(), config: config.clone(), limits };
-        let host_services = Arc::new(NodeHostServices { node: Arc::downgrade(node) });
-        let actor =
-            Actor::new(&component, actor, host_services).map_err(|error| error.to_string())?;
+        let host_services = Arc::new(self.host_services.clone());
+        let actor = Actor::new(&component, actor, host_services)
+            .map_err(|error| StartError::Bind(error.to_string()))?;
         Ok(Started { actor, config })
     }
+}
+
+/// The configuration with which a component starts, once this node has all values for it, secrets among them. Until then
+/// the operators, and the other nodes, are told which one is missing: these run the component, if they have it.
+async fn wait_for_config(
+    starter: &Arc<Starter>,
+    id: &ComponentId,
+    spec: &ComponentSpec,
+) -> ComponentConfig {
+    let mut missing = None;
+    loop {
+        match read_config(starter, id, spec).await {
+            Ok(config) => {
+                if missing.is_some() {
+                    starter.running.set_status(id.clone(), Status::Starting);
+                }
+                return config;
+            }
+            Err(why) if missing.as_ref() == Some(&why) => {}
+            Err(why) => {
+                tracing::warn!(component = %id, why, "can't start without a value; waiting for it");
+                starter.audit.note(AuditEvent::ComponentFailed {
+                    component: id.clone(),
+                    digest: spec.digest,
+                    why: why.clone(),
+                });
+                starter.running.set_status(id.clone(), Status::Failed(why.clone()));
+                starter.state.wake_scheduler();
+                starter.updates.wake();
+                missing = Some(why);
+            }
+        }
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+    }
+}
+
+async fn read_config(
+    starter: &Arc<Starter>,
+    id: &ComponentId,
+    spec: &ComponentSpec,
+) -> Result<ComponentConfig, String> {
+    if spec.from_node.is_empty() {
+        return Ok(spec.config.clone());
+    }
+    let (starter, id, spec) = (Arc::clone(starter), id.clone(), spec.clone());
+    let read = spawn_blocking(move || {
+        for (name, of) in &spec.from_node.secrets {
+            // One that was put takes precedence.
+            if starter.secrets.secret_version(&id, name.as_str()).is_none() {
+                let value = starter.secrets.values().secret(&id.app, of);
+                value.map_err(|why| format!("its secret `{name}`: {why}"))?;
+            }
+        }
+        starter.secrets.values().config(&id, &spec).map_err(|why| why.to_string())
+    });
+    read.await.map_err(|error| format!("can't read the values of this node: {error}"))?
 }

@@ -5,32 +5,30 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::reconciler::{LoadSnapshot, NodeHoldings};
 use wattle_mesh_core::scaling::Sample;
 
-use super::Scheduler;
-use crate::calls::MAX_INSTANCES;
+use super::{MAX_INSTANCES, Scheduler};
 use crate::memory::resident_memory;
 
 impl Scheduler {
     /// Publishes the components, providers and artifacts of this node, if they have changed.
     pub(super) fn announce_runs(&mut self, desired: &DesiredState) {
-        let node = &self.node;
         let brokers = desired.apps().flat_map(|app| {
             let outlets = app.outlets();
             outlets.map(|(_, outlet)| ComponentId::new(app.name.clone(), outlet.provider.clone()))
         });
-        let outages = node.brokers().away().into_iter().chain(node.backend_health().away());
+        let outages = self.providers.failing();
         let holdings = NodeHoldings {
-            brokers: brokers.filter(|id| node.brokers().is_connected(id)).collect(),
-            draining: node.running().ending(),
-            artifacts: node.artifacts().list(),
-            unavailable: outages.chain(node.known_damage().stores()).collect(),
+            brokers: brokers.filter(|id| self.providers.brokers().is_connected(id)).collect(),
+            draining: self.running.ending(),
+            artifacts: self.loader.artifacts().list(),
+            unavailable: outages.chain(self.known_damage.stores()).collect(),
         };
-        let runs = node.running().table().announcement(node.id(), desired, holdings);
+        let runs = self.running.table().announcement(self.state.id(), desired, holdings);
         let Some(runs) = self.reconciler.announce(runs) else { return };
         match self.mesh.say_runs(&runs) {
             Ok(()) => self.reconciler.handle_announced(runs),
             Err(error) => {
                 tracing::warn!(%error, "can't tell the others what runs here; trying again");
-                self.reconciler.handle_announcement_failed(node.now());
+                self.reconciler.handle_announcement_failed(self.state.now());
             }
         }
     }
@@ -38,23 +36,23 @@ impl Scheduler {
     /// Measures the components whose replica count follows their load.
     pub(super) fn measure_load(&mut self) {
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        let samples = self.node.running().scaled().into_iter().map(|(id, actor)| {
+        let samples = self.running.scaled().into_iter().map(|(id, actor)| {
             let stats = actor.stats();
             let (calls, capacity) = (count(actor.in_flight()), count(actor.limits().concurrency));
             (id, Sample { calls, capacity, begun: stats.calls, refused: stats.refused })
         });
-        self.load.measure(self.node.now(), samples);
+        self.load.measure(self.state.now(), samples);
     }
 
     /// Publishes the load, unless it is close to the last one.
     pub(super) fn announce_load(&mut self) {
         let snapshot = LoadSnapshot {
-            calls: self.node.running().load(),
-            waited_for: self.node.replicas().waited_for(),
+            calls: self.running.load(),
+            waited_for: self.replicas.waited_for(),
             capacity: MAX_INSTANCES,
             memory_bytes: resident_memory(),
         };
-        let now = self.node.now();
+        let now = self.state.now();
         let Some(load) = self.load.announce(now, snapshot) else { return };
         match self.mesh.say_load(&load) {
             Ok(()) => self.load.handle_announced(now, load),

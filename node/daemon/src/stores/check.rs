@@ -15,7 +15,7 @@ use wattle_node_storage::state::{ARTIFACTS, DATABASE, IsCancelled, damage_seen};
 
 pub use self::folder::check_folder;
 use self::folder::{is_of, key_value_stores};
-use crate::calls::Node;
+use super::StoreAdmin;
 
 /// The delay of the first check, which leaves the disk to the apps while they start.
 const START_DELAY: Duration = Duration::from_secs(3);
@@ -27,56 +27,57 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Checks all stores after the start, daily, and soon after a read has found damage.
-pub(crate) async fn check_stores(node: Arc<Node>, stop: CancellationToken) {
+pub(crate) async fn check_stores(stores: Arc<StoreAdmin>, stop: CancellationToken) {
     let checks = async {
-        if let Err(error) = node.keyvalue().separate_stores().await {
+        if let Err(error) = stores.keyvalue.separate_stores().await {
             tracing::debug!(error = format!("{error:#}"), "some stores may share pages");
         }
         loop {
             sleep(START_DELAY).await;
-            match node.check_stores(None).await {
+            match stores.check_stores(None).await {
                 Ok(found) if found.damaged.is_empty() && found.unchecked.is_empty() => {
                     tracing::debug!(stores = found.checked.len(), "all stores are sound");
                     _ = timeout(CHECK_INTERVAL, damage_seen()).await;
                     continue;
                 }
                 Ok(_) => {}
-                Err(_) if node.stopping().is_cancelled() => return,
+                Err(_) if stores.state.stopping().is_cancelled() => return,
                 Err(error) => {
                     tracing::warn!(error = format!("{error:#}"), "can't check the stores")
                 }
             }
-            _ = timeout(RECHECK_INTERVAL, node.known_damage().cleared()).await;
+            _ = timeout(RECHECK_INTERVAL, stores.known_damage.cleared()).await;
         }
     };
     stop.run_until_cancelled(checks).await;
 }
 
-impl Node {
+impl StoreAdmin {
     /// Checks the stores of one app, or all data, and publishes the result. Dropping the future cancels the check.
     pub(super) async fn check_stores(self: &Arc<Self>, app: Option<AppName>) -> Result<Findings> {
-        self.maintain(move |node, is_cancelled| node.check_now(app.as_ref(), is_cancelled)).await
+        self.maintain(move |stores, is_cancelled| stores.check_now(app.as_ref(), is_cancelled))
+            .await
     }
 
     /// Removes the damaged data of `store`, and checks its app again.
     pub(super) async fn repair_store(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
-        self.maintain(move |node, is_cancelled| {
-            let (name, database) = (store.to_string(), node.database());
+        self.maintain(move |stores, is_cancelled| {
+            let (name, database) = (store.to_string(), &stores.database);
             let damage =
-                database.inspect(&**is_cancelled)?.damage(&key_value_stores(node.data_dir())?);
+                database.inspect(&**is_cancelled)?.damage(&key_value_stores(&stores.data_dir)?);
             if damage.iter().any(|damage| damage.store == name) {
                 database.repair(&name, &**is_cancelled)?;
             }
             if name == ARTIFACTS {
-                node.artifacts().remove_damaged(&**is_cancelled)?;
+                stores.artifacts.remove_damaged(&**is_cancelled)?;
             }
-            let repaired = repair_files(&name, &node.provider_files().of(&store), is_cancelled);
+            let repaired = repair_files(&name, &stores.provider_files.of(&store), is_cancelled);
             // Its connections may lead to a database that was set aside.
-            node.backends().retain(|provider| *provider != store);
+            stores.providers.backends().retain(|provider| *provider != store);
             repaired?;
             tracing::warn!(%store, "repaired at an operator's request");
             // A rebuild affects the other stores in the database too.
-            let mut findings = node.check_now(None, is_cancelled)?;
+            let mut findings = stores.check_now(None, is_cancelled)?;
             database.delete_damaged_copy()?;
             findings.checked.retain(|store| *store == name);
             findings.damaged.retain(|damage| damage.store == name);
@@ -91,30 +92,30 @@ impl Node {
         self: &Arc<Self>,
         work: impl FnOnce(&Self, &IsCancelled) -> Result<Findings> + Send + 'static,
     ) -> Result<Findings> {
-        let (node, cancel) = (Arc::clone(self), self.stopping().child_token());
+        let (stores, cancel) = (Arc::clone(self), self.state.stopping().child_token());
         let _cancel_on_drop = cancel.clone().drop_guard();
         let is_cancelled: IsCancelled = Arc::new(move || cancel.is_cancelled());
-        let turn = self.known_damage().turn().await;
+        let turn = self.known_damage.turn().await;
         let work = move || {
             let _turn = turn;
-            work(&node, &is_cancelled)
+            work(&stores, &is_cancelled)
         };
         tokio::task::spawn_blocking(work).await.context("the check broke off")?
     }
 
     fn check_now(&self, app: Option<&AppName>, is_cancelled: &IsCancelled) -> Result<Findings> {
-        let findings = check_folder(self.data_dir(), self.database(), app, is_cancelled)?;
+        let findings = check_folder(&self.data_dir, &self.database, app, is_cancelled)?;
         ensure!(!is_cancelled(), "the check was cancelled");
         for (store, why) in &findings.unchecked {
             tracing::warn!(store, why, "can't check a store");
         }
         if app.is_none() && findings.unchecked.is_empty() {
-            let known = &key_value_stores(self.data_dir())? | &findings.checked;
-            let files = self.provider_files();
+            let known = &key_value_stores(&self.data_dir)? | &findings.checked;
+            let files = &self.provider_files;
             let has_files =
                 |store: &String| store.parse().is_ok_and(|store| files.of(&store).exists());
             let known = known.into_iter().filter(|store| !has_files(store)).collect();
-            if let Err(error) = self.database().narrow_losses(&known) {
+            if let Err(error) = self.database.narrow_losses(&known) {
                 tracing::warn!(
                     error = format!("{error:#}"),
                     "new stores may be taken for damaged ones"
@@ -126,8 +127,8 @@ impl Node {
             is_of(store, app)
                 && findings.unchecked.iter().all(|(name, _)| name != store && name != DATABASE)
         };
-        if self.known_damage().update(is_settled, &findings.damaged) {
-            self.wake_scheduler();
+        if self.known_damage.update(is_settled, &findings.damaged) {
+            self.state.wake_scheduler();
         }
         Ok(findings)
     }

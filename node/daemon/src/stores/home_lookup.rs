@@ -7,11 +7,14 @@ use futures::{StreamExt as _, stream};
 use tokio::time::timeout;
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::wire;
+use wattle_mesh_core::placement;
 use wattle_node_storage::state::Handoff;
 
-use super::transfer_protocol::{Answer, Transfer};
+use super::StoreAdmin;
+use super::transfer_protocol::{Answer, Transfer, ask_node};
 use crate::apps::home_in;
-use crate::calls::Node;
+use crate::providers::ProviderHost;
+use crate::state::{NodeState, homes};
 
 /// How long each node is waited for.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,19 +25,19 @@ const MAX_TRIED: usize = 8;
 /// So many are asked at once.
 const ASKED_AT_ONCE: usize = 64;
 
-impl Node {
+impl StoreAdmin {
     /// The node that has the data of `store`, or had it last. If this node does not know, those say it that can be
     /// reached; those of version 0.1 are not asked.
     pub(crate) async fn find_home(&self, store: &ComponentId) -> Option<NodeId> {
         if let Some(home) = self.knows_home(store).await.ok().flatten() {
             // It may have moved on, and its former home knows where to.
-            let is_there = home != self.id() && self.answers_transfers(home);
+            let is_there = home != self.state.id() && answers_transfers(&self.state, home);
             let next = if is_there { self.ask_for_home(home, store).await } else { None };
             return Some(next.unwrap_or(home));
         }
-        let view = self.view().ok()?;
+        let view = self.state.view().ok()?;
         let others: Vec<NodeId> = view.nodes.keys().copied().collect();
-        let others = others.into_iter().filter(|node| self.answers_transfers(*node));
+        let others = others.into_iter().filter(|node| answers_transfers(&self.state, *node));
         let ask = async |node| {
             let home = self.ask_for_home(node, store).await?;
             Some((home == node, home))
@@ -50,10 +53,10 @@ impl Node {
         let first = self.choose_home(store, on, &[])?;
         let (mut home, mut tried) = (first, Vec::new());
         while tried.len() < MAX_TRIED {
-            let is_empty = match home == self.id() {
+            let is_empty = match home == self.state.id() {
                 true => self.can_start_empty(store).await.unwrap_or(false),
-                false if self.answers_transfers(home) => {
-                    let answer = self.ask_node(home, store, &Transfer::StartEmpty);
+                false if answers_transfers(&self.state, home) => {
+                    let answer = ask_node(&self.state, home, store, &Transfer::StartEmpty);
                     !matches!(timeout(ANSWER_TIMEOUT, answer).await, Ok(Ok(Answer::Is(false))))
                 }
                 false => true,
@@ -71,9 +74,9 @@ impl Node {
     /// Whether there is nothing of `store` on this node. That the store has moved away from here is forgotten: who asks
     /// for an empty one gives up what has moved.
     pub(super) async fn can_start_empty(&self, store: &ComponentId) -> anyhow::Result<bool> {
-        let (tables, name) = (self.keyvalue(), store.to_string());
-        let home = home_in(&self.fresh_desired_state(), store);
-        if self.has_data(store).await? || home.is_some_and(|home| !self.is_gone(home)) {
+        let (tables, name) = (&self.keyvalue, store.to_string());
+        let home = home_in(&self.refresher.fresh_desired_state(), store);
+        if self.has_data(store).await? || home.is_some_and(|home| !self.state.is_gone(home)) {
             return Ok(false);
         }
         match tables.handoff(&name)? {
@@ -84,60 +87,69 @@ impl Node {
     }
 
     async fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {
-        let has_files = self.provider_files().of(store).exists();
-        Ok(has_files || self.keyvalue().has_values(&store.to_string()).await?)
-    }
-
-    /// The provider that answers in the place of `store`, as its home says; `None` where it was not switched, or does not
-    /// answer.
-    pub(crate) async fn find_switched(
-        &self,
-        home: NodeId,
-        store: &ComponentId,
-    ) -> Option<ComponentId> {
-        let home = self.mesh()?.present(home);
-        if home == self.id() {
-            return self.served_stores().switched_to(store);
-        }
-        if !self.answers_transfers(home) {
-            return None;
-        }
-        let answer = self.ask_node(home, store, &Transfer::SwitchedTo);
-        match timeout(ANSWER_TIMEOUT, answer).await {
-            Ok(Ok(Answer::SwitchedTo(to))) => to,
-            _ => None,
-        }
+        let has_files = self.provider_files.of(store).exists();
+        Ok(has_files || self.keyvalue.has_values(&store.to_string()).await?)
     }
 
     async fn ask_for_home(&self, node: NodeId, store: &ComponentId) -> Option<NodeId> {
-        let answer = self.ask_node(node, store, &Transfer::Home);
+        let answer = ask_node(&self.state, node, store, &Transfer::Home);
         match timeout(ANSWER_TIMEOUT, answer).await {
             Ok(Ok(Answer::Home(home))) => home,
             _ => None,
         }
     }
 
-    fn answers_transfers(&self, node: NodeId) -> bool {
-        let view = self.view();
-        view.is_ok_and(|view| {
-            let node = view.node(node).filter(|node| !node.is_self && node.is_reachable());
-            node.is_some_and(|node| node.reads > wire::VERSION)
-        })
-    }
-
     /// The node that has the data of `store`, as far as this one knows: the one that it went to, the home that it had last,
     /// or this one.
     pub(super) async fn knows_home(&self, store: &ComponentId) -> anyhow::Result<Option<NodeId>> {
-        let (tables, name, mesh) = (self.keyvalue(), store.to_string(), self.mesh_started()?);
+        let (tables, name, mesh) = (&self.keyvalue, store.to_string(), self.state.mesh_started()?);
         let handoff = tables.handoff(&name)?;
         let known = match &handoff {
             Some(Handoff::Moved { to, .. }) => Some(*to),
-            _ => self.homes().of(store),
+            _ => self.homes.of(store),
         };
         match known {
             Some(home) => Ok(Some(mesh.present(home))),
-            None if handoff.is_none() && self.has_data(store).await? => Ok(Some(self.id())),
+            None if handoff.is_none() && self.has_data(store).await? => Ok(Some(self.state.id())),
             None => Ok(None),
         }
+    }
+
+    /// The node that shall hold the state of a provider, chosen when its app is declared; none of `but`.
+    fn choose_home(&self, provider: &ComponentId, on: &Labels, but: &[NodeId]) -> Option<NodeId> {
+        let view = self.state.mesh()?.view();
+        let mut homes = homes(&view);
+        homes.retain(|home| !but.contains(&home.node));
+        placement::choose_home(provider, on, &homes)
+    }
+}
+
+fn answers_transfers(state: &NodeState, other: NodeId) -> bool {
+    let view = state.view();
+    view.is_ok_and(|view| {
+        let found = view.node(other).filter(|node| !node.is_self && node.is_reachable());
+        found.is_some_and(|node| node.reads > wire::VERSION)
+    })
+}
+
+/// The provider that answers in the place of `store`, as its home says; `None` where it was not switched, or does not
+/// answer.
+pub(crate) async fn find_switched(
+    state: &NodeState,
+    providers: &ProviderHost,
+    home: NodeId,
+    store: &ComponentId,
+) -> Option<ComponentId> {
+    let home = state.mesh()?.present(home);
+    if home == state.id() {
+        return providers.served_stores().switched_to(store);
+    }
+    if !answers_transfers(state, home) {
+        return None;
+    }
+    let answer = ask_node(state, home, store, &Transfer::SwitchedTo);
+    match timeout(ANSWER_TIMEOUT, answer).await {
+        Ok(Ok(Answer::SwitchedTo(to))) => to,
+        _ => None,
     }
 }

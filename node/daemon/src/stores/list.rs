@@ -7,17 +7,17 @@ use wattle_node_local::store_report::StoreSize;
 use wattle_node_providers::backends::count_entries;
 use wattle_node_storage::state::{Handoff, StoreReadError, note_damage};
 
+use super::StoreAdmin;
 use crate::apps::home_in;
-use crate::calls::Node;
 
-impl Node {
+impl StoreAdmin {
     /// The stores of which something is on this node, of those that `wanted` names.
     pub(super) async fn stores_here(
         &self,
         wanted: impl Fn(&ComponentId) -> bool,
     ) -> Result<Vec<StoreInfo>> {
-        let (tables, desired) = (self.keyvalue(), self.fresh_desired_state());
-        let (mut stores, known_damage) = (Vec::new(), self.known_damage().stores());
+        let (tables, desired) = (&self.keyvalue, self.refresher.fresh_desired_state());
+        let (mut stores, known_damage) = (Vec::new(), self.known_damage.stores());
         for name in tables.stores().await? {
             let Ok(store) = name.parse::<ComponentId>() else { continue };
             if !wanted(&store) {
@@ -30,7 +30,9 @@ impl Node {
             let handoff = tables.handoff(&name)?;
             let home = home_in(&desired, &store);
             let state = match (&handoff, home) {
-                (Some(Handoff::Moved { record: None, .. }), Some(home)) if home == self.id() => {
+                (Some(Handoff::Moved { record: None, .. }), Some(home))
+                    if home == self.state.id() =>
+                {
                     StoreState::Disputed
                 }
                 // Only the note is left that it has moved.
@@ -40,10 +42,10 @@ impl Node {
                 (Some(Handoff::Receiving { .. } | Handoff::Discarding { .. }), _) => {
                     StoreState::Arriving
                 }
-                (Some(Handoff::Switched { .. }), Some(home)) if home == self.id() => {
+                (Some(Handoff::Switched { .. }), Some(home)) if home == self.state.id() => {
                     StoreState::Switched
                 }
-                (_, Some(home)) if home == self.id() => StoreState::Home,
+                (_, Some(home)) if home == self.state.id() => StoreState::Home,
                 (_, Some(_)) => StoreState::Copy,
                 (_, None) => StoreState::Undeclared,
             };
@@ -53,10 +55,10 @@ impl Node {
             };
             stores.push(StoreInfo { store, state, switched_to, damaged, size });
         }
-        let files = self.provider_files();
+        let files = &self.provider_files;
         for store in files.providers()?.into_iter().filter(wanted) {
             let state = match home_in(&desired, &store) {
-                Some(home) if home == self.id() => StoreState::Home,
+                Some(home) if home == self.state.id() => StoreState::Home,
                 Some(_) => StoreState::Copy,
                 None => StoreState::Undeclared,
             };

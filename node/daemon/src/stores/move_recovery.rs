@@ -13,11 +13,12 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_node_api::Base64Wire;
 use wattle_node_storage::state::{Handoff, Outside, Sender};
 
+use super::StoreAdmin;
 use super::move_steps::Mover;
 use super::move_task::Move;
-use super::transfer_protocol::{Answer, Transfer};
+use super::transfer_protocol::{Answer, Transfer, ask_node};
 use crate::apps::home_in;
-use crate::calls::Node;
+use crate::state::NodeState;
 
 /// How often it is looked whether there is something to do.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -27,7 +28,7 @@ const MAX_DELETE_ATTEMPTS: u32 = 10;
 const DELETE_ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Looks after the moves that are on this node's disk, until `stop`.
-pub(crate) async fn look_after_stores(node: Arc<Node>, stop: CancellationToken) {
+pub(crate) async fn look_after_stores(stores: Arc<StoreAdmin>, stop: CancellationToken) {
     let mut interval = tokio::time::interval(CHECK_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     // What has moved away and is deleted here: its row stays, and there is nothing more to do.
@@ -37,13 +38,13 @@ pub(crate) async fn look_after_stores(node: Arc<Node>, stop: CancellationToken) 
             () = stop.cancelled() => return,
             _ = interval.tick() => {}
         }
-        let handoffs = node.keyvalue().handoffs().unwrap_or_default();
+        let handoffs = stores.keyvalue.handoffs().unwrap_or_default();
         settled.retain(|(store, attempt)| {
             matches!(handoffs.get(store), Some(Handoff::Moved { attempt: last, .. }) if last == attempt)
         });
         for (name, handoff) in handoffs {
             if let Some(store) = Outside::named(&name) {
-                forget_if_unused(&node, &store).await;
+                forget_if_unused(&stores, &store).await;
                 continue;
             }
             let key = match &handoff {
@@ -52,11 +53,11 @@ pub(crate) async fn look_after_stores(node: Arc<Node>, stop: CancellationToken) 
             };
             let is_settled = key.as_ref().is_some_and(|key| settled.contains(key));
             let Ok(store) = name.parse::<ComponentId>() else { continue };
-            let is_home = home_in(&node.desired(), &store) == Some(node.id());
-            if (is_settled && !is_home) || node.keyvalue().is_leaving(&name) {
+            let is_home = home_in(&stores.state.desired(), &store) == Some(stores.state.id());
+            if (is_settled && !is_home) || stores.keyvalue.is_leaving(&name) {
                 continue;
             }
-            match look_after(&node, &store, handoff, is_home).await {
+            match look_after(&stores, &store, handoff, is_home).await {
                 Ok(true) => settled.extend(key),
                 Ok(false) => {}
                 Err(error) => {
@@ -68,22 +69,25 @@ pub(crate) async fn look_after_stores(node: Arc<Node>, stop: CancellationToken) 
 }
 
 /// Forgets that a store outside of the mesh was switched, once no call comes to it any more: other nodes may serve it later.
-async fn forget_if_unused(node: &Node, store: &ComponentId) {
-    let desired = node.fresh_desired_state();
+async fn forget_if_unused(stores: &StoreAdmin, store: &ComponentId) {
+    let desired = stores.refresher.fresh_desired_state();
     if desired.links_to(store) == 0
-        && desired.is_called_until(store, node.now()).is_none()
-        && let Err(error) = node.keyvalue().forget(&Outside::name(store)).await
+        && desired.is_called_until(store, stores.state.now()).is_none()
+        && let Err(error) = stores.keyvalue.forget(&Outside::name(store)).await
     {
         tracing::debug!(%store, "what is left of a switch waits: {error:#}");
     }
 }
 
 /// Deletes what has moved away, as soon as the new home has heard that it is that.
-pub(super) fn delete_soon<'a>(node: &'a Arc<Node>, store: &'a ComponentId) -> BoxFuture<'a, ()> {
+pub(super) fn delete_soon<'a>(
+    stores: &'a Arc<StoreAdmin>,
+    store: &'a ComponentId,
+) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         for _ in 0..MAX_DELETE_ATTEMPTS {
-            let Ok(Some(handoff)) = node.keyvalue().handoff(&store.to_string()) else { return };
-            if matches!(look_after(node, store, handoff, false).await, Ok(true)) {
+            let Ok(Some(handoff)) = stores.keyvalue.handoff(&store.to_string()) else { return };
+            if matches!(look_after(stores, store, handoff, false).await, Ok(true)) {
                 return;
             }
             tokio::time::sleep(DELETE_ATTEMPT_INTERVAL).await;
@@ -93,32 +97,35 @@ pub(super) fn delete_soon<'a>(node: &'a Arc<Node>, store: &'a ComponentId) -> Bo
 
 /// Whether there is nothing more to do for it.
 async fn look_after(
-    node: &Arc<Node>,
+    stores: &Arc<StoreAdmin>,
     store: &ComponentId,
     handoff: Handoff,
     is_home: bool,
 ) -> Result<bool> {
-    let (tables, name) = (node.keyvalue(), store.to_string());
+    let (tables, name) = (&stores.keyvalue, store.to_string());
     match handoff {
         Handoff::Moved { to, attempt, record: Some(record) } => {
             let (status, _) = mpsc::channel(1);
             let record = Base64Wire(record).read()?;
             let to = (to, attempt);
-            let publish = Move::new(Arc::clone(node), store.clone(), to, record, status);
+            let publish = Move::new(Arc::clone(stores), store.clone(), to, record, status);
             publish.run(Mover::resumed(false)).await;
             Ok(false)
         }
         Handoff::Moved { to, attempt, record: None } if is_home => {
             // Another change of the app has won. If the other node has not served the store yet, it is here again.
-            let to = present(node, to)?;
-            if node.ask_node(to, store, &Transfer::GiveBack { attempt }).await? == Answer::Done {
+            let to = present(&stores.state, to)?;
+            if ask_node(&stores.state, to, store, &Transfer::GiveBack { attempt }).await?
+                == Answer::Done
+            {
                 tables.stay(&name).await?;
             }
             Ok(false)
         }
         Handoff::Moved { to, .. } => {
-            let to = present(node, to)?;
-            let serves = node.ask_node(to, store, &Transfer::Serves).await? == Answer::Is(true);
+            let to = present(&stores.state, to)?;
+            let serves =
+                ask_node(&stores.state, to, store, &Transfer::Serves).await? == Answer::Is(true);
             if serves {
                 tables.clear(&name).await?;
             }
@@ -130,7 +137,7 @@ async fn look_after(
         Handoff::Receiving { from } | Handoff::Received { from } => {
             let Sender { node: sender, attempt } = from;
             let sends = Transfer::Sends { attempt };
-            match node.ask_node(present(node, sender)?, store, &sends).await? {
+            match ask_node(&stores.state, present(&stores.state, sender)?, store, &sends).await? {
                 Answer::Is(true) => Ok(false),
                 Answer::Is(false) => tables.discard(&name, from).await.map(|()| false),
                 other => bail!("it answers something else: {other:?}"),
@@ -141,6 +148,6 @@ async fn look_after(
 }
 
 /// A node under the key that it has now.
-fn present(node: &Node, other: NodeId) -> Result<NodeId> {
-    Ok(node.mesh_started()?.present(other))
+fn present(state: &NodeState, other: NodeId) -> Result<NodeId> {
+    Ok(state.mesh_started()?.present(other))
 }

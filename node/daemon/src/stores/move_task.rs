@@ -14,11 +14,10 @@ use wattle_node_api::{Base64Wire, MoveStatus};
 use wattle_node_local::store_report::StoreSize;
 use wattle_node_storage::state::{Departure, KeyOf, Row};
 
-use super::move_recovery;
 use super::move_steps::{End, Event, Mover, Step};
 use super::transfer_protocol::{Answer, Transfer};
+use super::{StoreAdmin, move_recovery};
 use crate::apps::home_in;
-use crate::calls::Node;
 
 /// Writes to a store wait so long at the most until the last of it is copied.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(8);
@@ -34,7 +33,7 @@ const MESSAGES_AT_ONCE: usize = 4;
 
 /// One move.
 pub(super) struct Move {
-    node: Arc<Node>,
+    stores: Arc<StoreAdmin>,
     store: ComponentId,
     to: NodeId,
     attempt: u64,
@@ -53,18 +52,18 @@ pub(super) struct Move {
 impl Move {
     /// The move that `record` asks for.
     pub(super) fn new(
-        node: Arc<Node>,
+        stores: Arc<StoreAdmin>,
         store: ComponentId,
         (to, attempt): (NodeId, u64),
         record: Record,
         status: mpsc::Sender<MoveStatus>,
     ) -> Self {
-        let records = node.mesh().map(|mesh| mesh.records());
+        let records = stores.state.mesh().map(|mesh| mesh.records());
         let base = records.and_then(|records| Some(records.get(&record.key)?.version));
         let (sent, of) = Default::default();
         let (departure, held_until, why) = Default::default();
         Self {
-            node,
+            stores,
             store,
             to,
             attempt,
@@ -125,13 +124,13 @@ impl Move {
         };
         let _ = self.status.send(last).await;
         if end == End::Moved {
-            move_recovery::delete_soon(&self.node, store).await;
+            move_recovery::delete_soon(&self.stores, store).await;
         }
         end
     }
 
     async fn perform(&mut self, step: Step) -> Result<Event> {
-        let (tables, name) = (self.node.keyvalue().clone(), self.store.to_string());
+        let (tables, name) = (self.stores.keyvalue.clone(), self.store.to_string());
         let attempt = self.attempt;
         let mut rows = 0;
         match step {
@@ -170,7 +169,7 @@ impl Move {
                 timeout_at(until, self.ask(&finish)).await.with_context(too_slow)??;
             }
             Step::Leave => {
-                let records = self.node.mesh_started()?.records();
+                let records = self.stores.state.mesh_started()?.records();
                 let now = records.get(&self.record.key).map(|record| record.version);
                 ensure!(now == self.base, "its app was changed meanwhile; ask again");
                 let Base64Wire(record) = Base64Wire::of(&self.record)?;
@@ -193,9 +192,9 @@ impl Move {
     }
 
     async fn publish(&mut self, name: &str) -> Result<Event> {
-        let mesh = self.node.mesh_started()?;
+        let mesh = self.stores.state.mesh_started()?;
         let is_moved = || {
-            let home = home_in(&self.node.fresh_desired_state(), &self.store);
+            let home = home_in(&self.stores.refresher.fresh_desired_state(), &self.store);
             home.map(|home| mesh.present(home)) == Some(mesh.present(self.to))
         };
         if !is_moved() {
@@ -206,7 +205,7 @@ impl Move {
             }
         }
         let is_moved = is_moved();
-        self.node.keyvalue().published(name).await?;
+        self.stores.keyvalue.published(name).await?;
         // Callers that have waited are told to ask the new home.
         self.departure = None;
         Ok(if is_moved { Event::Done { rows: 0 } } else { Event::Superseded })
@@ -219,7 +218,7 @@ impl Move {
     async fn send_changes(&mut self, name: &str, mut keys: Vec<KeyOf>) -> Result<()> {
         while !keys.is_empty() {
             let next = keys.iter().take(CHANGES_AT_ONCE).cloned().collect();
-            let part = self.node.keyvalue().rows_of(name, next).await?;
+            let part = self.stores.keyvalue.rows_of(name, next).await?;
             keys.drain(..part.len().max(1).min(keys.len()));
             self.send(part).await?;
         }
@@ -244,7 +243,7 @@ impl Move {
 
     /// Asks the other node, again if the question can't have reached it.
     async fn ask(&self, what: &Transfer) -> Result<()> {
-        match self.node.ask_node_again(self.to, &self.store, what).await? {
+        match self.stores.ask_node_again(self.to, &self.store, what).await? {
             Answer::Done => Ok(()),
             other => bail!("node {} answers something else: {other:?}", self.to.short()),
         }

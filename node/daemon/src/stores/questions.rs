@@ -14,16 +14,17 @@ use wattle_node_api::{
     CheckStatus, CopyStatus, DeleteStatus, MoveStatus, OpenStatus, STORES_OF_ALL,
 };
 
-use crate::calls::{Node, Question, json_line};
+use super::StoreAdmin;
+use crate::peers::{Question, json_line};
 
-impl Node {
+impl StoreAdmin {
     /// What this node has of the stores of an app, or of all apps for [`STORES_OF_ALL`].
     pub(crate) fn answer_stores(self: &Arc<Self>, question: &Question) -> BodyStream {
-        let (node, target) = (Arc::clone(self), question.target.clone());
+        let (stores, target) = (Arc::clone(self), question.target.clone());
         let is_all = target.to_string() == STORES_OF_ALL;
         let wanted = move |store: &ComponentId| is_all || store.app == target.app;
         // Counting takes its time, and the answer must have begun by then.
-        lines(stream::once(async move { node.stores_here(wanted).await }).flat_map(|stores| {
+        lines(stream::once(async move { stores.stores_here(wanted).await }).flat_map(|stores| {
             let lines = match stores {
                 Ok(stores) => stores.into_iter().map(Ok).collect(),
                 Err(error) => vec![Err(internal(&error))],
@@ -34,15 +35,15 @@ impl Node {
 
     /// Checks the stores of an app, or all data for [`STORES_OF_ALL`].
     pub(crate) fn answer_check(self: &Arc<Self>, question: &Question) -> BodyStream {
-        let (node, target) = (Arc::clone(self), question.target.clone());
+        let (stores, target) = (Arc::clone(self), question.target.clone());
         let app = (target.to_string() != STORES_OF_ALL).then_some(target.app);
-        lines(stream::once(async move { Ok(CheckStatus::from(node.check_stores(app).await)) }))
+        lines(stream::once(async move { Ok(CheckStatus::from(stores.check_stores(app).await)) }))
     }
 
     /// Repairs a store, and reports the damage that is left.
     pub(crate) fn answer_repair(self: &Arc<Self>, question: &Question) -> BodyStream {
-        let (node, store) = (Arc::clone(self), question.target.clone());
-        lines(stream::once(async move { Ok(CheckStatus::from(node.repair_store(store).await)) }))
+        let (stores, store) = (Arc::clone(self), question.target.clone());
+        lines(stream::once(async move { Ok(CheckStatus::from(stores.repair_store(store).await)) }))
     }
 
     /// Moves a store, and tells how far that is.
@@ -65,9 +66,10 @@ impl Node {
         self: &Arc<Self>,
         question: &Question,
     ) -> Result<BodyStream, CallError> {
-        let (node, store, request) = (Arc::clone(self), question.target.clone(), question.read()?);
+        let (stores, store, request) =
+            (Arc::clone(self), question.target.clone(), question.read()?);
         let open = async move {
-            match node.open_store(&store, &request).await {
+            match stores.open_store(&store, &request).await {
                 Ok(session) => (OpenStatus::Open { session: session.id() }, Some(session)),
                 Err(error) => (OpenStatus::Failed { why: format!("{error:#}") }, None),
             }
@@ -97,9 +99,10 @@ impl Node {
         self: &Arc<Self>,
         question: &Question,
     ) -> Result<BodyStream, CallError> {
-        let (node, store, request) = (Arc::clone(self), question.target.clone(), question.read()?);
+        let (stores, store, request) =
+            (Arc::clone(self), question.target.clone(), question.read()?);
         let delete = async move {
-            Ok(match node.delete_store(&store, &request).await {
+            Ok(match stores.delete_store(&store, &request).await {
                 Ok(size) => DeleteStatus::Deleted { size },
                 Err(error) => DeleteStatus::Failed { why: format!("{error:#}") },
             })

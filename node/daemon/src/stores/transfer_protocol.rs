@@ -21,8 +21,13 @@ use wattle_node_providers::keyvalue::{self, KeyPage};
 use wattle_node_storage::state::{Handoff, Row, Sender};
 use wattle_runtime::CallContext;
 
+use super::StoreAdmin;
 use crate::apps::home_in;
-use crate::calls::{Node, STORE_TRANSFER, contract};
+use crate::peers::{call_header, contract};
+use crate::state::NodeState;
+
+/// The contract by which two nodes speak of a store that moves between them.
+pub(crate) const STORE_TRANSFER: &str = "wattle:node/stores";
 
 /// How long one of these may take: it is a part of a store, or a word.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -71,26 +76,7 @@ pub(super) enum Answer {
     Keys(KeyPage),
 }
 
-impl Node {
-    /// Asks `to` about `store`.
-    pub(super) async fn ask_node(
-        &self,
-        to: NodeId,
-        store: &ComponentId,
-        what: &Transfer,
-    ) -> Result<Answer, CallError> {
-        let internal =
-            |error: wire::WireError| CallError::new(ErrorKind::Internal, error.to_string());
-        let source = Source::Component(store.clone());
-        let context = CallContext::new(source, Instant::now() + ANSWER_TIMEOUT);
-        let header =
-            self.header(&context, store, &contract(STORE_TRANSFER)?, "move", Encoding::Message);
-        let (payload, body) = keyvalue::in_parts(wire::encode(what).map_err(internal)?);
-        let reply = self.mesh_started()?.call(to, header, payload, body).await?;
-        let reply = keyvalue::whole(reply.payload, reply.body).await?;
-        wire::decode_large(&reply).map_err(internal)
-    }
-
+impl StoreAdmin {
     /// The same, again if the question can't have reached the node.
     pub(super) async fn ask_node_again(
         &self,
@@ -100,7 +86,7 @@ impl Node {
     ) -> anyhow::Result<Answer> {
         let begun = Instant::now();
         loop {
-            match self.ask_node(to, store, what).await {
+            match ask_node(&self.state, to, store, what).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) if error.is_unprocessed() && begun.elapsed() < MAX_OUTAGE => {
                     sleep(Duration::from_millis(100)).await;
@@ -139,13 +125,13 @@ impl Node {
         store: &ComponentId,
         what: Transfer,
     ) -> anyhow::Result<Answer> {
-        let (tables, name) = (self.keyvalue(), store.to_string());
+        let (tables, name) = (&self.keyvalue, store.to_string());
         let sender = |attempt| Sender { node: from, attempt };
-        let home = home_in(&self.fresh_desired_state(), store);
+        let home = home_in(&self.refresher.fresh_desired_state(), store);
         match what {
             Transfer::Prepare { attempt, record, size } => {
                 self.check_sender(from, home, store, &record)?;
-                let is_home = home == Some(self.id());
+                let is_home = home == Some(self.state.id());
                 tables.receive(&name, sender(attempt), size, is_home).await?;
             }
             Transfer::Rows { attempt, rows } => {
@@ -154,7 +140,7 @@ impl Node {
             Transfer::Finish { attempt } => tables.received(&name, sender(attempt)).await?,
             Transfer::GiveBack { attempt } => tables.give_back(&name, sender(attempt)).await?,
             Transfer::Serves => {
-                if home == Some(self.id()) {
+                if home == Some(self.state.id()) {
                     tables.adopt(&name).await?;
                 }
                 return Ok(Answer::Is(tables.handoff(&name)?.is_none()));
@@ -169,15 +155,17 @@ impl Node {
             Transfer::StartEmpty => return Ok(Answer::Is(self.can_start_empty(store).await?)),
             Transfer::Home => return Ok(Answer::Home(self.knows_home(store).await?)),
             Transfer::SwitchedTo => {
-                return Ok(Answer::SwitchedTo(self.served_stores().switched_to(store)));
+                return Ok(Answer::SwitchedTo(self.providers.served_stores().switched_to(store)));
             }
             Transfer::Operate { session, request } => {
                 self.check_session(session, store, from)?;
-                return Ok(Answer::Reply(self.served_stores().execute(store, request).await?));
+                return Ok(Answer::Reply(
+                    self.providers.served_stores().execute(store, request).await?,
+                ));
             }
             Transfer::Keys { session, from: next } => {
                 self.check_session(session, store, from)?;
-                return Ok(Answer::Keys(self.served_stores().keys(store, next).await?));
+                return Ok(Answer::Keys(self.providers.served_stores().keys(store, next).await?));
             }
         }
         Ok(Answer::Done)
@@ -190,7 +178,7 @@ impl Node {
         store: &ComponentId,
         from: NodeId,
     ) -> anyhow::Result<()> {
-        let allows = self.store_sessions().allows(session, store, from);
+        let allows = self.store_sessions.allows(session, store, from);
         anyhow::ensure!(allows, "no copy into `{store}` is under way (any more)");
         Ok(())
     }
@@ -204,7 +192,7 @@ impl Node {
         store: &ComponentId,
         record: &Record,
     ) -> anyhow::Result<()> {
-        let mesh = self.mesh_started()?;
+        let mesh = self.state.mesh_started()?;
         anyhow::ensure!(
             home == Some(from),
             "as far as it knows, the sender is not the store's home"
@@ -214,8 +202,26 @@ impl Node {
         mesh.rights().check(record)?;
         let app = record.app().filter(|app| app.name == store.app);
         let home = app.and_then(|app| app.providers.get(&store.name)?.node);
-        let names_this = home.map(|node| mesh.present(node)) == Some(self.id());
+        let names_this = home.map(|node| mesh.present(node)) == Some(self.state.id());
         anyhow::ensure!(names_this, "the record of this move names another node");
         Ok(())
     }
+}
+
+/// Asks `to` about `store`.
+pub(super) async fn ask_node(
+    state: &NodeState,
+    to: NodeId,
+    store: &ComponentId,
+    what: &Transfer,
+) -> Result<Answer, CallError> {
+    let internal = |error: wire::WireError| CallError::new(ErrorKind::Internal, error.to_string());
+    let source = Source::Component(store.clone());
+    let context = CallContext::new(source, Instant::now() + ANSWER_TIMEOUT);
+    let header =
+        call_header(&context, store, &contract(STORE_TRANSFER)?, "move", Encoding::Message);
+    let (payload, body) = keyvalue::in_parts(wire::encode(what).map_err(internal)?);
+    let reply = state.mesh_started()?.call(to, header, payload, body).await?;
+    let reply = keyvalue::whole(reply.payload, reply.body).await?;
+    wire::decode_large(&reply).map_err(internal)
 }

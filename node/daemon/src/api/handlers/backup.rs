@@ -2,28 +2,38 @@
 //! written where the request says.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use axum::Json;
-use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
+use axum::{Json, Router};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 use wattle_node_api::{BackupLine, BackupRequest};
+use wattle_node_local::data_dir::DataDir;
+use wattle_node_storage::state::Database;
 
 use super::{Shared, ndjson};
 use crate::backup;
+use crate::state::NodeState;
 
 pub(in crate::api) fn routes() -> Router<Shared> {
     Router::new().route("/v1/backup", post(make))
 }
 
-async fn make(State(shared): State<Shared>, Json(request): Json<BackupRequest>) -> Response {
+async fn make(
+    State(data_dir): State<DataDir>,
+    State(database): State<Database>,
+    State(state): State<Arc<NodeState>>,
+    State(stop): State<CancellationToken>,
+    Json(request): Json<BackupRequest>,
+) -> Response {
     let (lines, answer) = mpsc::channel(64);
     tokio::task::spawn_blocking(move || {
-        let line = match copy(&shared, &request.to, &lines) {
-            Ok(()) => BackupLine::Done { node: shared.node.id(), verified: true },
+        let line = match copy(&data_dir, &database, &stop, &request.to, &lines) {
+            Ok(()) => BackupLine::Done { node: state.id(), verified: true },
             Err(error) => BackupLine::Failed { why: format!("{error:#}") },
         };
         let _ = lines.blocking_send(line);
@@ -36,10 +46,16 @@ async fn make(State(shared): State<Shared>, Json(request): Json<BackupRequest>) 
     ndjson(Body::from_stream(answer))
 }
 
-fn copy(shared: &Shared, to: &Path, lines: &mpsc::Sender<BackupLine>) -> anyhow::Result<()> {
-    backup::make(shared.node.data_dir(), shared.node.database(), to, &mut |progress| {
+fn copy(
+    data_dir: &DataDir,
+    database: &Database,
+    stop: &CancellationToken,
+    to: &Path,
+    lines: &mpsc::Sender<BackupLine>,
+) -> anyhow::Result<()> {
+    backup::make(data_dir, database, to, &mut |progress| {
         anyhow::ensure!(!lines.is_closed(), "the client has disconnected");
-        anyhow::ensure!(!shared.stop.is_cancelled(), "the node is stopping");
+        anyhow::ensure!(!stop.is_cancelled(), "the node is stopping");
         let _ = lines.try_send(BackupLine::Copied(progress));
         Ok(())
     })

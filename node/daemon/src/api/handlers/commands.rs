@@ -1,6 +1,7 @@
 //! Components that are run as commands.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -17,16 +18,17 @@ use wattle_contracts::call::{CallHeader, Source};
 use wattle_node_api::{CommandLine, CommandRequest, CommandStart, MAX_STDIN};
 use wattle_runtime::CallContext;
 
-use super::{Shared, call_failure, failure, ndjson, read_call};
+use super::{call_failure, failure, ndjson, read_call};
 use crate::api::caller::Caller;
+use crate::calls::CallRouter;
 
 pub(super) async fn run(
-    State(shared): State<Shared>,
+    State(router): State<Arc<CallRouter>>,
     Extension(caller): Extension<Caller>,
     request: Result<Json<CommandRequest>, JsonRejection>,
 ) -> Response {
     let signed = |request: &mut CommandRequest| (request.target.clone(), request.signed.take());
-    let (request, signed) = match read_call(&shared, &caller, request, signed) {
+    let (request, signed) = match read_call(&router, &caller, request, signed) {
         Ok(read) => read,
         Err(refused) => return *refused,
     };
@@ -48,7 +50,7 @@ pub(super) async fn run(
     let deadline = Instant::now() + time.min(CallHeader::MAX_TIME_LEFT);
     let context = CallContext::new(Source::Operator, deadline);
     let start = CommandStart::new(arguments, environment, &stdin);
-    match shared.node.run_command(context, &target, start, stdin.into(), signed).await {
+    match router.run_command(context, &target, start, stdin.into(), signed).await {
         // What breaks off on the way is the last line: the head of the answer is gone by then.
         Ok(lines) => ndjson(Body::from_stream(lines.map(|line| {
             Ok::<_, Infallible>(line.unwrap_or_else(|error| CommandLine::Failed(error).to_bytes()))

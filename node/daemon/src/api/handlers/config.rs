@@ -1,6 +1,7 @@
 //! Configuration: `/v1/config`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
@@ -11,16 +12,17 @@ use wattle_contracts::id::{ComponentId, IdError};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_api::{ChangeReply, ConfigInfo, ConfigReply, ConfigRequest, SettingOrigin};
 
+use super::failure;
 use super::links::change_failure;
-use super::{Shared, failure};
-use crate::calls::Node;
+use crate::deploy::Deployer;
+use crate::state::NodeState;
 
-pub(super) async fn list(State(shared): State<Shared>) -> Json<ConfigReply> {
-    Json(all(&shared.node))
+pub(super) async fn list(State(state): State<Arc<NodeState>>) -> Json<ConfigReply> {
+    Json(all(&state))
 }
 
 pub(super) async fn change(
-    State(shared): State<Shared>,
+    State(deployer): State<Arc<Deployer>>,
     Path((app, component)): Path<(String, String)>,
     request: Result<Json<ConfigRequest>, JsonRejection>,
 ) -> Response {
@@ -34,15 +36,15 @@ pub(super) async fn change(
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
     let changed = request.values.keys().map(|name| format!("{component}/{name}")).collect();
-    match shared.node.put_config(component, request).await {
+    match deployer.put_config(component, request).await {
         Ok(notes) => Json(ChangeReply { changed, notes }).into_response(),
         Err(error) => change_failure(&error),
     }
 }
 
 /// Every value that a component reads, and those of components that nobody has declared (yet).
-fn all(node: &Node) -> ConfigReply {
-    let desired = node.desired();
+fn all(state: &NodeState) -> ConfigReply {
+    let desired = state.desired();
     let mut values: BTreeMap<(ComponentId, String), ConfigInfo> = BTreeMap::new();
     for info in of_apps(&desired) {
         values.insert((info.component.clone(), info.name.clone()), info);

@@ -19,21 +19,23 @@ use wattle_node_api::{
 use wattle_runtime::Allocator;
 
 use crate::api::caller::Caller;
-use crate::calls::{Node, homes};
-use crate::exporters;
+use crate::apps::{Replicas, Running, Updates, call_stats};
+use crate::artifacts::ArtifactLoader;
+use crate::exporters::{self, MetricSources};
 use crate::memory::resident_memory;
+use crate::state::{NodeState, homes};
 use crate::timers::{LastRun, last_runs};
 use crate::updates::progress;
 
-pub(super) fn nodes(node: &Node) -> Option<NodesReply> {
-    let mesh = node.mesh()?;
+pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
+    let mesh = state.mesh()?;
     let view = mesh.view();
     let now = WallClock::default().now();
     let of = |node: &NodeView| describe(node, &view, describe_certificate(mesh, node.id, now));
     Some(NodesReply {
         mesh: mesh.mesh_id().to_string(),
         nodes: view.nodes.values().map(of).collect(),
-        differs: differences(&view, node.id()),
+        differs: differences(&view, state.id()),
         renewers: mesh.rights().renewers(now).collect(),
         clock_off: mesh.wrong_clock().map(|off| off.to_string()),
         refused_by: mesh.refusals().into_iter().map(describe_refusal).collect(),
@@ -118,10 +120,17 @@ fn describe(node: &NodeView, view: &View, certificate: Option<CertificateInfo>) 
     }
 }
 
-pub(super) fn apps(node: &Node, caller: &Caller) -> AppsReply {
-    let desired = node.desired();
-    let view = node.mesh().map(|mesh| mesh.view()).unwrap_or_default();
-    let runs = node.mesh().map(|mesh| last_runs(&mesh.records())).unwrap_or_default();
+pub(super) fn apps(
+    state: &NodeState,
+    loader: &ArtifactLoader,
+    running: &Running,
+    replicas: &Replicas,
+    updates: &Updates,
+    caller: &Caller,
+) -> AppsReply {
+    let desired = state.desired();
+    let view = state.mesh().map(|mesh| mesh.view()).unwrap_or_default();
+    let runs = state.mesh().map(|mesh| last_runs(&mesh.records())).unwrap_or_default();
     let with_timers = |app: &App| {
         let update = desired.update(&app.name);
         // While nodes run two versions, it is that which is to run everywhere.
@@ -129,8 +138,9 @@ pub(super) fn apps(node: &Node, caller: &Caller) -> AppsReply {
         let app = new.unwrap_or(app);
         AppInfo {
             timers: app.timers.iter().map(|spec| describe_timer(app, spec, &runs)).collect(),
-            update: update.and_then(|one| describe_update(node, one, &view, caller)),
-            ..describe_app(node, &desired, app, &view)
+            update: update
+                .and_then(|one| describe_update(state, replicas, updates, one, &view, caller)),
+            ..describe_app(state, running, replicas, updates, &desired, app, &view)
         }
     };
     let mut apps: Vec<AppInfo> = desired.apps().map(with_timers).collect();
@@ -138,16 +148,16 @@ pub(super) fn apps(node: &Node, caller: &Caller) -> AppsReply {
         app.may_ask = caller.covers(&app.name);
         caller.filter_app(app);
     }
-    let here = node.compiling().list().into_iter().map(|(component, time)| CompilingInfo {
+    let here = loader.compiling().list().into_iter().map(|(component, time)| CompilingInfo {
         component,
-        node: node.id(),
+        node: state.id(),
         millis: u64::try_from(time.as_millis()).ok(),
     });
     let components = apps.iter().flat_map(|app| &app.components);
     let elsewhere = components.flat_map(|component| compiling_elsewhere(component, &view));
     let compiling = here.chain(elsewhere).collect();
     let named = |node: &NodeView| Some((node.id, node.name.clone()?));
-    let clock_off = node.mesh().and_then(Mesh::wrong_clock).map(|wrong| wrong.to_string());
+    let clock_off = state.mesh().and_then(Mesh::wrong_clock).map(|wrong| wrong.to_string());
     AppsReply { apps, compiling, clock_off, names: view.nodes.values().filter_map(named).collect() }
 }
 
@@ -170,42 +180,53 @@ fn compiling_elsewhere(component: &ComponentInfo, view: &View) -> Vec<CompilingI
     component.placed.iter().filter(compiles).map(info).collect()
 }
 
-fn describe_app(node: &Node, desired: &DesiredState, app: &App, view: &View) -> AppInfo {
-    let statuses = node.running().statuses();
+fn describe_app(
+    state: &NodeState,
+    running: &Running,
+    replicas: &Replicas,
+    updates: &Updates,
+    desired: &DesiredState,
+    app: &App,
+    view: &View,
+) -> AppInfo {
+    let statuses = running.statuses();
     let homes = homes(view);
     let components = app.components.iter().map(|(name, spec)| {
         let id = ComponentId::new(app.name.clone(), name.clone());
-        let spec = node.replicas().scaled(&id, spec);
+        let spec = replicas.scaled(&id, spec);
         let placed = placement::place(&id, &spec, &homes);
-        let (running, outdated) = by_version(view, desired, &id);
+        let (current, outdated) = by_version(view, desired, &id);
         ComponentInfo {
             digest: spec.digest,
             publisher: spec.publisher,
             replicas: spec.replicas,
             on: spec.on.clone(),
             placed: placed.nodes,
-            running,
+            running: current,
             outdated,
-            former: former(node, view, desired, &id),
+            former: former(updates, view, desired, &id),
             shortfall: placed.reason.map(|reason| reason.to_string()),
             failing: failing(view, desired, &id),
             here: statuses.get(&id).cloned(),
             range: spec.range.as_ref().map(|range| describe_range(range, &id, view)),
             spread: spec.spread.clone(),
-            calls: node.call_stats(&id).map(|stats| (node.id(), stats)).into_iter().collect(),
+            calls: call_stats(state, running, &id)
+                .map(|stats| (state.id(), stats))
+                .into_iter()
+                .collect(),
             id,
         }
     });
     let providers = app.providers.iter().map(|(name, spec)| {
         let id = ComponentId::new(app.name.clone(), name.clone());
-        let gone = spec.node.filter(|home| node.is_gone(*home));
+        let gone = spec.node.filter(|home| state.is_gone(*home));
         let gone = gone.map(|home| (home, HOME_IS_GONE.to_owned()));
         ProviderInfo {
             contract: spec.kind.contract().into(),
             home: spec.node,
             on: spec.on.clone(),
             connected: match spec.kind.is_broker() {
-                true => running(view, desired, &id),
+                true => serving(view, desired, &id),
                 false => Vec::new(),
             },
             failing: failing(view, desired, &id).into_iter().chain(gone).collect(),
@@ -224,7 +245,9 @@ fn describe_app(node: &Node, desired: &DesiredState, app: &App, view: &View) -> 
 }
 
 fn describe_update(
-    node: &Node,
+    state: &NodeState,
+    replicas: &Replicas,
+    updates: &Updates,
     update: &AppUpdate,
     view: &View,
     caller: &Caller,
@@ -235,7 +258,7 @@ fn describe_update(
     {
         failure.why = "the new version has failed".into();
     }
-    let progress = progress(node, view, &update.declared);
+    let progress = progress(state, replicas, updates, view, &update.declared);
     let state = match &outcome {
         Outcome::UnderWay if progress.waits_for_nodes() => UpdateState::Stopped,
         Outcome::UnderWay if declared.is_paused => UpdateState::Paused,
@@ -292,7 +315,7 @@ fn describe_timer(app: &App, spec: &TimerSpec, runs: &BTreeMap<TimerId, LastRun>
 }
 
 /// The nodes that are alive and say that they serve `id` in a version that counts.
-pub(super) fn running(view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
+pub(super) fn serving(view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
     let serves = |node: &&NodeView| {
         node.runs.components.get(id).is_some_and(|said| desired.accepts(id, said))
     };
@@ -314,12 +337,12 @@ fn by_version(view: &View, desired: &DesiredState, id: &ComponentId) -> (Vec<Nod
 }
 
 /// Those that serve it in the version before. That a node has proven the new one may be known before it says what it runs.
-fn former(node: &Node, view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
+fn former(updates: &Updates, view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
     let update = desired.update(&id.app).filter(|_| desired.is_on_trial(id));
     let Some(update) = update.and_then(AppUpdate::update) else { return Vec::new() };
     let waits = |other: &&NodeView| {
         other.runs.components.get(id).is_some_and(|said| said.app == update.since)
-            && !node.updates().with(|all| all.is_proven(other.id, &id.app, &update.id, &id.name))
+            && !updates.with(|all| all.is_proven(other.id, &id.app, &update.id, &id.name))
     };
     view.alive().filter(waits).map(|other| other.id).collect()
 }
@@ -335,16 +358,21 @@ fn failing(view: &View, desired: &DesiredState, id: &ComponentId) -> BTreeMap<No
     view.alive().filter_map(failed).collect()
 }
 
-pub(super) fn metrics(node: &Node, caller: &Caller) -> MetricsReply {
+pub(super) fn metrics(
+    state: &NodeState,
+    loader: &ArtifactLoader,
+    sources: &MetricSources,
+    caller: &Caller,
+) -> MetricsReply {
     MetricsReply {
-        uptime_seconds: node.uptime().as_secs(),
+        uptime_seconds: state.uptime().as_secs(),
         memory_bytes: resident_memory(),
-        allocator: match node.engine().allocator() {
+        allocator: match loader.allocator() {
             Allocator::Pooling { instances } => format!("pooling ({instances} instances)"),
             Allocator::OnDemand { .. } if caller.is_viewer() => "on demand".into(),
             Allocator::OnDemand { why } => format!("on demand: {why}"),
         },
-        counters: exporters::counters(&exporters::families(node)),
+        counters: exporters::counters(&exporters::families(sources)),
     }
 }
 

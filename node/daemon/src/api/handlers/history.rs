@@ -5,11 +5,15 @@ use wattle_mesh_core::app_versions::Versions;
 use wattle_node_api::{Change, HistoryReply, VersionInfo};
 
 use crate::apps::signer;
-use crate::calls::Node;
-use crate::deploy::counts_versions;
+use crate::deploy::{Deployer, counts_versions};
+use crate::state::NodeState;
 
-pub(super) async fn history(node: &Node, key: &RecordKey) -> HistoryReply {
-    let mesh = node.mesh();
+pub(super) async fn history(
+    state: &NodeState,
+    deployer: &Deployer,
+    key: &RecordKey,
+) -> HistoryReply {
+    let mesh = state.mesh();
     // Before the records are looked at: it may have to wait.
     let has_versions = match mesh.filter(|_| matches!(key, RecordKey::App(_))) {
         Some(mesh) => counts_versions(mesh).await,
@@ -29,7 +33,7 @@ pub(super) async fn history(node: &Node, key: &RecordKey) -> HistoryReply {
         let all = current.chain(all.earlier.iter().rev().map(|version| (version, false)));
         let info = |(version, is_current): (&AppVersion, bool)| {
             let health = match key {
-                RecordKey::App(app) if is_current => node.health_of(app),
+                RecordKey::App(app) if is_current => deployer.health_of(app),
                 _ => timeline.health(version.number),
             };
             version_info(version, is_current, health, by(version.declared.writer))

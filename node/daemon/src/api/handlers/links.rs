@@ -1,5 +1,7 @@
 //! Links: `/v1/links`.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
@@ -8,20 +10,21 @@ use axum::response::{IntoResponse, Response};
 use wattle_contracts::record::LinkKey;
 use wattle_node_api::{ChangeReply, LinkInfo, LinkRequest, LinksReply};
 
-use super::describe::running;
-use super::{Shared, failure};
-use crate::calls::Node;
-use crate::deploy::ChangeError;
+use super::describe::serving;
+use super::failure;
+use crate::apps::ChangeError;
+use crate::deploy::Deployer;
+use crate::state::NodeState;
 
 /// A link's place in the API: app, component, name, contract.
 type At = Path<(String, String, String, String)>;
 
-pub(super) async fn list(State(shared): State<Shared>) -> Json<LinksReply> {
-    Json(all(&shared.node))
+pub(super) async fn list(State(state): State<Arc<NodeState>>) -> Json<LinksReply> {
+    Json(all(&state))
 }
 
 pub(super) async fn put(
-    State(shared): State<Shared>,
+    State(deployer): State<Arc<Deployer>>,
     at: At,
     request: Result<Json<LinkRequest>, JsonRejection>,
 ) -> Response {
@@ -30,14 +33,14 @@ pub(super) async fn put(
         Err(error) => return failure(error.status(), error.body_text()),
     };
     match key(at) {
-        Ok(key) => answer(&key, shared.node.put_link(key.clone(), request).await),
+        Ok(key) => answer(&key, deployer.put_link(key.clone(), request).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }
 
-pub(super) async fn remove(State(shared): State<Shared>, at: At) -> Response {
+pub(super) async fn remove(State(deployer): State<Arc<Deployer>>, at: At) -> Response {
     match key(at) {
-        Ok(key) => answer(&key, shared.node.remove_link(key.clone()).await),
+        Ok(key) => answer(&key, deployer.remove_link(key.clone()).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }
@@ -63,9 +66,9 @@ pub(super) fn change_failure(error: &ChangeError) -> Response {
     failure(status, error)
 }
 
-fn all(node: &Node) -> LinksReply {
-    let desired = node.desired();
-    let view = node.mesh().map(|mesh| mesh.view()).unwrap_or_default();
+fn all(state: &NodeState) -> LinksReply {
+    let desired = state.desired();
+    let view = state.mesh().map(|mesh| mesh.view()).unwrap_or_default();
     let links = desired.links().iter().map(|(from, contract, target)| LinkInfo {
         from: from.clone(),
         contract: contract.clone(),
@@ -76,7 +79,7 @@ fn all(node: &Node) -> LinksReply {
         writer: target.version.writer,
         at: target.version.at.written().0,
         instead_of: target.instead_of.clone(),
-        served_by: running(&view, &desired, &target.to),
+        served_by: serving(&view, &desired, &target.to),
     });
     LinksReply { links: links.collect() }
 }

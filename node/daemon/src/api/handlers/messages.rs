@@ -1,5 +1,7 @@
 //! Messages: publishing them, and what waits for whom.
 
+use std::sync::Arc;
+
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -19,7 +21,9 @@ use wattle_runtime::PublishError;
 
 use super::{Shared, failure};
 use crate::api::caller::Caller;
+use crate::calls::CallRouter;
 use crate::calls::messaging::Publication;
+use crate::state::NodeState;
 
 /// The paths of messages.
 pub(super) fn routes() -> Router<Shared> {
@@ -33,7 +37,7 @@ pub(super) fn routes() -> Router<Shared> {
 }
 
 async fn publish(
-    State(shared): State<Shared>,
+    State(router): State<Arc<CallRouter>>,
     request: Result<Json<PublishRequest>, JsonRejection>,
 ) -> Response {
     let request = match request {
@@ -48,7 +52,7 @@ async fn publish(
     };
     let PublishRequest { subject, durable, .. } = request;
     let publication = Publication { subject, body, durable, trace: TraceContext::default() };
-    match shared.node.publish_for_operator(publication).await {
+    match router.publish_for_operator(publication).await {
         Ok(id) => Json(PublishReply { id: id.map(|id| id.to_string()) }).into_response(),
         Err(error) => refused(&error),
     }
@@ -69,8 +73,11 @@ fn starting() -> Response {
     failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting")
 }
 
-async fn outbox(State(shared): State<Shared>, Extension(caller): Extension<Caller>) -> Response {
-    let Some(messenger) = shared.node.messenger() else { return starting() };
+async fn outbox(
+    State(state): State<Arc<NodeState>>,
+    Extension(caller): Extension<Caller>,
+) -> Response {
+    let Some(messenger) = state.messenger() else { return starting() };
     let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let groups = messenger.status().into_iter().map(|status| OutboxGroup {
         group: status.group,
@@ -86,8 +93,11 @@ async fn outbox(State(shared): State<Shared>, Extension(caller): Extension<Calle
         .into_response()
 }
 
-async fn parked(State(shared): State<Shared>, Extension(caller): Extension<Caller>) -> Response {
-    let Some(messenger) = shared.node.messenger() else { return starting() };
+async fn parked(
+    State(state): State<Arc<NodeState>>,
+    Extension(caller): Extension<Caller>,
+) -> Response {
+    let Some(messenger) = state.messenger() else { return starting() };
     let messages = messenger.parked().into_iter().map(|message| ParkedInfo {
         group: message.group,
         sequence: message.sequence,
@@ -99,20 +109,29 @@ async fn parked(State(shared): State<Shared>, Extension(caller): Extension<Calle
     Json(ParkedReply { messages: messages.collect() }).into_response()
 }
 
-async fn retry(State(shared): State<Shared>, Path(path): Path<(String, String)>) -> Response {
-    change(&shared, path, async |messenger, group| messenger.retry_parked(group).await).await
+async fn retry(
+    State(state): State<Arc<NodeState>>,
+    Path(path): Path<(String, String)>,
+) -> Response {
+    change(&state, path, async |messenger, group| messenger.retry_parked(group).await).await
 }
 
-async fn drop_parked(State(shared): State<Shared>, Path(path): Path<(String, String)>) -> Response {
-    change(&shared, path, async |messenger, group| messenger.drop_parked(group).await).await
+async fn drop_parked(
+    State(state): State<Arc<NodeState>>,
+    Path(path): Path<(String, String)>,
+) -> Response {
+    change(&state, path, async |messenger, group| messenger.drop_parked(group).await).await
 }
 
-async fn drop_all(State(shared): State<Shared>, Path(path): Path<(String, String)>) -> Response {
-    change(&shared, path, async |messenger, group| messenger.drop_all(group).await).await
+async fn drop_all(
+    State(state): State<Arc<NodeState>>,
+    Path(path): Path<(String, String)>,
+) -> Response {
+    change(&state, path, async |messenger, group| messenger.drop_all(group).await).await
 }
 
 async fn change(
-    shared: &Shared,
+    state: &NodeState,
     (app, group): (String, String),
     change: impl AsyncFnOnce(&Messenger, &Group) -> Result<usize, StoreError>,
 ) -> Response {
@@ -120,7 +139,7 @@ async fn change(
         Ok(group) => group,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    let Some(messenger) = shared.node.messenger() else { return starting() };
+    let Some(messenger) = state.messenger() else { return starting() };
     match change(messenger, &group).await {
         Ok(count) => Json(ParkedChange { group, messages: count as u64 }).into_response(),
         Err(error) => failure(StatusCode::INSUFFICIENT_STORAGE, error),

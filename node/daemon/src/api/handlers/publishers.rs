@@ -1,5 +1,7 @@
 //! Publishers: `/v1/publishers`.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
@@ -8,24 +10,30 @@ use axum::response::{IntoResponse, Response};
 use wattle_contracts::id::PublisherKey;
 use wattle_node_api::{ChangeReply, PublisherInfo, PublisherRequest, PublishersReply};
 
+use super::failure;
 use super::links::change_failure;
-use super::{Shared, failure};
-use crate::deploy::ChangeError;
+use crate::apps::ChangeError;
+use crate::artifacts::PublisherPolicy;
+use crate::deploy::Deployer;
+use crate::state::NodeState;
 
-pub(super) async fn list(State(shared): State<Shared>) -> Json<PublishersReply> {
-    let desired = shared.node.desired();
+pub(super) async fn list(
+    State(state): State<Arc<NodeState>>,
+    State(policy): State<Arc<PublisherPolicy>>,
+) -> Json<PublishersReply> {
+    let desired = state.desired();
     let publishers = desired.publishers().iter().map(|(key, publisher, version)| PublisherInfo {
         key: *key,
         publisher: publisher.clone(),
         writer: version.writer,
         at: version.at.written().0,
     });
-    let (publishers, own) = (publishers.collect(), shared.node.trusted().to_vec());
+    let (publishers, own) = (publishers.collect(), policy.trusted().to_vec());
     Json(PublishersReply { publishers, own })
 }
 
 pub(super) async fn put(
-    State(shared): State<Shared>,
+    State(deployer): State<Arc<Deployer>>,
     Path(key): Path<String>,
     request: Result<Json<PublisherRequest>, JsonRejection>,
 ) -> Response {
@@ -34,14 +42,17 @@ pub(super) async fn put(
         Err(error) => return failure(error.status(), error.body_text()),
     };
     match key.parse::<PublisherKey>() {
-        Ok(key) => answer(key, shared.node.put_publisher(key, request).await),
+        Ok(key) => answer(key, deployer.put_publisher(key, request).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }
 
-pub(super) async fn remove(State(shared): State<Shared>, Path(key): Path<String>) -> Response {
+pub(super) async fn remove(
+    State(deployer): State<Arc<Deployer>>,
+    Path(key): Path<String>,
+) -> Response {
     match key.parse::<PublisherKey>() {
-        Ok(key) => answer(key, shared.node.remove_publisher(key).await),
+        Ok(key) => answer(key, deployer.remove_publisher(key).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }

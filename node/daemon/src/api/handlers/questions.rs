@@ -13,18 +13,21 @@ use futures::StreamExt as _;
 use futures::stream::{BoxStream, iter, once};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{AnswerLine, LogLine, LogQuery, MAX_QUESTIONS, QuestionRequest, json_lines};
 
-use super::{Shared, call_failure, failure, ndjson};
+use super::{call_failure, failure, ndjson};
 use crate::api::caller::Caller;
-use crate::calls::{Node, Question};
+use crate::peers::Question;
+use crate::questions::QuestionService;
+use crate::telemetry::Logs;
 
 /// Asks any node, through this one.
 pub(super) async fn ask(
-    State(shared): State<Shared>,
+    State(questions): State<Arc<QuestionService>>,
     Extension(caller): Extension<Caller>,
     request: Result<Json<QuestionRequest>, JsonRejection>,
 ) -> Response {
@@ -35,7 +38,7 @@ pub(super) async fn ask(
     if let Err(why) = check(&caller, &request) {
         return failure(StatusCode::FORBIDDEN, why);
     }
-    match answer(&shared.node, request).await {
+    match answer(&questions, request).await {
         Ok(answer) => ndjson(Body::from_stream(answer)),
         Err(error) => call_failure(error),
     }
@@ -43,7 +46,7 @@ pub(super) async fn ask(
 
 /// Asks several nodes at once. Their lines come as they arrive, each with its node.
 pub(super) async fn ask_all(
-    State(shared): State<Shared>,
+    State(questions): State<Arc<QuestionService>>,
     Extension(caller): Extension<Caller>,
     requests: Result<Json<Vec<QuestionRequest>>, JsonRejection>,
 ) -> Response {
@@ -58,8 +61,8 @@ pub(super) async fn ask_all(
     if let Err(why) = requests.iter().try_for_each(|request| check(&caller, request)) {
         return failure(StatusCode::FORBIDDEN, why);
     }
-    let node = shared.node;
-    let answers = iter(requests).map(move |request| lines_of(Arc::clone(&node), request));
+
+    let answers = iter(requests).map(move |request| lines_of(Arc::clone(&questions), request));
     ndjson(Body::from_stream(answers.flatten_unordered(None).map(Ok::<_, Infallible>)))
 }
 
@@ -71,21 +74,27 @@ fn check(caller: &Caller, request: &QuestionRequest) -> Result<(), String> {
     }
 }
 
-async fn answer(node: &Arc<Node>, request: QuestionRequest) -> Result<BodyStream, CallError> {
+async fn answer(
+    questions: &QuestionService,
+    request: QuestionRequest,
+) -> Result<BodyStream, CallError> {
     let QuestionRequest { node: to, target, question, arguments, proof } = request;
     let proof = proof.map(|proof| proof.read()).transpose();
     let proof = proof.map_err(|why| CallError::new(ErrorKind::NotAllowed, why.to_string()))?;
-    node.ask(to, Question { target, name: question, arguments }, proof).await
+    questions.ask(to, Question { target, name: question, arguments }, proof).await
 }
 
 /// The lines with which one node answers, and one that ends them.
-fn lines_of(node: Arc<Node>, request: QuestionRequest) -> BoxStream<'static, String> {
+fn lines_of(
+    questions: Arc<QuestionService>,
+    request: QuestionRequest,
+) -> BoxStream<'static, String> {
     let from = request.node;
     let text = move |line, failed| json_line(&AnswerLine { node: from, line, failed });
     let broken = |why: String| {
         CallError::new(ErrorKind::Internal, format!("its answer can't be read: {why}"))
     };
-    let values = once(async move { answer(&node, request).await }).flat_map(move |answer| {
+    let values = once(async move { answer(&questions, request).await }).flat_map(move |answer| {
         // Read, and written again: what another node has sent must not pass for the answer of a third.
         match answer {
             Ok(answer) => json_lines::<Value, _>(answer, broken).boxed(),
@@ -112,7 +121,8 @@ pub(super) struct LogsQuery {
 
 /// What the components of this node log.
 pub(super) async fn logs(
-    State(shared): State<Shared>,
+    State(logs): State<Arc<Logs>>,
+    State(stop): State<CancellationToken>,
     Extension(caller): Extension<Caller>,
     Query(LogsQuery { lines, follow, after, of }): Query<LogsQuery>,
 ) -> Response {
@@ -123,7 +133,7 @@ pub(super) async fn logs(
         Some(of) => component.app.as_str() == of || component.to_string() == *of,
     };
     let wanted = move |component: &ComponentId| caller.covers(&component.app) && asked(component);
-    let lines = shared.node.logs().read(&query, wanted).take_until(shared.stop.cancelled_owned());
+    let lines = logs.read(&query, wanted).take_until(stop.cancelled_owned());
     let text = |lines: Vec<Arc<LogLine>>| -> String {
         lines.iter().map(|line| json_line(&**line)).collect()
     };

@@ -1,19 +1,22 @@
 //! Secrets: `/v1/secrets`. Values come sealed, and never go out.
 
-use axum::Json;
-use axum::Router;
+use std::sync::Arc;
+
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
+use axum::{Json, Router};
 use wattle_contracts::id::{ComponentId, IdError};
 use wattle_contracts::record::{ConfigKey, ProviderKind, Record, RecordBody, RecordKey};
 use wattle_node_api::{ChangeReply, SecretInfo, SecretNodes, SecretRequest, SecretsReply};
 
 use super::links::change_failure;
 use super::{Shared, failure};
-use crate::calls::Node;
+use crate::deploy::Deployer;
+use crate::secrets::SecretService;
+use crate::state::NodeState;
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()
@@ -22,15 +25,18 @@ pub(super) fn routes() -> Router<Shared> {
         .route("/v1/secrets/{app}/{component}/{*name}", put(change))
 }
 
-async fn list(State(shared): State<Shared>) -> Json<SecretsReply> {
-    let node = &shared.node;
-    let records = node.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+async fn list(
+    State(state): State<Arc<NodeState>>,
+    State(deployer): State<Arc<Deployer>>,
+    State(secrets): State<Arc<SecretService>>,
+) -> Json<SecretsReply> {
+    let records = state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
     let info = |record: &Record| {
         let (RecordKey::Secret(about), RecordBody::Secret(secret)) = (&record.key, &record.body)
         else {
             return None;
         };
-        let may = node.secret_nodes(&about.component).unwrap_or_default();
+        let may = deployer.secret_nodes(&about.component).unwrap_or_default();
         Some(SecretInfo {
             component: about.component.clone(),
             name: about.name.to_string(),
@@ -41,16 +47,17 @@ async fn list(State(shared): State<Shared>) -> Json<SecretsReply> {
             from_node: None,
         })
     };
-    let mut secrets: Vec<SecretInfo> = records.iter().filter_map(info).collect();
-    let of_nodes = of_nodes(node).into_iter();
-    secrets
-        .extend(of_nodes.filter(|info| node.secret_version(&info.component, &info.name).is_none()));
-    Json(SecretsReply { secrets })
+    let mut all: Vec<SecretInfo> = records.iter().filter_map(info).collect();
+    let of_nodes = of_nodes(&state).into_iter();
+    all.extend(
+        of_nodes.filter(|info| secrets.secret_version(&info.component, &info.name).is_none()),
+    );
+    Json(SecretsReply { secrets: all })
 }
 
 /// The secrets that apps declare to be values of the nodes that they run on.
-fn of_nodes(node: &Node) -> Vec<SecretInfo> {
-    let desired = node.desired();
+fn of_nodes(state: &NodeState) -> Vec<SecretInfo> {
+    let desired = state.desired();
     let mut all = Vec::new();
     for app in desired.apps() {
         let Some(version) = desired.version(&app.name) else { continue };
@@ -76,12 +83,12 @@ fn of_nodes(node: &Node) -> Vec<SecretInfo> {
 
 /// To whom a secret of this component is to be sealed.
 async fn nodes(
-    State(shared): State<Shared>,
+    State(deployer): State<Arc<Deployer>>,
     Path((app, component)): Path<(String, String)>,
 ) -> Response {
     let component: Result<ComponentId, IdError> = format!("{app}/{component}").parse();
     match component {
-        Ok(component) => match shared.node.secret_nodes(&component) {
+        Ok(component) => match deployer.secret_nodes(&component) {
             Ok(nodes) => Json(SecretNodes { nodes }).into_response(),
             Err(error) => change_failure(&error),
         },
@@ -90,7 +97,7 @@ async fn nodes(
 }
 
 async fn change(
-    State(shared): State<Shared>,
+    State(deployer): State<Arc<Deployer>>,
     Path((app, component, name)): Path<(String, String, String)>,
     request: Result<Json<SecretRequest>, JsonRejection>,
 ) -> Response {
@@ -103,7 +110,7 @@ async fn change(
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
     let changed = vec![about.to_string()];
-    match shared.node.put_secret(about, request.secret).await {
+    match deployer.put_secret(about, request.secret).await {
         Ok(notes) => Json(ChangeReply { changed, notes }).into_response(),
         Err(error) => change_failure(&error),
     }

@@ -1,6 +1,8 @@
 //! What is to be known and signed before a store moves or is copied: `/v1/stores`. That itself is asked of the nodes that
 //! serve the stores.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
@@ -10,12 +12,14 @@ use serde::Serialize;
 use wattle_contracts::id::{ComponentId, IdError};
 use wattle_node_api::{PlanCopy, PlanMove};
 
+use super::failure;
 use super::links::change_failure;
-use super::{Shared, failure};
-use crate::deploy::ChangeError;
+use crate::apps::ChangeError;
+use crate::deploy::Deployer;
+use crate::stores::StoreAdmin;
 
 pub(super) async fn plan_move(
-    State(shared): State<Shared>,
+    State(deployer): State<Arc<Deployer>>,
     path: Path<(String, String)>,
     request: Result<Json<PlanMove>, JsonRejection>,
 ) -> Response {
@@ -23,11 +27,11 @@ pub(super) async fn plan_move(
         Ok(asked) => asked,
         Err(refused) => return *refused,
     };
-    answer(shared.node.plan_move(&store, request.to).await)
+    answer(deployer.plan_move(&store, request.to).await)
 }
 
 pub(super) async fn plan_copy(
-    State(shared): State<Shared>,
+    State(stores): State<Arc<StoreAdmin>>,
     path: Path<(String, String)>,
     request: Result<Json<PlanCopy>, JsonRejection>,
 ) -> Response {
@@ -35,7 +39,7 @@ pub(super) async fn plan_copy(
         Ok(asked) => asked,
         Err(refused) => return *refused,
     };
-    answer(shared.node.plan_copy(&store, &request))
+    answer(stores.plan_copy(&store, &request))
 }
 
 /// The store that the path names, and what is asked about it.

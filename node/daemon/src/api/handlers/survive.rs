@@ -1,6 +1,7 @@
 //! Which machines may fail, and what breaks if others do.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
@@ -13,7 +14,9 @@ use wattle_mesh_core::fault_tolerance::{FaultTolerance, Member, Need};
 use wattle_mesh_net::{NodeView, View};
 use wattle_node_api::{FailureInfo, Loss, Names, SurviveReply};
 
-use super::{Shared, failure};
+use super::failure;
+use crate::refresh::StateRefresher;
+use crate::state::NodeState;
 
 /// So many machines are named in the first sentence.
 const MAX_NAMED: usize = 3;
@@ -25,13 +28,14 @@ pub(super) struct SurviveQuery {
 }
 
 pub(super) async fn survive(
-    State(shared): State<Shared>,
+    State(state): State<Arc<NodeState>>,
+    State(refresher): State<Arc<StateRefresher>>,
     Query(SurviveQuery { app }): Query<SurviveQuery>,
 ) -> Response {
-    let Some(mesh) = shared.node.mesh() else {
+    let Some(mesh) = state.mesh() else {
         return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
     };
-    let desired = shared.node.fresh_desired_state();
+    let desired = refresher.fresh_desired_state();
     if let Some(app) = app.as_ref().filter(|app| desired.app(app).is_none()) {
         let why = format!("no app `{app}` is declared in this mesh");
         return failure(StatusCode::NOT_FOUND, why);

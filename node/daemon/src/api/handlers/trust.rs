@@ -25,8 +25,8 @@ use wattle_node_api::{
 
 use super::{Shared, apply_failure, failure};
 use crate::api::caller::Caller;
-use crate::calls::Node;
-use crate::deploy::{ApplyError, drafting};
+use crate::deploy::{ApplyError, Deployer, drafting};
+use crate::state::NodeState;
 
 /// The paths of trust.
 pub(super) fn routes() -> Router<Shared> {
@@ -42,7 +42,11 @@ pub(super) fn routes() -> Router<Shared> {
 
 /// A client that signs itself gets drafts of what it asks for, in the place of having it done. Over
 /// the network callers get nothing else: the node signs nothing for them.
-pub(super) async fn draft(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
+pub(super) async fn draft(
+    State(state): State<Arc<NodeState>>,
+    request: Request,
+    next: Next,
+) -> Response {
     let signs = request.extensions().get().is_some_and(Caller::signs);
     if !signs && !request.headers().contains_key(DRAFT) {
         return next.run(request).await;
@@ -65,7 +69,7 @@ pub(super) async fn draft(State(node): State<Arc<Node>>, request: Request, next:
         Ok(reply) => reply,
         Err(error) => return internal(error.to_string()),
     };
-    let records = node.mesh().map(Mesh::records).unwrap_or_default();
+    let records = state.mesh().map(Mesh::records).unwrap_or_default();
     let now = WallClock::default().now();
     let replaced = drafts.iter().filter_map(|draft| records.get(&draft.key));
     let replaced = replaced.filter(|record| record.version.at.millis > now.0);
@@ -82,7 +86,7 @@ pub(super) async fn draft(State(node): State<Arc<Node>>, request: Request, next:
 
 /// Takes a record that an operator signed beside this node.
 async fn take(
-    State(shared): State<Shared>,
+    State(deployer): State<Arc<Deployer>>,
     request: Result<Json<RecordRequest>, JsonRejection>,
 ) -> Response {
     let request = match request {
@@ -94,7 +98,7 @@ async fn take(
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
     let key = record.key.to_string();
-    match shared.node.take(record).await {
+    match deployer.take(record).await {
         Ok(()) => Json(RecordReply { key }).into_response(),
         Err(error) => apply_failure(&error),
     }
@@ -102,7 +106,7 @@ async fn take(
 
 /// Takes many configuration values that an operator signed.
 async fn take_batch(
-    State(shared): State<Shared>,
+    State(deployer): State<Arc<Deployer>>,
     request: Result<Json<BatchRequest>, JsonRejection>,
 ) -> Response {
     let read: Result<Vec<Record>, _> = match request {
@@ -120,7 +124,7 @@ async fn take_batch(
     }
     let taken: Vec<_> =
         records.iter().map(|record| RecordReply { key: record.key.to_string() }).collect();
-    match shared.node.take_all(records).await {
+    match deployer.take_all(records).await {
         Ok(()) => Json(taken).into_response(),
         Err(error) => apply_failure(&error),
     }
@@ -128,14 +132,14 @@ async fn take_batch(
 
 /// The record of an app as it was signed, for an operator who signs the next one.
 pub(super) async fn record_of_app(
-    State(shared): State<Shared>,
+    State(state): State<Arc<NodeState>>,
     Path(name): Path<String>,
 ) -> Response {
     let name: AppName = match name.parse() {
         Ok(name) => name,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    let Some(mesh) = shared.node.mesh() else { return starting() };
+    let Some(mesh) = state.mesh() else { return starting() };
     let records = mesh.records();
     let Some(record) = records.get(&RecordKey::App(name.clone())) else {
         return failure(StatusCode::NOT_FOUND, ApplyError::NoSuchApp(name));
@@ -150,12 +154,12 @@ pub(super) async fn record_of_app(
     }
 }
 
-async fn causal_context(State(shared): State<Shared>, Path(key): Path<String>) -> Response {
+async fn causal_context(State(state): State<Arc<NodeState>>, Path(key): Path<String>) -> Response {
     let key: RecordKey = match key.parse() {
         Ok(key) => key,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    let Some(mesh) = shared.node.mesh() else { return starting() };
+    let Some(mesh) = state.mesh() else { return starting() };
     let causal_context = match mesh.causal_context(key).await {
         Ok(causal_context) => Base64Wire::of(&causal_context),
         Err(error) => return failure(StatusCode::INTERNAL_SERVER_ERROR, error),
@@ -170,8 +174,8 @@ async fn causal_context(State(shared): State<Shared>, Path(key): Path<String>) -
 
 /// What stays: when operators come, what nodes had declared; when a key is revoked, what it signed
 /// and who came by it, as far as this node knows.
-async fn prints(State(shared): State<Shared>, Path(of): Path<String>) -> Response {
-    let Some(mesh) = shared.node.mesh() else { return starting() };
+async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> Response {
+    let Some(mesh) = state.mesh() else { return starting() };
     let (records, mut former) = (mesh.records(), Vec::new());
     let prints = match (of.as_str(), of.parse::<Revoked>()) {
         ("charter", _) => of_declarations(mesh, &records),
@@ -262,8 +266,8 @@ fn members(records: &Records, invitation: &str) -> BTreeSet<Fingerprint> {
     records.iter().filter_map(member).collect()
 }
 
-async fn operators(State(shared): State<Shared>) -> Response {
-    let Some(mesh) = shared.node.mesh() else { return starting() };
+async fn operators(State(state): State<Arc<NodeState>>) -> Response {
+    let Some(mesh) = state.mesh() else { return starting() };
     let (records, rights) = (mesh.records(), mesh.rights());
     let info = |key: &OperatorKey, name: &str, apps: Option<Vec<String>>| {
         let (role, revoked) = match &apps {
@@ -317,19 +321,19 @@ async fn operators(State(shared): State<Shared>) -> Response {
 }
 
 /// The certificates that count of all members.
-async fn certificates(State(shared): State<Shared>) -> Response {
-    let Some(mesh) = shared.node.mesh() else { return starting() };
+async fn certificates(State(state): State<Arc<NodeState>>) -> Response {
+    let Some(mesh) = state.mesh() else { return starting() };
     in_text(&mesh.certificates(WallClock::default().now()))
 }
 
 /// The certificate that counts of one node, whether it is good now or not; none if this node knows
 /// none.
-async fn certificate_of(State(shared): State<Shared>, Path(node): Path<String>) -> Response {
+async fn certificate_of(State(state): State<Arc<NodeState>>, Path(node): Path<String>) -> Response {
     let node: NodeId = match node.parse() {
         Ok(node) => node,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    let Some(mesh) = shared.node.mesh() else { return starting() };
+    let Some(mesh) = state.mesh() else { return starting() };
     in_text(mesh.certificate(node).as_slice())
 }
 
@@ -342,7 +346,7 @@ fn in_text(certificates: &[NodeCertificate]) -> Response {
 
 /// Hands a new certificate on to the node that it is for.
 async fn certificate(
-    State(shared): State<Shared>,
+    State(state): State<Arc<NodeState>>,
     request: Result<Json<CertificateRequest>, JsonRejection>,
 ) -> Response {
     let request = match request {
@@ -353,7 +357,7 @@ async fn certificate(
         Ok(certificate) => certificate,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    let Some(mesh) = shared.node.mesh() else { return starting() };
+    let Some(mesh) = state.mesh() else { return starting() };
     let key = RecordKey::Renewed(certificate.node());
     let known = mesh.records().get(&key).map(|record| record.body.clone());
     if known == Some(RecordBody::Renewed(Box::new(certificate.clone()))) {

@@ -20,12 +20,11 @@ use wattle_mesh_core::authorization::ingress::{self, OperatorAccess, RecentCalle
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::Target as Link;
 
-use super::End;
+use super::{CallAuthorizer, End};
 use crate::calls::import_route::is;
-use crate::calls::node::Node;
-use crate::calls::node_selection::homes;
 use crate::calls::provider_calls::Provided;
-use crate::calls::questions::is_question;
+use crate::peers::is_question;
+use crate::state::homes;
 
 /// How long a decision is gone by before it is asked again who runs what.
 const DECISION_LIFETIME: Duration = Duration::from_secs(1);
@@ -59,7 +58,7 @@ struct Decision {
     links: Arc<[(ContractId, Link)]>,
 }
 
-impl Node {
+impl CallAuthorizer {
     /// Lets a call in that `from` has passed on, or says which rule is missing. Its caller's node
     /// may have heard of a link, or begun to run a component, just before this one heard of it: so
     /// what is missing is [waited for](ingress::propagation_wait).
@@ -83,17 +82,18 @@ impl Node {
     ) -> Result<AuthorizedCall, CallError> {
         let route = Arc::clone(&header.route);
         let mut outcome = self.decide(origin, &route);
-        let (Err(denial), Some(mesh)) = (&outcome, self.mesh()) else {
+        let (Err(denial), Some(mesh)) = (&outcome, self.state.mesh()) else {
             return outcome.map_err(|denial| self.denied_route(End::In, &route, &denial));
         };
-        let Some(wait) = ingress::propagation_wait(denial, self.now(), header.time_left) else {
+        let Some(wait) = ingress::propagation_wait(denial, self.state.now(), header.time_left)
+        else {
             return Err(self.denied_route(End::In, &route, denial));
         };
         let asked = Instant::now();
         let until = asked + wait;
         let (mut records, mut view) = (mesh.watch_records(), mesh.watch_view());
         loop {
-            self.refresh_desired_state(mesh);
+            self.refresher.refresh_desired_state(mesh);
             outcome = self.decide(origin, &route);
             let news = async {
                 tokio::select! {
@@ -111,8 +111,8 @@ impl Node {
 
     /// What was decided of the same route of the same node, as long as it holds.
     fn known(&self, origin: NodeId, route: &Arc<CallRoute>) -> Option<AuthorizedCall> {
-        let desired = self.desired();
-        let decisions = self.grants().decisions.lock().unwrap_or_else(PoisonError::into_inner);
+        let desired = self.state.desired();
+        let decisions = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
         let decision = decisions.routes.get(&(origin, Arc::as_ptr(route) as usize))?;
         let holds = is(&decision.route, route)
             && is(&decision.desired, &desired)
@@ -123,12 +123,12 @@ impl Node {
     }
 
     fn decide(&self, origin: NodeId, route: &Arc<CallRoute>) -> Result<AuthorizedCall, Denial> {
-        let desired = self.desired();
+        let desired = self.state.desired();
         let links: Arc<[(ContractId, Link)]> = match &route.source {
             Source::Component(caller) => {
                 let links_of = |route: &CallRoute| {
                     let is_provided = Provided::by(route).is_some();
-                    ingress::granted_links(&desired, caller, route, is_provided, self.now())
+                    ingress::granted_links(&desired, caller, route, is_provided, self.state.now())
                 };
                 let granted = links_of(route);
                 let switched = granted.is_err().then(|| self.switched_route(route)).flatten();
@@ -146,9 +146,9 @@ impl Node {
             }
             Source::Operator => {
                 let access = OperatorAccess {
-                    is_local: origin == self.id(),
-                    accepts_remote: self.grants().remote_operators,
-                    has_operators: self.has_operators(),
+                    is_local: origin == self.state.id(),
+                    accepts_remote: self.remote_operators,
+                    has_operators: self.state.has_operators(),
                     is_question: is_question(route),
                 };
                 access.check(&desired, route)?;
@@ -167,7 +167,7 @@ impl Node {
             until: Instant::now() + DECISION_LIFETIME,
             links: Arc::clone(&links),
         };
-        let mut decisions = self.grants().decisions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut decisions = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
         if decisions.routes.len() >= MAX_REMEMBERED {
             let now = Instant::now();
             decisions.routes.retain(|_, known| known.until > now && known.route.strong_count() > 0);
@@ -184,7 +184,7 @@ impl Node {
     /// The same route to the provider that has the data of its target, a store of this node that was switched. The links of
     /// such a store lead there, and a caller may not have heard of that yet.
     fn switched_route(&self, route: &CallRoute) -> Option<CallRoute> {
-        let target = self.served_stores().switched_to(&route.target)?;
+        let target = self.providers.served_stores().switched_to(&route.target)?;
         Some(CallRoute { target, ..route.clone() })
     }
 
@@ -195,21 +195,22 @@ impl Node {
         origin: NodeId,
         caller: &ComponentId,
     ) -> Result<(), Denial> {
-        if origin == self.id() {
+        if origin == self.state.id() {
             return Ok(());
         }
-        let view = self.view().map_err(|error| Denial::new(Rule::CallerIdentity, error.message))?;
+        let view =
+            self.state.view().map_err(|error| Denial::new(Rule::CallerIdentity, error.message))?;
         let node = view.node(origin);
         let member = node.map(|node| (&node.about.labels, node.runs.components.get(caller)));
         let runs = ingress::runs_caller(desired, caller, origin, member, || homes(&view))?;
-        let mut decisions = self.grants().decisions.lock().unwrap_or_else(PoisonError::into_inner);
-        decisions.callers.check(self.now(), origin, caller, runs)
+        let mut decisions = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
+        decisions.callers.check(self.state.now(), origin, caller, runs)
     }
 
     /// Whether `origin` has an HTTP server. What is known of a node of another cell does not say.
     fn check_gateway(&self, origin: NodeId) -> Result<(), Denial> {
-        let view = self.view().map_err(|error| Denial::new(Rule::Route, error.message))?;
-        if origin == self.id() {
+        let view = self.state.view().map_err(|error| Denial::new(Rule::Route, error.message))?;
+        if origin == self.state.id() {
             return Ok(());
         }
         let node = view.node(origin);
@@ -218,8 +219,8 @@ impl Node {
     }
 
     /// Whether operators may call this node's components who are not at its own socket.
-    pub(crate) fn takes_remote_operators(&self) -> bool {
-        self.grants().remote_operators
+    pub(in crate::calls) fn takes_remote_operators(&self) -> bool {
+        self.remote_operators
     }
 
     /// Counts a call of a component that has arrived, with so many bytes of arguments.
@@ -238,7 +239,7 @@ impl Node {
     }
 
     /// Counts an operation on a store that has arrived, and gives back the link that grants it.
-    pub(crate) fn authorize_store_ingress<'t>(
+    pub(in crate::calls) fn authorize_store_ingress<'t>(
         &self,
         authorized: &'t AuthorizedCall,
         route: &CallRoute,
@@ -248,11 +249,11 @@ impl Node {
         let (contract, function, asked, bytes) = request.access();
         let desired = &authorized.desired;
         let mut links =
-            desired.links_between(caller, contract, &route.target, self.now()).peekable();
+            desired.links_between(caller, contract, &route.target, self.state.now()).peekable();
         if links.peek().is_none()
-            && let Some(switched) = self.served_stores().switched_to(&route.target)
+            && let Some(switched) = self.providers.served_stores().switched_to(&route.target)
         {
-            links = desired.links_between(caller, contract, &switched, self.now()).peekable();
+            links = desired.links_between(caller, contract, &switched, self.state.now()).peekable();
         }
         self.spend(Some(authorized.origin), caller, links, function, &asked, bytes).map_err(
             |denial| {
@@ -263,13 +264,13 @@ impl Node {
     }
 
     /// Refuses a call that has come here for what its provider serves nobody.
-    pub(crate) fn deny_unserved(&self, route: &CallRoute, denial: &Denial) -> CallError {
+    pub(in crate::calls) fn deny_unserved(&self, route: &CallRoute, denial: &Denial) -> CallError {
         self.denied_route(End::In, route, denial)
     }
 
     /// Counts an HTTP request that has arrived on its way out of the mesh, and gives back the link
     /// that grants it.
-    pub(crate) fn authorize_request_ingress<'t>(
+    pub(in crate::calls) fn authorize_request_ingress<'t>(
         &self,
         authorized: &'t AuthorizedCall,
         route: &CallRoute,

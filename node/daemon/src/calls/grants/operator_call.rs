@@ -8,10 +8,9 @@ use wattle_contracts::record::{Denial, Rule};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_net::WallClock;
 
-use super::End;
-use crate::calls::node::Node;
+use super::{CallAuthorizer, End};
 
-impl Node {
+impl CallAuthorizer {
     /// Takes a call that an operator has signed for this node, and gives back its arguments.
     pub(crate) fn authorize_operator_call<'p>(
         &self,
@@ -29,10 +28,10 @@ impl Node {
     ) -> Result<&'p str, String> {
         let (proof, arguments) =
             OperatorCallProof::read(payload).map_err(|error| error.to_string())?;
-        let mesh = self.mesh_started().map_err(|error| error.message)?;
+        let mesh = self.state.mesh_started().map_err(|error| error.message)?;
         let asks = OperatorCall {
             mesh: mesh.mesh_id(),
-            to: self.id(),
+            to: self.state.id(),
             target: &route.target,
             contract: &route.contract,
             function: &route.function,
@@ -47,9 +46,9 @@ impl Node {
             Some(role) => return Err(format!("{key} is no more than {role}")),
             None => return Err(format!("{key} is no operator of this mesh (any more)")),
         }
-        let mut once = self.grants().operator_calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut once = self.operator_calls.lock().unwrap_or_else(PoisonError::into_inner);
         let now = WallClock::default().now();
-        let uptime = u64::try_from(self.uptime().as_millis()).unwrap_or(u64::MAX);
+        let uptime = u64::try_from(self.state.uptime().as_millis()).unwrap_or(u64::MAX);
         once.set_start(UnixMillis(now.0.saturating_sub(uptime)));
         once.take(now, key, proof.at, proof.nonce)
             .map_err(|refusal| format!("the call that {key} has signed is not taken: {refusal}"))?;

@@ -13,14 +13,15 @@ use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::keyvalue::granted;
 use wattle_runtime::{Actor, CallContext, KeyValue, KeyValueError};
 
-use super::serving::receive;
+use super::receive;
+use crate::calls::CallRouter;
 use crate::calls::grants::AuthorizedCall;
-use crate::calls::node::Node;
 use crate::calls::provider_calls::{encode, nested, reply_in_parts};
+use crate::state::upgrade;
 
 /// A component as the store of another one.
 pub(super) struct ComponentStore {
-    pub(super) node: Weak<Node>,
+    pub(super) router: Weak<CallRouter>,
     /// Whose store it is.
     pub(super) source: ComponentId,
     /// The component that exports the contract.
@@ -34,17 +35,19 @@ impl ComponentStore {
         bucket: &str,
         operation: Op,
     ) -> Result<KeyValueReply, KeyValueError> {
-        let node = Node::of(&self.node)?;
+        let router = upgrade(&self.router)?;
         let request = KeyValueRequest { bucket: bucket.into(), operation };
         // What is too much is not recorded and sent first.
         request.check().map_err(|why| KeyValueError::Other(why.to_string()))?;
-        let desired = node.desired();
+        let desired = router.state.desired();
         let (source, target) = (&self.source, &self.target);
-        let linked = node.authorize_store_egress(&desired, source, target, &request)?;
-        let link = linked.ok_or_else(|| node.deny_store_egress(source, target, &request))?;
-        let reply = match node.linked_here(&desired, link) {
+        let linked =
+            router.authorizer.authorize_store_egress(&desired, source, target, &request)?;
+        let link =
+            linked.ok_or_else(|| router.authorizer.deny_store_egress(source, target, &request))?;
+        let reply = match router.linked_here(&desired, link) {
             Some(actor) => actor.key_value(nested(context), request).await?,
-            None => node.forward_to_store(RemoteNode::Any, link, context, &request).await?,
+            None => router.forward_to_store(RemoteNode::Any, link, context, &request).await?,
         };
         Ok(granted(reply, &link.options.grant))
     }
@@ -65,7 +68,7 @@ impl KeyValue for ComponentStore {
     }
 }
 
-impl Node {
+impl CallRouter {
     /// Answers an operation that has come for the store that a component of this node is.
     pub(in crate::calls) async fn serve_component_store(
         &self,
@@ -74,7 +77,7 @@ impl Node {
         (route, payload, body): (&CallRoute, Bytes, Option<BodyStream>),
     ) -> Result<Reply, CallError> {
         let (request, _permit) = receive(&route.target, payload, body).await?;
-        let link = self.authorize_store_ingress(authorized, route, &request)?;
+        let link = self.authorizer.authorize_store_ingress(authorized, route, &request)?;
         let answer = granted(actor.key_value(context, request).await?, &link.options.grant);
         Ok(reply_in_parts(encode(&route.target, &answer)?))
     }

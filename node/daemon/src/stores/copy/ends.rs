@@ -8,7 +8,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
 use wattle_node_providers::keyvalue::KeyPage;
 
-use crate::calls::Node;
+use crate::stores::StoreAdmin;
 use crate::stores::transfer_protocol::{Answer, Transfer};
 
 /// A store that is read or written by a copy.
@@ -22,7 +22,7 @@ pub(super) trait StoreEnd: Send + Sync {
 
 /// A store that a provider of the mesh has.
 pub(super) struct ProviderStore {
-    pub(super) node: Arc<Node>,
+    pub(super) stores: Arc<StoreAdmin>,
     pub(super) store: ComponentId,
     /// The node that serves it, with the session in which this one may use it; `None` where this node serves it.
     pub(super) elsewhere: Option<(NodeId, u64)>,
@@ -30,7 +30,7 @@ pub(super) struct ProviderStore {
 
 impl ProviderStore {
     async fn ask_node(&self, node: NodeId, what: &Transfer) -> Result<Answer> {
-        self.node.ask_node_again(node, &self.store, what).await
+        self.stores.ask_node_again(node, &self.store, what).await
     }
 }
 
@@ -39,7 +39,7 @@ impl StoreEnd for ProviderStore {
         let request = KeyValueRequest { bucket: bucket.into(), operation: what };
         Box::pin(async move {
             let reply = match self.elsewhere {
-                None => self.node.served_stores().execute(&self.store, request).await?,
+                None => self.stores.providers.served_stores().execute(&self.store, request).await?,
                 Some((node, session)) => {
                     match self.ask_node(node, &Transfer::Operate { session, request }).await? {
                         Answer::Reply(reply) => reply,
@@ -57,7 +57,7 @@ impl StoreEnd for ProviderStore {
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage>> {
         Box::pin(async move {
             let Some((node, session)) = self.elsewhere else {
-                return Ok(self.node.served_stores().keys(&self.store, from).await?);
+                return Ok(self.stores.providers.served_stores().keys(&self.store, from).await?);
             };
             match self.ask_node(node, &Transfer::Keys { session, from }).await? {
                 Answer::Keys(page) => Ok(page),

@@ -6,9 +6,8 @@ use wattle_mesh_core::routing::provides;
 use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{CopyPlan, PlanCopy};
 
-use crate::apps::home_in;
-use crate::calls::Node;
-use crate::deploy::ChangeError;
+use crate::apps::{ChangeError, home_in};
+use crate::stores::StoreAdmin;
 use crate::stores::requests::check_takes_part;
 
 /// A store and the nodes that serve it.
@@ -22,7 +21,7 @@ struct Store<'a> {
     nodes: Vec<NodeId>,
 }
 
-impl Node {
+impl StoreAdmin {
     /// Says which nodes are to be asked to copy `from`, or why that can't be.
     pub(crate) fn plan_copy(
         &self,
@@ -34,16 +33,16 @@ impl Node {
             let why = format!("`{from}` can't be copied to itself: name another provider");
             return Err(ChangeError::Invalid(why));
         }
-        let desired = self.fresh_desired_state();
-        let view = self.view().map_err(|error| ChangeError::Node(error.message))?;
+        let desired = self.refresher.fresh_desired_state();
+        let view = self.state.view().map_err(|error| ChangeError::Node(error.message))?;
         let [from, to] = [from, to].map(|id| Store::find(&desired, &view, id));
-        plan(self.id(), &from?, &to?, *switch)
+        plan(self.state.id(), &from?, &to?, *switch)
     }
 
     /// Whether all writes to `store` go through this node.
     pub(super) fn alone_serves(&self, desired: &DesiredState, store: &ComponentId) -> bool {
-        let found = self.view().ok().and_then(|view| Store::find(desired, &view, store).ok());
-        found.is_some_and(|found| found.only == Ok(self.id()))
+        let found = self.state.view().ok().and_then(|view| Store::find(desired, &view, store).ok());
+        found.is_some_and(|found| found.only == Ok(self.state.id()))
     }
 }
 

@@ -10,64 +10,64 @@ use wattle_node_api::{CopyCount, CopyStatus, CopyStore, OpenStore};
 use super::batches::Batches;
 use super::ends::{ProviderStore, StoreEnd};
 use super::task::{Copy, CopyTask};
-use crate::apps::StoreSession;
-use crate::calls::Node;
+use crate::stores::StoreAdmin;
 use crate::stores::requests::STATUS_LINES;
+use crate::stores::sessions::StoreSession;
 
-impl Node {
+impl StoreAdmin {
     /// Lets another node use a store of this one, to copy into it.
-    pub(crate) async fn open_store(
+    pub(in crate::stores) async fn open_store(
         &self,
         store: &ComponentId,
         request: &OpenStore,
     ) -> Result<StoreSession> {
-        let desired = self.fresh_desired_state();
+        let desired = self.refresher.fresh_desired_state();
         ensure!(
-            self.served_stores().serves(&desired, store),
+            self.providers.served_stores().serves(&desired, store),
             "`{store}` is not served by this node; ask again"
         );
         ensure!(
-            !self.keyvalue().is_leaving(&self.served_stores().handoff_name(store)),
+            !self.keyvalue.is_leaving(&self.providers.served_stores().handoff_name(store)),
             "`{store}` is being moved or copied"
         );
-        if let Some(other) = self.served_stores().switched_to(store) {
+        if let Some(other) = self.providers.served_stores().switched_to(store) {
             let links = desired.links_to(store);
             ensure!(
                 links == 0,
                 "`{store}` was switched to `{other}`, and passes on to it the calls of {links} links that still lead to \
                  `{store}` (wattle link ls): have them lead to `{other}` first"
             );
-            if let Some(until) = desired.is_called_until(store, self.now()) {
-                tokio::time::sleep_until(self.started() + until.elapsed()).await;
+            if let Some(until) = desired.is_called_until(store, self.state.now()) {
+                tokio::time::sleep_until(self.state.started() + until.elapsed()).await;
             }
             // Nobody calls it any more, and what it has is older than the copy that comes.
-            self.keyvalue().forget(&self.served_stores().handoff_name(store)).await?;
+            self.keyvalue.forget(&self.providers.served_stores().handoff_name(store)).await?;
         }
-        match self.store_sessions().open(store.clone(), request.by) {
+        match self.store_sessions.open(store.clone(), request.by) {
             Some(session) => Ok(session),
             None => bail!("too many stores are copied to at the moment; ask again later"),
         }
     }
 
     /// Copies a store that this node serves, as long as the caller listens.
-    pub(crate) fn copy_store(
+    pub(in crate::stores) fn copy_store(
         self: &Arc<Self>,
         from: &ComponentId,
         request: CopyStore,
     ) -> Result<mpsc::Receiver<CopyStatus>> {
-        let CopyStore { to, node, session, delete, switch } = request;
-        let desired = self.fresh_desired_state();
+        let CopyStore { to, node: server, session, delete, switch } = request;
+        let desired = self.refresher.fresh_desired_state();
         ensure!(
-            self.served_stores().serves(&desired, from),
+            self.providers.served_stores().serves(&desired, from),
             "`{from}` is not served by this node; ask again"
         );
-        ensure!(!self.store_sessions().is_used(from), "something is copied into `{from}` just now");
-        let elsewhere = match node == self.id() {
-            true => self.check_session(session, &to, node).map(|()| None)?,
-            false => Some((node, session)),
+        ensure!(!self.store_sessions.is_used(from), "something is copied into `{from}` just now");
+        let elsewhere = match server == self.state.id() {
+            true => self.check_session(session, &to, server).map(|()| None)?,
+            false => Some((server, session)),
         };
         let (status, lines) = mpsc::channel(STATUS_LINES);
-        match self.served_stores().switched_to(from) {
+        match self.providers.served_stores().switched_to(from) {
             // Only the links were not changed yet.
             Some(there) if there == to && switch => {
                 let (count, not_compared) = (CopyCount::default(), None);
@@ -84,11 +84,11 @@ impl Node {
             "this node can't pass on to `{to}` what is asked of `{from}`; ask again"
         );
         let end = |store: &ComponentId, elsewhere| -> Box<dyn StoreEnd> {
-            Box::new(ProviderStore { node: Arc::clone(self), store: store.clone(), elsewhere })
+            Box::new(ProviderStore { stores: Arc::clone(self), store: store.clone(), elsewhere })
         };
         let batches = Batches::new(end(from, None), end(&to, elsewhere));
-        let (node, from) = (Arc::clone(self), from.clone());
-        let task = CopyTask { node, from, to, deletes: delete, switches: switch };
+        let (stores, from) = (Arc::clone(self), from.clone());
+        let task = CopyTask { stores, from, to, deletes: delete, switches: switch };
         tokio::spawn(Copy::new(task, batches, status).run());
         Ok(lines)
     }

@@ -13,12 +13,12 @@ use wattle_node_storage::state::{Departure, KeyOf};
 use super::batches::Batches;
 use super::steps::{Copier, End, Event, Step};
 use crate::apps::home_in;
-use crate::calls::Node;
+use crate::stores::StoreAdmin;
 use crate::stores::move_task::{MAX_HOLD, too_slow};
 
 /// What is to be copied, and how.
 pub(super) struct CopyTask {
-    pub(super) node: Arc<Node>,
+    pub(super) stores: Arc<StoreAdmin>,
     pub(super) from: ComponentId,
     pub(super) to: ComponentId,
     /// Whether what the second store alone has is deleted.
@@ -122,14 +122,15 @@ impl Copy {
 
     /// Looks for what the second store alone has. The apps must not find that there after a switch.
     async fn compare(&mut self) -> Result<()> {
-        let CopyTask { node, from, to, deletes, switches } = &self.task;
-        let (tables, name) = (node.keyvalue(), node.served_stores().handoff_name(from));
+        let CopyTask { stores, from, to, deletes, switches } = &self.task;
+        let (tables, name) =
+            (&stores.keyvalue, stores.providers.served_stores().handoff_name(from));
         if *switches {
             // From here on, it takes note of what is written.
             // What was under way then has ended before anything is read.
             self.departure.insert(tables.depart(&name)?).changes().await?;
         }
-        if home_in(&node.desired(), from) == Some(node.id()) {
+        if home_in(&stores.state.desired(), from) == Some(stores.state.id()) {
             self.of = Some(tables.size(&name).await?);
         }
         let (mut next, mut entries) = (None, 0);
@@ -167,14 +168,15 @@ impl Copy {
 
     /// Stores that the second store answers from now on.
     async fn switch(&self) -> Result<()> {
-        let CopyTask { node, from, to, .. } = &self.task;
-        let desired = node.fresh_desired_state();
+        let CopyTask { stores, from, to, .. } = &self.task;
+        let desired = stores.refresher.fresh_desired_state();
         ensure!(
-            node.alone_serves(&desired, from) && node.served_stores().serves(&desired, to),
+            stores.alone_serves(&desired, from)
+                && stores.providers.served_stores().serves(&desired, to),
             "its app, or the nodes that serve it, have changed meanwhile; ask again"
         );
         ensure!(
-            node.served_stores().switched_to(to).is_none(),
+            stores.providers.served_stores().switched_to(to).is_none(),
             "`{to}` was switched itself; ask again"
         );
         ensure!(self.held_until.is_some_and(|until| Instant::now() < until), too_slow());

@@ -1,0 +1,232 @@
+//! Whether a link fits: its source imports the contract, its target has what is imported, and the
+//! functions that it names are there. By what the records say of the components, which every node
+//! has.
+
+use wattle_contracts::id::{ComponentId, ContractId, LocalName};
+use wattle_contracts::record::{ComponentSpec, ImportSpec, LinkOptions, plain};
+use wattle_node_providers::http::http_message::OUTGOING;
+use wattle_runtime::{Component, Interface, is_host_contract};
+
+/// How components for WASI 0.3 ask hosts outside of the mesh.
+const CLIENT: &str = "wasi:http/client";
+
+/// A link that does not fit its source or its target. `all` lists the alternatives.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LinkMismatch {
+    /// The source does not import the contract.
+    #[error("`{from}` does not import `{contract}`; what it imports by links is {all}")]
+    NotImported { from: String, contract: String, all: String },
+    /// The target lacks interfaces that the source imports.
+    #[error("`{to}` does not export {missing}, which `{from}` imports; it exports {all}")]
+    NotExported { from: String, to: String, missing: String, all: String },
+    /// An idempotent function is not imported.
+    #[error(
+        "`idempotent` names `{name}`, and `{contract}` has no such function, as far as `{from}` imports it; it has {all}"
+    )]
+    UnknownIdempotent { from: String, contract: String, name: String, all: String },
+    /// A granted function is not exported.
+    #[error(
+        "its link of `{contract}` grants the function `{name}`, and `{to}` exports no such one; it has {all}"
+    )]
+    UnknownGranted { to: String, contract: String, name: String, all: String },
+}
+
+/// What of a component's imports there must be links for.
+pub(crate) fn imports(component: &Component) -> Vec<ImportSpec> {
+    // An interface without functions only names types: there is nothing to call.
+    let called =
+        |import: &&Interface| !import.functions.is_empty() && !is_built_in(&import.contract);
+    component.imports().iter().filter(called).map(linked).collect()
+}
+
+/// An import as links name it. Both versions of WASI ask hosts outside through the same providers and grants.
+fn linked(import: &Interface) -> ImportSpec {
+    let is_client = import.contract.unversioned().to_string() == CLIENT;
+    if is_client {
+        return ImportSpec { contract: OUTGOING.clone(), functions: vec!["handle".into()] };
+    }
+    ImportSpec {
+        contract: import.contract.clone(),
+        functions: import.functions.iter().map(|function| function.name.clone()).collect(),
+    }
+}
+
+/// Those that a link of `contract` is for.
+pub(crate) fn covered<'i>(imports: &'i [ImportSpec], contract: &ContractId) -> Vec<&'i ImportSpec> {
+    imports.iter().filter(|import| contract.covers(&import.contract)).collect()
+}
+
+/// Whether `from` imports anything that a link of `contract` is for.
+pub(crate) fn check_source(
+    from: &ComponentId,
+    imports: &[ImportSpec],
+    contract: &ContractId,
+) -> Result<(), LinkMismatch> {
+    if imports.iter().any(|import| contract.covers(&import.contract)) {
+        return Ok(());
+    }
+    let all = listed(imports.iter().map(|import| import.contract.to_string()));
+    Err(LinkMismatch::NotImported { from: from.to_string(), contract: contract.to_string(), all })
+}
+
+/// Whether the component `to` exports everything of `covered`, which `from` imports.
+pub(crate) fn check_target(
+    from: &ComponentId,
+    covered: &[&ImportSpec],
+    to: &ComponentId,
+    target: &ComponentSpec,
+) -> Result<(), LinkMismatch> {
+    let has = |wanted: &ContractId| target.exports.iter().any(|export| export.covers(wanted));
+    let denial: Vec<String> = covered
+        .iter()
+        .filter(|import| !has(&import.contract))
+        .map(|import| import.contract.to_string())
+        .collect();
+    if denial.is_empty() {
+        return Ok(());
+    }
+    let all = listed(target.exports.iter().map(ToString::to_string));
+    let (from, to) = (from.to_string(), to.to_string());
+    Err(LinkMismatch::NotExported { from, to, missing: listed(denial), all })
+}
+
+/// Whether each function that `options` names is one of `covered`, the interfaces of `contract`
+/// that `from` imports.
+pub(crate) fn check_functions(
+    from: &ComponentId,
+    contract: &ContractId,
+    covered: &[&ImportSpec],
+    options: &LinkOptions,
+) -> Result<(), LinkMismatch> {
+    let known = || covered.iter().flat_map(|import| &import.functions);
+    let Some(name) = options.idempotent.iter().find(|name| !known().any(|other| other == *name))
+    else {
+        return Ok(());
+    };
+    let all = listed(known().cloned());
+    let (from, contract) = (from.to_string(), contract.to_string());
+    Err(LinkMismatch::UnknownIdempotent { from, contract, name: name.clone(), all })
+}
+
+/// Whether the component `to` exports each function that a link of `contract` grants. (Its source
+/// may know fewer: what it does not call is left out of it.)
+pub(crate) fn check_granted(
+    contract: &ContractId,
+    to: &LocalName,
+    exports: &[Interface],
+    options: &LinkOptions,
+) -> Result<(), LinkMismatch> {
+    let exports = || exports.iter().filter(|export| contract.covers(&export.contract));
+    let known = || exports().flat_map(|export| &export.functions).map(|f| plain(&f.name));
+    let Some(name) = options.grant.functions.iter().find(|name| !known().any(|f| f == *name))
+    else {
+        return Ok(());
+    };
+    let all = listed(known().map(Into::into));
+    let (to, contract) = (to.to_string(), contract.to_string());
+    Err(LinkMismatch::UnknownGranted { to, contract, name: name.clone(), all })
+}
+
+fn listed(all: impl IntoIterator<Item = String>) -> String {
+    let all: Vec<String> = all.into_iter().map(|text| format!("`{text}`")).collect();
+    if all.is_empty() { "nothing".into() } else { all.join(", ") }
+}
+
+/// Whether every component has this without a link: it leads to nothing beyond the component.
+pub(crate) fn is_built_in(contract: &ContractId) -> bool {
+    match contract.namespace() {
+        "wasi" => match contract.package() {
+            "keyvalue" => false,
+            "blobstore" | "http" => contract.interface() == Some("types"),
+            _ => is_host_contract(contract),
+        },
+        // Secrets are put for one component by name.
+        "wattle" => contract.package() == "secrets" && is_host_contract(contract),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_runtime::Function;
+
+    use super::*;
+    use crate::apps::fixture;
+
+    fn contract(text: &str) -> ContractId {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn hosts_outside_are_asked_along_the_same_links_in_both_versions_of_wasi() {
+        let import = |contract: &str, function: &str| {
+            let function = Function { name: function.into(), signature: String::new() };
+            let functions = vec![function];
+            linked(&Interface { contract: contract.parse().unwrap(), functions, resources: true })
+        };
+        let link = contract("wasi:http/outgoing-handler@0.2.0");
+        for (asked, function) in
+            [("wasi:http/outgoing-handler@0.2.9", "handle"), ("wasi:http/client@0.3.0", "send")]
+        {
+            let import = import(asked, function);
+            assert!(link.covers(&import.contract), "{import:?}");
+            assert_eq!(import.functions, ["handle"]);
+        }
+        assert_eq!(import("a:b/client@0.3.0", "send").contract, contract("a:b/client@0.3.0"));
+    }
+
+    #[test]
+    fn a_link_is_for_what_its_source_imports_and_names_functions_of_that() {
+        let import = |text: &str, functions: &[&str]| ImportSpec {
+            contract: contract(text),
+            functions: functions.iter().map(|name| (*name).to_string()).collect(),
+        };
+        let imports = [
+            import("a:shop/price@1.2.0", &["get", "set"]),
+            import("a:shop/stock@1.0.0", &["count"]),
+        ];
+        let from: ComponentId = "shop/basket".parse().unwrap();
+        for fits in ["a:shop", "a:shop/price", "a:shop@1.0.0", "a:shop/price@1.9.0"] {
+            check_source(&from, &imports, &contract(fits)).unwrap();
+        }
+        for other in ["a:shop/prices", "b:shop", "a:shop@2.0.0"] {
+            let why = check_source(&from, &imports, &contract(other)).unwrap_err().to_string();
+            assert!(
+                why.contains(other) && why.contains("`a:shop/price@1.2.0`, `a:shop/s"),
+                "{why}"
+            );
+        }
+        let check = |link: &str, names: &[&str]| {
+            let idempotent = names.iter().map(|name| (*name).to_string()).collect();
+            let options = LinkOptions { idempotent, ..LinkOptions::default() };
+            let link = contract(link);
+            check_functions(&from, &link, &covered(&imports, &link), &options)
+        };
+        check("a:shop", &["get", "count"]).unwrap();
+        check("a:shop/price", &["get", "set"]).unwrap();
+        let why = check("a:shop/price", &["get", "count"]).unwrap_err().to_string();
+        assert!(why.contains("names `count`") && why.contains("it has `get`, `set`"), "{why}");
+    }
+
+    #[test]
+    fn a_target_has_everything_that_its_source_imports_along_the_link() {
+        let import = |text: &str| ImportSpec { contract: contract(text), functions: Vec::new() };
+        let imports = [import("a:shop/price@1.2.0"), import("a:shop/stock@1.0.0")];
+        let target = |exports: &[&str]| ComponentSpec {
+            exports: exports.iter().map(|text| contract(text)).collect(),
+            ..fixture::component()
+        };
+        let (from, to) = ("shop/basket".parse().unwrap(), "shop/desk".parse().unwrap());
+        let check = |link: &str, exports: &[&str]| {
+            let covered = covered(&imports, &contract(link));
+            check_target(&from, &covered, &to, &target(exports))
+        };
+        check("a:shop", &["a:shop/price@1.3.0", "a:shop/stock@1.0.0"]).unwrap();
+        check("a:shop/price", &["a:shop/price@1.3.0"]).unwrap();
+        for exports in [&["a:shop/price@1.3.0"][..], &["a:shop/price@1.3.0", "a:shop/stock@2.0.0"]]
+        {
+            let why = check("a:shop", exports).unwrap_err().to_string();
+            assert!(why.contains("does not export `a:shop/stock@1.0.0`, which `shop/b"), "{why}");
+        }
+    }
+}

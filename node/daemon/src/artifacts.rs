@@ -1,0 +1,99 @@
+//! Signed files of components and providers: fetched, verified against the rules of publishers, compiled, and pruned.
+
+mod compiling;
+mod components;
+mod fetch;
+mod models;
+mod policy;
+mod programs;
+mod provider_file_error;
+mod pruning;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
+use wattle_node_storage::state::{ArtifactStore, StoreArtifactError};
+use wattle_runtime::{Allocator, Engine};
+
+use self::compiling::Compiling;
+pub(crate) use self::components::{Adapters, NotLoaded, limits, load, obtain};
+use self::fetch::ArtifactFetchError;
+pub(crate) use self::fetch::{FailedSources, fetch};
+pub(crate) use self::models::model_file_of;
+pub(crate) use self::policy::PublisherPolicy;
+pub(crate) use self::programs::{
+    check_provider_file, digest_of, file_named_by, may_sign, program_file_of, signed_program,
+};
+pub(crate) use self::provider_file_error::ProviderFileError;
+use crate::state::NodeState;
+
+/// Makes signed files ready to run on this node.
+pub(crate) struct ArtifactLoader {
+    state: Arc<NodeState>,
+    policy: Arc<PublisherPolicy>,
+    artifacts: ArtifactStore,
+    engine: Engine,
+    compiling: Compiling,
+}
+
+impl ArtifactLoader {
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        policy: Arc<PublisherPolicy>,
+        artifacts: ArtifactStore,
+        engine: Engine,
+    ) -> Self {
+        Self { state, policy, artifacts, engine, compiling: Compiling::default() }
+    }
+
+    /// The files on this node's disk.
+    pub(crate) fn artifacts(&self) -> &ArtifactStore {
+        &self.artifacts
+    }
+
+    /// The components that are being compiled.
+    pub(crate) fn compiling(&self) -> &Compiling {
+        &self.compiling
+    }
+
+    /// The engine's way of allocating instances.
+    pub(crate) fn allocator(&self) -> &Allocator {
+        self.engine.allocator()
+    }
+
+    /// Verifies and stores an uploaded file, and returns the trusted publishers that have signed it. Blocks.
+    pub(crate) fn keep_upload(
+        &self,
+        digest: Digest,
+        bytes: &[u8],
+    ) -> Result<Vec<PublisherKey>, StoreArtifactError> {
+        let desired = self.state.desired();
+        let trusted = desired.publishers().keys(self.policy.trusted());
+        let publishers = self.artifacts.put(digest, bytes, &trusted)?;
+        // It comes before the app that needs it, which may never come.
+        if !desired.artifacts().contains(&digest) {
+            self.artifacts.set_aside(digest);
+        }
+        Ok(publishers)
+    }
+
+    /// Fetches those files of a component or provider that this node does not hold: who goes back to an earlier version sends
+    /// none.
+    pub(crate) async fn fetch_missing(
+        &self,
+        id: &ComponentId,
+        files: impl IntoIterator<Item = Digest>,
+    ) -> Result<(), ArtifactFetchError> {
+        let Some(mesh) = self.state.mesh() else { return Ok(()) };
+        let missing = files.into_iter().filter(|digest| !self.artifacts.holds(*digest));
+        for digest in missing.collect::<BTreeSet<_>>() {
+            let publishers = self.policy.publishers();
+            fetch(&self.artifacts, mesh, &FailedSources::default(), id, digest, &publishers)
+                .await?;
+            // It is here before the app that needs it, which may be refused.
+            self.artifacts.set_aside(digest);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,229 @@
+//! Components made ready to run: verified, composed with their adapters, compiled, and before that fetched where this node has
+//! them not.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use wattle_contracts::id::{ComponentId, ContractId, Digest, PublisherKey};
+use wattle_contracts::record::{AdapterSpec, ComponentSpec, SignedComponent};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_net::Mesh;
+use wattle_runtime::{Adapter, Component, Limits};
+
+use super::ArtifactLoader;
+use super::fetch::{ArtifactFetchError, FailedSources, fetch, wait_for_holder};
+use crate::apps::link_check;
+use crate::memory::memory_of_one;
+
+/// A verified and compiled component: from this node's disk, else from nodes that hold its files.
+pub(crate) async fn obtain(
+    loader: &Arc<ArtifactLoader>,
+    mesh: &Mesh,
+    failed_sources: &FailedSources,
+    id: &ComponentId,
+    spec: &ComponentSpec,
+) -> Result<Component, NotLoaded> {
+    let mut fetched = BTreeSet::new();
+    loop {
+        let adapters = Adapters::Declared(spec.adapters.clone());
+        match load(loader, id, spec.digest, &[spec.publisher], adapters).await {
+            Ok(found) => return Ok(found.component),
+            Err(NotLoaded::Missing(digest)) if fetched.insert(digest) => {
+                let artifact = spec.artifacts().find(|(known, _)| *known == digest);
+                let (_, publisher) =
+                    artifact.ok_or_else(|| format!("{digest} is none of its files"))?;
+                wait_for_holder(mesh, id, digest).await;
+                fetch(&loader.artifacts, mesh, failed_sources, id, digest, &[publisher]).await?;
+            }
+            Err(why) => return Err(why),
+        }
+    }
+}
+
+/// The adapters that a component is composed with.
+pub(crate) enum Adapters {
+    /// Those that its record names.
+    Declared(Vec<AdapterSpec>),
+    /// Those with these digests, which one of the component's possible publishers has signed, and of what nodes have built
+    /// in whatever it needs besides.
+    Chosen(Vec<Digest>),
+}
+
+/// A component that is verified and compiled.
+pub(crate) struct Loaded {
+    pub(crate) component: Component,
+    pub(crate) publisher: PublisherKey,
+    pub(crate) size: u64,
+    pub(crate) adapters: Vec<AdapterSpec>,
+}
+
+/// Why a component is not ready to run.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotLoaded {
+    /// This node does not hold one of its files.
+    #[error("{0} is not on this node")]
+    Missing(Digest),
+    /// One of its files can't be fetched.
+    #[error(transparent)]
+    Fetch(#[from] ArtifactFetchError),
+    /// It may not run, or can't.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<String> for NotLoaded {
+    fn from(why: String) -> Self {
+        Self::Refused(why)
+    }
+}
+
+/// Verifies and compiles the artifact `digest`, if this node holds it, to be run as `id`. One of
+/// `publishers` must have signed it, and be trusted with that; and so for each of its adapters.
+pub(crate) async fn load(
+    loader: &Arc<ArtifactLoader>,
+    id: &ComponentId,
+    digest: Digest,
+    publishers: &[PublisherKey],
+    adapters: Adapters,
+) -> Result<Loaded, NotLoaded> {
+    let (loader, id, publishers) = (Arc::clone(loader), id.clone(), publishers.to_vec());
+    let work = move || {
+        let desired = loader.state.desired();
+        let loading = Loading { loader: &loader, desired: &desired, id: &id };
+        let own = loading.signed(digest, &publishers)?;
+        let WithAdapters { signed, built_in } = match adapters {
+            Adapters::Declared(specs) => loading.declared(specs)?,
+            Adapters::Chosen(digests) => loading.chosen(&own.bytes, digests, &publishers)?,
+        };
+        let all: Vec<Adapter> =
+            signed.iter().map(SignedFile::adapter).chain(built_in.iter().cloned()).collect();
+        let under_way = loader.compiling.begin(&id);
+        let component = Component::load_adapted(&loader.engine, &digest, &own.bytes, &all)
+            .map_err(|error| error.to_string())?;
+        drop(under_way);
+        // Whoever has signed a part of it must be trusted with what all of it does.
+        let contracts = contracts(&component);
+        let publisher = loading.signer(&own, Some(&contracts))?;
+        let mut adapters = Vec::new();
+        for file in &signed {
+            let publisher = Some(loading.signer(file, Some(&contracts))?);
+            adapters.push(AdapterSpec { digest: file.digest, publisher });
+        }
+        let built_in =
+            built_in.iter().map(|one| AdapterSpec { digest: one.digest, publisher: None });
+        adapters.extend(built_in);
+        Ok(Loaded { component, publisher, size: own.bytes.len() as u64, adapters })
+    };
+    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+}
+
+/// A file, and who of those that were asked for has signed it.
+struct SignedFile {
+    digest: Digest,
+    bytes: Vec<u8>,
+    signers: Vec<PublisherKey>,
+}
+
+impl SignedFile {
+    fn adapter(&self) -> Adapter {
+        Adapter { digest: self.digest, file: self.bytes.clone().into() }
+    }
+}
+
+/// The adapters of a component.
+struct WithAdapters {
+    signed: Vec<SignedFile>,
+    built_in: Vec<Adapter>,
+}
+
+/// What is made ready, and by which records.
+struct Loading<'a> {
+    loader: &'a ArtifactLoader,
+    desired: &'a DesiredState,
+    id: &'a ComponentId,
+}
+
+impl Loading<'_> {
+    /// A file that this node holds, verified. What its signer's rules do not let run is not compiled.
+    fn signed(&self, digest: Digest, publishers: &[PublisherKey]) -> Result<SignedFile, NotLoaded> {
+        let found = self.loader.artifacts.load(digest, publishers);
+        let found = found.map_err(|error| error.to_string())?;
+        let (bytes, signers) = found.ok_or(NotLoaded::Missing(digest))?;
+        let file = SignedFile { digest, bytes, signers };
+        self.signer(&file, None)?;
+        Ok(file)
+    }
+
+    /// The first signer of a file that is trusted with it. What it imports and exports is only known once it is compiled.
+    fn signer(
+        &self,
+        file: &SignedFile,
+        contracts: Option<&[ContractId]>,
+    ) -> Result<PublisherKey, String> {
+        let mut why = String::new();
+        for signer in &file.signers {
+            let contracts = contracts.map(|all| all.iter().collect());
+            let component = SignedComponent { id: self.id, digest: file.digest, contracts };
+            match self.loader.policy.may_run(self.desired, *signer, &component) {
+                Ok(()) => return Ok(*signer),
+                Err(refused) => why = refused.to_string(),
+            }
+        }
+        Err(why)
+    }
+
+    /// The adapters that a record names.
+    fn declared(&self, specs: Vec<AdapterSpec>) -> Result<WithAdapters, NotLoaded> {
+        let (mut signed, mut built_in) = (Vec::new(), Vec::new());
+        for AdapterSpec { digest, publisher } in specs {
+            match publisher {
+                Some(publisher) => signed.push(self.signed(digest, &[publisher])?),
+                None => built_in.push(Adapter::built_in(&digest).ok_or_else(|| {
+                    format!(
+                        "it was declared with the adapter {digest}, which a later version of Wattle has built in: update \
+                         this node"
+                    )
+                })?),
+            }
+        }
+        Ok(WithAdapters { signed, built_in })
+    }
+
+    /// The adapters of a component that is being declared.
+    fn chosen(
+        &self,
+        component: &[u8],
+        signed: Vec<Digest>,
+        publishers: &[PublisherKey],
+    ) -> Result<WithAdapters, NotLoaded> {
+        let signed = signed.into_iter().map(|digest| self.signed(digest, publishers));
+        let signed = signed.collect::<Result<Vec<_>, _>>()?;
+        let given: Vec<Adapter> = signed.iter().map(SignedFile::adapter).collect();
+        let built_in = Adapter::needed_by(component, &given);
+        Ok(WithAdapters { signed, built_in })
+    }
+}
+
+/// The limits of a component: what it declares, else the runtime's defaults.
+pub(crate) fn limits(spec: &ComponentSpec) -> Limits {
+    let defaults = Limits::default();
+    let declared = &spec.limits;
+    let bytes = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+    let memory = declared.memory_bytes.map_or(defaults.memory, bytes);
+    Limits {
+        memory,
+        memory_together: memory_of_one(memory),
+        time: declared.time.unwrap_or(defaults.time),
+        // Who says how long a call may take means all of it.
+        streaming: declared.time,
+        concurrency: declared.concurrency.map_or(defaults.concurrency, |count| count as usize),
+        reuse: declared.reuse.unwrap_or(defaults.reuse),
+        ..defaults
+    }
+}
+
+/// What a component imports by links, and exports.
+fn contracts(component: &Component) -> Vec<ContractId> {
+    let imports = link_check::imports(component).into_iter().map(|import| import.contract);
+    imports.chain(component.exports().iter().map(|export| export.contract.clone())).collect()
+}

@@ -1,0 +1,234 @@
+//! Brings artifacts here from the nodes that hold them.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::time::{Instant, timeout, timeout_at};
+use wattle_contracts::artifact::MAX_ARTIFACT;
+use wattle_contracts::id::{ComponentId, Digest, NodeId, PublisherKey};
+use wattle_contracts::record::RecordKey;
+use wattle_mesh_net::{Mesh, NodeView, View};
+use wattle_node_storage::state::ArtifactStore;
+
+/// How long a node that holds an artifact may take to begin, and how slowly it may go on, in bytes a
+/// second: else another one is asked.
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
+const MIN_BYTES_PER_SECOND: u64 = 16 * 1024;
+
+/// How long it takes at most until the others have told what they hold.
+const HOLDER_WAIT: Duration = Duration::from_secs(3);
+
+/// A failure to fetch an artifact.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ArtifactFetchError {
+    /// No reachable node holds the artifact.
+    #[error("no node that can be reached holds {0}")]
+    NoHolder(Digest),
+    /// The holder refused the request, or it could not be sent.
+    #[error(transparent)]
+    Request(#[from] wattle_mesh_net::FetchError),
+    /// The transfer broke off or was too slow.
+    #[error("fetching {digest} from {holder} failed: {why}")]
+    Transfer { digest: Digest, holder: NodeId, why: String },
+    /// The artifact failed verification, or could not be saved.
+    #[error("{0}")]
+    Store(String),
+}
+
+/// From whom nothing good came when it was asked, and how often: asked last.
+#[derive(Debug, Default)]
+pub(crate) struct FailedSources(Mutex<BTreeMap<NodeId, u32>>);
+
+impl FailedSources {
+    fn count(&self, node: NodeId) -> u32 {
+        self.counts().get(&node).copied().unwrap_or(0)
+    }
+
+    /// Of nodes that are not `known` any more nothing needs to be remembered.
+    fn note(&self, node: NodeId, known: impl Fn(NodeId) -> bool) {
+        let mut counts = self.counts();
+        counts.retain(|node, _| known(*node));
+        let count = counts.entry(node).or_default();
+        *count = count.saturating_add(1);
+    }
+
+    fn forget(&self, node: NodeId) {
+        self.counts().remove(&node);
+    }
+
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<NodeId, u32>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Waits until a node that can be reached holds an artifact, at most [`HOLDER_WAIT`]: a record is here before the gossip of
+/// who has the files that it names.
+pub(super) async fn wait_for_holder(mesh: &Mesh, id: &ComponentId, digest: Digest) {
+    let mut view = mesh.watch_view();
+    let held = async {
+        loop {
+            view.mark_unchanged();
+            if holders(mesh, &mesh.view(), id, digest).next().is_some()
+                || view.changed().await.is_err()
+            {
+                return;
+            }
+        }
+    };
+    // Without one, fetching it says so.
+    let _ = timeout(HOLDER_WAIT, held).await;
+}
+
+/// Brings an artifact of a component here from whichever node holds it. One of `publishers` must have signed it.
+pub(crate) async fn fetch(
+    artifacts: &ArtifactStore,
+    mesh: &Mesh,
+    failed_sources: &FailedSources,
+    id: &ComponentId,
+    digest: Digest,
+    publishers: &[PublisherKey],
+) -> Result<(), ArtifactFetchError> {
+    let view = mesh.view();
+    let mut holders: Vec<_> = holders(mesh, &view, id, digest)
+        .map(|(other, is_guess)| {
+            let detour = (!other.connected, other.via.is_some());
+            (failed_sources.count(other.id), is_guess, detour, other.id)
+        })
+        .collect();
+    // From another cell, or through another node, only if nobody else has it; and from who failed before
+    // only if everybody did.
+    holders.sort_unstable();
+    let mut why = ArtifactFetchError::NoHolder(digest);
+    for (_, is_guess, _, holder) in holders {
+        match fetch_from(artifacts, mesh, holder, digest, publishers).await {
+            Ok(()) => {
+                failed_sources.forget(holder);
+                return Ok(());
+            }
+            Err(error) => {
+                failed_sources.note(holder, |node| mesh.view().node(node).is_some());
+                if is_guess {
+                    tracing::debug!(%holder, error = error.to_string(), "no artifact from another cell");
+                } else {
+                    why = error;
+                }
+            }
+        }
+    }
+    Err(why)
+}
+
+/// The reachable nodes that may provide an artifact, and whether that is only a guess.
+fn holders<'a>(
+    mesh: &Mesh,
+    view: &'a View,
+    id: &'a ComponentId,
+    digest: Digest,
+) -> impl Iterator<Item = (&'a NodeView, bool)> {
+    // A node that signed the app held its files then. An operator's key is no node's.
+    let records = mesh.records();
+    let writer = records.get(&RecordKey::App(id.app.clone())).map(|record| record.version.writer);
+    let cell = view.node(mesh.node_id()).map(|me| &me.cell);
+    view.others().filter(|other| other.is_reachable()).filter_map(move |other| {
+        // The summary of another cell lists what its nodes run, and not their files. Its bridge nodes know these.
+        let is_remote = Some(&other.cell) != cell;
+        let runs = is_remote && other.runs.components.contains_key(id);
+        let holds = Some(other.id) == writer || runs || other.runs.artifacts.contains(&digest);
+        (holds || (is_remote && other.bridge)).then_some((other, !holds))
+    })
+}
+
+async fn fetch_from(
+    artifacts: &ArtifactStore,
+    mesh: &Mesh,
+    holder: NodeId,
+    digest: Digest,
+    publishers: &[PublisherKey],
+) -> Result<(), ArtifactFetchError> {
+    let source =
+        timeout(FIRST_BYTE_TIMEOUT, mesh.fetch_artifact(holder, digest, MAX_ARTIFACT as u64));
+    let failed = |why| ArtifactFetchError::Transfer { digest, holder, why };
+    let source =
+        source.await.map_err(|_| failed(format!("no answer in {FIRST_BYTE_TIMEOUT:?}")))??;
+    let bytes = read_in_time(source).await.map_err(failed)?;
+    let (artifacts, publishers) = (artifacts.clone(), publishers.to_vec());
+    let keep = move || artifacts.put(digest, &bytes, &publishers).map(drop);
+    tokio::task::spawn_blocking(keep)
+        .await
+        .map_err(|error| ArtifactFetchError::Store(error.to_string()))?
+        .map_err(|error| ArtifactFetchError::Store(error.to_string()))
+}
+
+/// Reads to the end, as long as it goes on at [`MIN_BYTES_PER_SECOND`].
+async fn read_in_time(mut source: impl AsyncRead + Unpin) -> Result<Vec<u8>, String> {
+    let begun = Instant::now();
+    let mut bytes = Vec::new();
+    loop {
+        let allowed =
+            FIRST_BYTE_TIMEOUT + Duration::from_secs(bytes.len() as u64 / MIN_BYTES_PER_SECOND);
+        let read = timeout_at(begun + allowed, source.read_buf(&mut bytes)).await;
+        match read {
+            Ok(Ok(0)) => return Ok(bytes),
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => return Err(error.to_string()),
+            Err(_) => {
+                let (count, elapsed) = (bytes.len(), begun.elapsed());
+                return Err(format!("only {count} bytes came in {elapsed:.0?}"));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    /// What comes of `bytes` at once, and again each second, `seconds` times.
+    async fn read_slowly(bytes: usize, seconds: usize) -> Result<Vec<u8>, String> {
+        let (mut sender, receiver) = tokio::io::duplex(1 << 20);
+        tokio::spawn(async move {
+            for _ in 0..seconds {
+                if sender.write_all(&vec![7; bytes]).await.is_err() {
+                    return;
+                }
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        });
+        read_in_time(receiver).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_sends_a_byte_at_a_time_is_given_up_and_a_slow_line_is_not() {
+        let begun = Instant::now();
+        let why = read_slowly(1, 100_000).await.unwrap_err();
+        assert!(why.contains("bytes came in"), "{why}");
+        assert!(
+            begun.elapsed() < FIRST_BYTE_TIMEOUT + Duration::from_secs(2),
+            "{:?}",
+            begun.elapsed()
+        );
+        let slow = MIN_BYTES_PER_SECOND as usize;
+        assert_eq!(read_slowly(slow, 300).await.map(|bytes| bytes.len()), Ok(300 * slow));
+    }
+
+    #[test]
+    fn who_failed_is_asked_last_until_it_does_not() {
+        let [one, two] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
+        let failed_sources = FailedSources::default();
+        failed_sources.note(one, |_| true);
+        failed_sources.note(one, |_| true);
+        assert_eq!((failed_sources.count(one), failed_sources.count(two)), (2, 0));
+        failed_sources.note(two, |node| node == two);
+        assert_eq!(
+            (failed_sources.count(one), failed_sources.count(two)),
+            (0, 1),
+            "the one is gone"
+        );
+        failed_sources.forget(two);
+        assert_eq!(failed_sources.count(two), 0);
+    }
+}

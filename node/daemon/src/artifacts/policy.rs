@@ -1,0 +1,120 @@
+//! The publishers whose files may run on this node. Checked before a file is fetched, before it is compiled, once its
+//! imports are known, and whenever a record changes.
+
+use std::sync::Arc;
+
+use wattle_contracts::artifact::ArtifactError;
+use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::id::{ComponentId, ContractId, PublisherKey};
+use wattle_contracts::record::{ComponentSpec, Revoked, SignedComponent};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::publishers::Refusal;
+use wattle_node_storage::audit::Audit;
+
+use crate::apps::Running;
+use crate::state::NodeState;
+
+/// The reason why a signed file may not run on this node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RunRefusal {
+    /// Its publisher was revoked.
+    #[error("`{0}` may not run: {1}, who signed it, was revoked")]
+    Revoked(ComponentId, PublisherKey),
+    /// Its publisher is not trusted.
+    #[error(transparent)]
+    Untrusted(ArtifactError),
+    /// Its publisher's rules don't cover it.
+    #[error("`{0}` may not run: {1}")]
+    Rule(ComponentId, Box<Refusal>),
+}
+
+/// Decides which signed files may run here, and stops the components that no longer may.
+pub(crate) struct PublisherPolicy {
+    state: Arc<NodeState>,
+    trusted: Vec<PublisherKey>,
+    running: Arc<Running>,
+    audit: Arc<Audit>,
+}
+
+impl PublisherPolicy {
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        trusted: Vec<PublisherKey>,
+        running: Arc<Running>,
+        audit: Arc<Audit>,
+    ) -> Self {
+        Self { state, trusted, running, audit }
+    }
+
+    /// The publishers that this node trusts by itself.
+    pub(crate) fn trusted(&self) -> &[PublisherKey] {
+        &self.trusted
+    }
+
+    /// All trusted publishers: those of this node and those of the mesh.
+    pub(crate) fn publishers(&self) -> Vec<PublisherKey> {
+        self.state.desired().publishers().keys(&self.trusted)
+    }
+
+    /// Whether what `publisher` has signed may run here as `component`; if not, why.
+    pub(super) fn may_run(
+        &self,
+        desired: &DesiredState,
+        publisher: PublisherKey,
+        component: &SignedComponent<'_>,
+    ) -> Result<(), RunRefusal> {
+        let revoked = Revoked::Publisher(publisher);
+        if self.state.mesh().is_some_and(|mesh| mesh.rights().revoked(&revoked)) {
+            return Err(RunRefusal::Revoked(component.id.clone(), publisher));
+        }
+        let refusal = match desired.publishers().check(&self.trusted, publisher, component) {
+            Ok(()) => return Ok(()),
+            Err(refusal) => refusal,
+        };
+        Err(match refusal {
+            Refusal::Unknown(signer) => {
+                let trusted = desired.publishers().keys(&self.trusted);
+                RunRefusal::Untrusted(ArtifactError::Untrusted { signers: vec![signer], trusted })
+            }
+            other => RunRefusal::Rule(component.id.clone(), Box::new(other)),
+        })
+    }
+
+    /// The same of what is declared, by what its record says of it.
+    pub(crate) fn may_run_as(
+        &self,
+        desired: &DesiredState,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+    ) -> Result<(), RunRefusal> {
+        let imports = spec.imports.iter().map(|import| &import.contract);
+        let contracts: Vec<&ContractId> = imports.chain(&spec.exports).collect();
+        spec.artifacts().try_for_each(|(digest, publisher)| {
+            let contracts = Some(contracts.clone());
+            self.may_run(desired, publisher, &SignedComponent { id, digest, contracts })
+        })
+    }
+
+    /// Stops what runs and may not any more, because a publisher or one of its rules is gone.
+    pub(crate) fn stop_what_may_not_run(&self, desired: &DesiredState) {
+        for (id, spec) in self.running.specs() {
+            if let Err(why) = self.may_run_as(desired, &id, &spec) {
+                self.forbid(&id, &spec, &why.to_string());
+            }
+        }
+    }
+
+    /// Does not let `id` run, and writes that down where it is news.
+    pub(crate) fn forbid(&self, id: &ComponentId, spec: &ComponentSpec, why: &str) {
+        if !self.running.refuse(id, why) {
+            return;
+        }
+        tracing::warn!(component = %id, why, "it may not run on this node");
+        self.audit.note(AuditEvent::ComponentForbidden {
+            component: id.clone(),
+            digest: spec.digest,
+            publisher: spec.publisher,
+            why: why.into(),
+        });
+    }
+}

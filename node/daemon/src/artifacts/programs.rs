@@ -1,0 +1,107 @@
+//! The signed programs of providers that are processes.
+
+use wattle_contracts::artifact;
+use wattle_contracts::id::{ComponentId, ContractId, Digest, PublisherKey};
+use wattle_contracts::manifest::{ModelFolder, Process};
+use wattle_contracts::record::{Backend, SignedComponent};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_node_providers::backends::Kind;
+use wattle_node_providers::backends::processes::Processes;
+
+use super::policy::PublisherPolicy;
+use super::provider_file_error::ProviderFileError;
+use super::{ArtifactLoader, models};
+
+/// Whether `backend`, of the provider `id`, can be declared: there is such a back end; and the program of a process
+/// is at this node, signed by a publisher who may sign it.
+pub(crate) async fn check_provider_file(
+    loader: &ArtifactLoader,
+    id: &ComponentId,
+    backend: &Backend,
+) -> Result<(), ProviderFileError> {
+    let Some(process) = Process::of(backend) else {
+        Kind::of(backend).map_err(ProviderFileError::failed)?;
+        return models::check(loader, id, backend).await;
+    };
+    let digest = digest_of(&process?)?;
+    let publishers = loader.policy.publishers();
+    let found = signed_program(loader, id, backend, digest, publishers).await?;
+    found.map(drop).ok_or(ProviderFileError::ProgramNotSent(digest))
+}
+
+/// The signed file of a provider that its declaration names: the program of a process, or a model.
+pub(crate) fn file_named_by(backend: &Backend) -> Option<Digest> {
+    match Process::of(backend) {
+        Some(process) => process.ok()?.digest(),
+        None => ModelFolder::digest(backend),
+    }
+}
+
+/// The file with the program of a process that this node may start, and who may have signed it.
+pub(crate) fn program_file_of(
+    processes: &Processes,
+    backend: &Backend,
+) -> Option<(Digest, Vec<PublisherKey>)> {
+    let digest = Process::of(backend)?.ok()?.digest()?;
+    let publishers = processes.publishers();
+    (!publishers.is_empty()).then(|| (digest, publishers.to_vec()))
+}
+
+pub(crate) fn digest_of(process: &Process) -> Result<Digest, ProviderFileError> {
+    process.digest().ok_or_else(|| ProviderFileError::ProgramNotSigned(process.program.clone()))
+}
+
+/// The program in the signed file `digest`, and who of `publishers` has signed it and may; `None` where this node
+/// does not hold the file.
+pub(crate) async fn signed_program(
+    loader: &ArtifactLoader,
+    id: &ComponentId,
+    backend: &Backend,
+    digest: Digest,
+    publishers: Vec<PublisherKey>,
+) -> Result<Option<(Vec<u8>, PublisherKey)>, ProviderFileError> {
+    let found = signed_file(loader, id, backend, digest, publishers).await?;
+    let Some((file, signer)) = found else { return Ok(None) };
+    let program = artifact::program(&file).filter(|program| artifact::is_program(program));
+    let program = program.ok_or(ProviderFileError::NotAProgram)?;
+    Ok(Some((program.to_vec(), signer)))
+}
+
+/// The signed file `digest` of a provider, and who of `publishers` has signed it and may; `None` where this node does not
+/// hold it.
+pub(super) async fn signed_file(
+    loader: &ArtifactLoader,
+    id: &ComponentId,
+    backend: &Backend,
+    digest: Digest,
+    publishers: Vec<PublisherKey>,
+) -> Result<Option<(Vec<u8>, PublisherKey)>, ProviderFileError> {
+    let artifacts = loader.artifacts.clone();
+    let load = move || artifacts.load(digest, &publishers);
+    let loaded = tokio::task::spawn_blocking(load).await.map_err(ProviderFileError::failed)?;
+    let Some((file, signers)) = loaded.map_err(ProviderFileError::failed)? else {
+        return Ok(None);
+    };
+    let (desired, mut refused) = (loader.state.desired(), ProviderFileError::Failed(String::new()));
+    for signer in signers {
+        match may_sign(&loader.policy, &desired, id, backend, digest, signer) {
+            Ok(()) => return Ok(Some((file, signer))),
+            Err(why) => refused = why,
+        }
+    }
+    Err(refused)
+}
+
+/// Whether the rules of publishers let `signer` sign the program or the model of a provider.
+pub(crate) fn may_sign(
+    policy: &PublisherPolicy,
+    desired: &DesiredState,
+    id: &ComponentId,
+    backend: &Backend,
+    digest: Digest,
+    signer: PublisherKey,
+) -> Result<(), ProviderFileError> {
+    let contract: ContractId = backend.contract.parse()?;
+    let program = SignedComponent { id, digest, contracts: Some(vec![&contract]) };
+    Ok(policy.may_run(desired, signer, &program)?)
+}

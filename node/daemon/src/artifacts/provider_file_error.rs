@@ -1,0 +1,63 @@
+//! Errors of the signed file of a provider: the program of a process, or a model.
+
+use wattle_contracts::id::{ComponentId, Digest, IdError};
+use wattle_contracts::manifest::ProcessError;
+
+use super::fetch::ArtifactFetchError;
+use super::policy::RunRefusal;
+
+/// The reason why a provider's program or model can't be declared or used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProviderFileError {
+    /// The backend is unknown, or the node failed to read or fetch the file.
+    #[error("{0}")]
+    Failed(String),
+    /// The provider's contract is invalid.
+    #[error(transparent)]
+    Contract(#[from] IdError),
+    /// The declaration of the process is invalid.
+    #[error(transparent)]
+    Process(#[from] ProcessError),
+    /// The file can't be fetched.
+    #[error(transparent)]
+    Fetch(#[from] ArtifactFetchError),
+    /// The file's publisher may not sign it.
+    #[error(transparent)]
+    Refused(#[from] RunRefusal),
+    /// The backend is not a process.
+    #[error("it is no process")]
+    NotAProcess,
+    /// This node allows no processes.
+    #[error(
+        "this node runs no providers that are processes: wattle up --allow-processes PUBLISHER-KEY lets it; or name \
+         other nodes with `on`"
+    )]
+    ProcessesNotAllowed,
+    /// The declaration has the path of the program instead of a digest.
+    #[error("its program `{0}` was not sent along: apply it with this version of wattle")]
+    ProgramNotSigned(String),
+    /// The program was not uploaded.
+    #[error("its program {0} was not sent along")]
+    ProgramNotSent(Digest),
+    /// The program was removed after it was fetched.
+    #[error("its program {0} is gone again")]
+    ProgramRemoved(Digest),
+    /// The file is not a program.
+    #[error("its file is a component, and no program")]
+    NotAProgram,
+    /// The model was not uploaded.
+    #[error("its model {0} was not sent along")]
+    ModelNotSent(Digest),
+    /// The model of this provider has not been fetched yet.
+    #[error("the model of `{0}` is still on its way to this node")]
+    ModelNotFetched(ComponentId),
+    /// The file is not a model.
+    #[error("its file {0} is no model")]
+    NotAModel(Digest),
+}
+
+impl ProviderFileError {
+    pub(super) fn failed(error: impl ToString) -> Self {
+        Self::Failed(error.to_string())
+    }
+}

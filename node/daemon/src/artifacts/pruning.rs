@@ -1,0 +1,77 @@
+//! Deletes the files that neither a declared app nor a kept version of one needs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use wattle_contracts::id::Digest;
+use wattle_contracts::record::AppVersion;
+use wattle_mesh_core::desired_state::artifacts_of;
+
+use super::ArtifactLoader;
+
+/// How many bytes of files a node keeps that only earlier versions of apps need. Those of the latest stay.
+const MAX_VERSION_BYTES: u64 = 1024 * 1024 * 1024;
+
+impl ArtifactLoader {
+    /// Throws away the files that neither an app nor an earlier version of one needs, and that were set aside `grace` ago.
+    pub(crate) fn prune_artifacts(&self, grace: Duration) {
+        let (needed, kept) = (self.state.desired().artifacts(), self.artifacts_of_versions());
+        let artifacts = &self.artifacts;
+        artifacts.prune(|digest| needed.contains(&digest), |digest| kept.contains(&digest), grace);
+    }
+
+    /// The files of earlier versions that stay: those that a revert of a declared app may need, and the latest of the others
+    /// up to [`MAX_VERSION_BYTES`].
+    fn artifacts_of_versions(&self) -> BTreeSet<Digest> {
+        let Some(mesh) = self.state.mesh() else { return BTreeSet::new() };
+        let records = mesh.records();
+        let versions = records.iter().filter_map(|one| AppVersion::read(&one.key, &one.body));
+        let mut versions: Vec<AppVersion> = versions.map(|(_, version)| version).collect();
+        versions.sort_by_key(|version| std::cmp::Reverse(version.declared));
+        let apps = versions.iter().filter_map(|version| version.record.as_deref()?.app());
+        let files: Vec<Digest> = apps.flat_map(artifacts_of).collect();
+        let desired = self.state.desired();
+        let mut needed = desired.artifacts();
+        for app in desired.apps() {
+            needed.extend(records.versions(&app.name).protected().flat_map(artifacts_of));
+        }
+        let size =
+            |digest| if needed.contains(&digest) { Some(0) } else { self.artifacts.size(digest) };
+        let mut kept = within(MAX_VERSION_BYTES, files, size);
+        kept.extend(needed);
+        kept
+    }
+}
+
+/// The first of these files that take no more than `limit` together, each counted once. Those that are not here have no
+/// size.
+fn within(
+    limit: u64,
+    files: Vec<Digest>,
+    size: impl Fn(Digest) -> Option<u64>,
+) -> BTreeSet<Digest> {
+    let (mut kept, mut total) = (BTreeSet::new(), 0_u64);
+    for digest in files {
+        let Some(bytes) = size(digest).filter(|_| !kept.contains(&digest)) else { continue };
+        total = total.saturating_add(bytes);
+        if total > limit {
+            break;
+        }
+        kept.insert(digest);
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_the_latest_versions_stay_up_to_the_limit() {
+        let [one, two, three, away] = ["1", "2", "3", "4"].map(|text| Digest::of(text.as_bytes()));
+        let size = |digest| (digest != away).then_some(40);
+        let files = vec![one, away, two, one, three];
+        assert_eq!(within(100, files.clone(), size), [one, two].into());
+        assert_eq!(within(120, files, size), [one, two, three].into());
+    }
+}

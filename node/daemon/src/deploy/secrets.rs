@@ -1,0 +1,60 @@
+//! Putting and removing secrets.
+
+use wattle_contracts::call::CallError;
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, Secret};
+
+use super::Deployer;
+use crate::apps::{ChangeError, Notes};
+use crate::secrets::{owner, secret_in};
+
+impl Deployer {
+    /// To whom a secret of `component` is to be sealed.
+    pub(crate) fn secret_nodes(&self, component: &ComponentId) -> Result<Vec<NodeId>, ChangeError> {
+        let desired = self.refresher.fresh_desired_state();
+        if owner(&desired, component).is_err() {
+            // Its labels are unknown. This node hands the secret over to the nodes that turn out to carry them.
+            return Ok(vec![self.state.id()]);
+        }
+        let nodes = self.secrets.may_have(&desired, component);
+        let nodes = nodes.map_err(|error| ChangeError::Unknown(error.message))?;
+        match nodes.is_empty() {
+            true => Err(ChangeError::Unknown(format!(
+                "no known node may run `{component}`: none carries the labels that it asks for, so \
+                 there is nobody to seal a secret to"
+            ))),
+            false => Ok(nodes),
+        }
+    }
+
+    /// Puts a sealed secret, or takes one back.
+    pub(crate) async fn put_secret(
+        &self,
+        about: ConfigKey,
+        secret: Option<Secret>,
+    ) -> Result<Notes, ChangeError> {
+        let node_error = |error: CallError| ChangeError::Node(error.message);
+        let records = self.state.mesh_started().map_err(node_error)?.records();
+        let (desired, id) = (self.refresher.fresh_desired_state(), &about.component);
+        let unknown = owner(&desired, id).err().filter(|_| secret.is_some());
+        let note = unknown.map(|unknown| {
+            format!("{}: the secret takes effect when `{id}` is declared", unknown.message)
+        });
+        let body = match secret {
+            Some(secret) => {
+                secret
+                    .check()
+                    .map_err(|why| ChangeError::Invalid(format!("secret `{about}`: {why}")))?;
+                let checked = self.check_provider_secret(&about).await;
+                checked.map_err(|error| ChangeError::Unknown(error.to_string()))?;
+                RecordBody::Secret(Box::new(secret))
+            }
+            None if secret_in(&records, &about).is_none() => {
+                return Err(ChangeError::NotThere(format!("there is no secret `{about}`")));
+            }
+            None => RecordBody::Tombstone,
+        };
+        self.change(RecordKey::Secret(about), body).await?;
+        Ok(note.into_iter().collect())
+    }
+}

@@ -1,0 +1,181 @@
+//! Calls that come from other nodes, passed to the service that answers them.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use wattle_contracts::call::{CallError, CallHeader, CallRoute, ErrorKind, Source};
+use wattle_contracts::id::{Digest, NodeId};
+use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, Reply, Service};
+use wattle_node_storage::state::ArtifactStore;
+
+use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided};
+use crate::peers::{is_question, not_running};
+use crate::questions::QuestionService;
+use crate::secrets::SecretService;
+use crate::state::{NodeState, upgrade};
+use crate::stores::{STORE_TRANSFER, StoreAdmin};
+use crate::telemetry::{Tracer, end_span};
+
+/// Admits the calls of other nodes, and passes each to its service.
+pub(crate) struct InboundDispatcher {
+    pub(crate) state: Arc<NodeState>,
+    pub(crate) authorizer: Arc<CallAuthorizer>,
+    pub(crate) router: Arc<CallRouter>,
+    pub(crate) secrets: Arc<SecretService>,
+    pub(crate) stores: Arc<StoreAdmin>,
+    pub(crate) questions: Arc<QuestionService>,
+    pub(crate) artifacts: ArtifactStore,
+    pub(crate) executor: Arc<CallExecutor>,
+    pub(crate) tracer: Tracer,
+}
+
+/// Answers other nodes on behalf of this one.
+pub(crate) struct NodeService {
+    pub(crate) dispatcher: Weak<InboundDispatcher>,
+}
+
+impl Service for NodeService {
+    fn call(
+        &self,
+        from: NodeId,
+        mut header: CallHeader,
+        payload: Bytes,
+        body: Option<BodyStream>,
+    ) -> BoxFuture<'_, Result<Reply, CallError>> {
+        Box::pin(async move {
+            let (dispatcher, route) = (upgrade(&self.dispatcher)?, Arc::clone(&header.route));
+            // A busy caller may not have read yet that this node leaves. By this answer it knows that another node can be
+            // asked; a call that is begun would be cut off.
+            if dispatcher.state.mesh().is_some_and(Mesh::is_leaving) {
+                let message = not_running(&route.target, dispatcher.state.id());
+                return Err(CallError::new(ErrorKind::Unreachable, message));
+            }
+            // Whose the messages are that came through others is only known when they are read, and of those
+            // that are refused nothing shows it: what is recorded is who brought them.
+            let origin = match route.source {
+                Source::Messages => from,
+                _ => header.origin(from),
+            };
+            // A delivery has several messages, each with a span of its own.
+            let span = match route.source {
+                Source::Messages => None,
+                _ => dispatcher.tracer.span_in(origin, &mut header),
+            };
+            let outcome = dispatcher.serve(from, header, payload, body).await;
+            end_span(span, &outcome);
+            if let Err(error) = &outcome {
+                dispatcher.authorizer.note_denied(
+                    &route.source,
+                    Some(origin),
+                    &route.target.to_string(),
+                    error,
+                );
+            }
+            outcome
+        })
+    }
+
+    fn artifact(&self, digest: Digest) -> BoxFuture<'_, Option<ArtifactSource>> {
+        Box::pin(async move {
+            let (size, file) = self.dispatcher.upgrade()?.artifacts.file(digest)?;
+            Some(ArtifactSource { size, reader: Box::new(tokio::fs::File::from_std(file)) })
+        })
+    }
+
+    fn artifact_holder(&self, peer: NodeId, digest: Digest) -> Option<NodeId> {
+        let dispatcher = self.dispatcher.upgrade()?;
+        let view = dispatcher.state.view().ok()?;
+        let cell = &view.node(dispatcher.state.id())?.cell;
+        // Never for a neighbour: two nodes with outdated lists would pass the request back and forth.
+        if view.node(peer).is_some_and(|peer| peer.cell == *cell) {
+            return None;
+        }
+        let mut neighbours = view.others().filter(|other| other.connected && other.cell == *cell);
+        neighbours.find(|other| other.runs.artifacts.contains(&digest)).map(|other| other.id)
+    }
+}
+
+impl InboundDispatcher {
+    /// Answers a call for something that is on this node. It is not passed on: the caller's node
+    /// chose this one, and knows better where else to go.
+    async fn serve(
+        &self,
+        from: NodeId,
+        mut header: CallHeader,
+        payload: Bytes,
+        body: Option<BodyStream>,
+    ) -> Result<Reply, CallError> {
+        if header.hops > CallHeader::MAX_HOPS {
+            let message = format!("the call has passed {} nodes: it goes round", header.hops);
+            return Err(CallError::new(ErrorKind::NotAllowed, message));
+        }
+        // What is not a call of a component has boxes of its own: each call's future would else have room for all of it,
+        // and is moved several times.
+        if header.route.source == Source::Messages {
+            return Box::pin(self.serve_messages(from, &header, payload)).await;
+        }
+        if header.route.source == Source::Secrets {
+            return Box::pin(self.secrets.reseal(header.origin(from), &header, &payload)).await;
+        }
+        if is_transfer(&header.route) {
+            let (caller, store) = (header.origin(from), &header.route.target);
+            return Box::pin(self.stores.serve_transfer(caller, store, payload, body)).await;
+        }
+        let authorized = self.authorizer.admit(from, &mut header).await?;
+        if is_question(&header.route) {
+            return Box::pin(self.questions.serve_question(&header.route, &payload)).await;
+        }
+        match authorized.desired.target(&header.route.target)? {
+            Target::Provider(spec) if spec.kind.is_key_value() => {
+                let caller = header.origin(from);
+                Box::pin(self.router.serve_key_value(
+                    &authorized,
+                    spec,
+                    caller,
+                    header,
+                    payload,
+                    body,
+                ))
+                .await
+            }
+            Target::Provider(spec) => {
+                Box::pin(self.router.serve_provider(&authorized, spec, header, (payload, body)))
+                    .await
+            }
+            Target::Component(_) if let Some(provided) = Provided::by(&header.route) => {
+                let (router, target) = (Arc::clone(&self.router), header.route.target.clone());
+                let authorized = authorized.clone();
+                let call = Box::pin(async move {
+                    router.serve_as_provider(provided, &authorized, header, (payload, body)).await
+                });
+                self.executor.run(&target, call).await
+            }
+            Target::Component(_) => {
+                self.authorizer.authorize_ingress(&authorized, &header.route, payload.len())?;
+                let (router, target) = (Arc::clone(&self.router), header.route.target.clone());
+                let call = async move { router.serve_component(header, payload, body).await };
+                self.executor.run(&target, call).await
+            }
+        }
+    }
+
+    /// Answers the messenger of another node.
+    async fn serve_messages(
+        &self,
+        from: NodeId,
+        header: &CallHeader,
+        payload: Bytes,
+    ) -> Result<Reply, CallError> {
+        let starting = || CallError::new(ErrorKind::Unreachable, "this node is still starting");
+        let messenger = self.state.messenger().ok_or_else(starting)?;
+        messenger.serve(from, header, payload).await.map(Reply::new)
+    }
+}
+
+/// Whether a call is about a store that moves.
+fn is_transfer(route: &CallRoute) -> bool {
+    route.contract == *STORE_TRANSFER
+        && matches!(&route.source, Source::Component(source) if *source == route.target)
+}

@@ -1,0 +1,409 @@
+//! The composition root: builds the services of a node, gives each the handles that it uses, and starts their tasks.
+//!
+//! A service is given only those that are built before it, so there is no cycle. The mesh, the messenger and components call
+//! back into services through weak references.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use wattle_contracts::id::{Digest, Labels, PublisherKey};
+use wattle_contracts::key::SigningKey;
+use wattle_mesh_net::{Mesh, Messenger};
+use wattle_node_local::data_dir::{self, DataDir};
+use wattle_node_providers::backends::Backends;
+use wattle_node_providers::backends::processes::{Processes, as_own_users};
+use wattle_node_providers::http::http_client::HttpClient;
+use wattle_node_storage::audit::Audit;
+use wattle_node_storage::state::{
+    ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles, RecordTable,
+};
+use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
+
+use crate::apps::{NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
+use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
+use crate::deploy::Deployer;
+use crate::exporters::MetricSources;
+use crate::gateway::RequestHandler;
+use crate::inbound::InboundDispatcher;
+use crate::peers::PeerClient;
+use crate::prefetch::{self, Prefetcher};
+use crate::providers::{ProviderHost, brokers, check_backends};
+use crate::questions::QuestionService;
+use crate::refresh::{StateRefresher, follow_records};
+use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
+use crate::secrets::{SecretService, Secrets};
+use crate::state::NodeState;
+use crate::stores::{StoreAdmin, check_stores, look_after_stores};
+use crate::telemetry::{Logs, Telemetry, Tracer};
+use crate::timers::{self, TimerHost};
+use crate::updates::{self, UpdateDriver};
+
+/// The services of a running node, and the state that they share. No service holds this.
+pub(crate) struct Node {
+    pub(crate) state: Arc<NodeState>,
+    pub(crate) refresher: Arc<StateRefresher>,
+    pub(crate) policy: Arc<PublisherPolicy>,
+    pub(crate) loader: Arc<ArtifactLoader>,
+    pub(crate) secrets: Arc<SecretService>,
+    pub(crate) providers: Arc<ProviderHost>,
+    pub(crate) stores: Arc<StoreAdmin>,
+    pub(crate) router: Arc<CallRouter>,
+    pub(crate) questions: Arc<QuestionService>,
+    pub(crate) dispatcher: Arc<InboundDispatcher>,
+    pub(crate) deployer: Arc<Deployer>,
+    pub(crate) sources: Arc<MetricSources>,
+    pub(crate) running: Arc<Running>,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) updates: Arc<Updates>,
+    pub(crate) audit: Arc<Audit>,
+    pub(crate) logs: Arc<Logs>,
+    pub(crate) data_dir: DataDir,
+    pub(crate) database: Database,
+    /// Notified when an operator asks the node to stop.
+    pub(crate) leave: Arc<Notify>,
+    pub(crate) executor: Arc<CallExecutor>,
+    peers: Arc<PeerClient>,
+    processes: Arc<Processes>,
+    known_damage: Arc<KnownDamage>,
+    tracer: Tracer,
+}
+
+/// What a node is told of itself.
+pub(crate) struct NodeSettings {
+    pub(crate) labels: Labels,
+    /// The publishers that it trusts by itself.
+    pub(crate) trusted: Vec<PublisherKey>,
+    /// How long compiling one component may take.
+    pub(crate) compile_time: Duration,
+    /// How much memory that may take, in bytes, where it is not what is free.
+    pub(crate) compile_memory: Option<u64>,
+    /// The publishers whose programs it starts for providers that are processes.
+    pub(crate) process_publishers: Vec<PublisherKey>,
+    /// Whether it is a mesh of one, for development.
+    pub(crate) dev: bool,
+    /// Whether operators may call its components through other nodes.
+    pub(crate) remote_operators: bool,
+    /// The values that it has for components.
+    pub(crate) values: ValueSources,
+    /// What it has for a collector.
+    pub(crate) telemetry: Telemetry,
+}
+
+impl Node {
+    /// A node on the data folder `data_dir`. It does nothing until the mesh is attached. `work` has
+    /// the threads for calls that compute.
+    pub(crate) fn new(
+        work: Handle,
+        data_dir: &DataDir,
+        key: &Arc<SigningKey>,
+        settings: NodeSettings,
+        audit: Arc<Audit>,
+    ) -> Result<(Arc<Self>, RecordTable, MessageTables)> {
+        let NodeSettings {
+            labels,
+            trusted,
+            compile_time,
+            compile_memory,
+            process_publishers,
+            dev,
+            remote_operators,
+            values,
+            telemetry,
+        } = settings;
+        let database = Database::open(&data_dir.database())?;
+        // What was sealed to this node before it had its present key.
+        let former = data_dir.former_node_keys()?.into_iter().map(Arc::new);
+        let keys = [Arc::clone(key)].into_iter().chain(former).collect();
+        let cache = CacheConfig {
+            directory: data_dir.code_cache(),
+            limit: CacheConfig::LIMIT,
+            secret: cache_secret(key),
+        };
+        let engine = Engine::new(EngineConfig {
+            instances: MAX_INSTANCES,
+            cache: Some(cache),
+            // Who develops waits for each edit, and compiles what they have written themselves.
+            compiler: (!dev).then(|| compiler(compile_time, compile_memory)).transpose()?,
+            incremental: dev,
+            work: Some(work.clone()),
+            ..EngineConfig::default()
+        })
+        .context("can't start the WebAssembly engine")?;
+
+        let id = data_dir::node_id(key);
+        let state = Arc::new(NodeState::new(id, labels));
+        let artifacts = ArtifactStore::open(data_dir.artifacts())?;
+        let keyvalue = KeyValueTables::new(database.clone());
+        let http_client = HttpClient::new()?;
+        let processes =
+            Arc::new(Processes::new(process_publishers, data_dir.processes(as_own_users())));
+        let logs = Arc::new(Logs::open(&data_dir.logs()));
+        let homes = Arc::new(StoreHomes::open(data_dir.homes()));
+        let updates = Arc::new(Updates::new(id));
+        let executor = Arc::new(CallExecutor::new(work));
+        let backends = Arc::new(Backends::default());
+        let known_damage = Arc::new(KnownDamage::default());
+        let running = Arc::new(Running::default());
+        let replicas = Arc::new(Replicas::default());
+        let repeats = Arc::new(Repeats::new());
+        let tracer = telemetry.tracer.clone();
+
+        let policy =
+            Arc::new(PublisherPolicy::new(state.clone(), trusted, running.clone(), audit.clone()));
+        let loader =
+            Arc::new(ArtifactLoader::new(state.clone(), policy.clone(), artifacts.clone(), engine));
+        let refresher = Arc::new(StateRefresher::new(
+            state.clone(),
+            policy.clone(),
+            updates.clone(),
+            running.clone(),
+            artifacts.clone(),
+            homes.clone(),
+            backends.clone(),
+            processes.clone(),
+        ));
+        let peers = Arc::new(PeerClient::new(state.clone(), tracer.clone()));
+        let (keys, values) = (Secrets::new(keys), Arc::new(NodeValues::new(values)));
+        let secrets =
+            Arc::new(SecretService::new(state.clone(), peers.clone(), keys, values, audit.clone()));
+        let providers = Arc::new(ProviderHost::new(
+            state.clone(),
+            refresher.clone(),
+            secrets.clone(),
+            loader.clone(),
+            backends,
+            processes.clone(),
+            keyvalue.clone(),
+            ProviderFiles::new(data_dir.providers()),
+            running.clone(),
+            logs.clone(),
+            tracer.clone(),
+        ));
+        let stores = Arc::new(StoreAdmin::new(
+            state.clone(),
+            refresher.clone(),
+            providers.clone(),
+            data_dir.clone(),
+            database.clone(),
+            keyvalue,
+            artifacts.clone(),
+            homes,
+            known_damage.clone(),
+            key.clone(),
+        ));
+        let authorizer = Arc::new(CallAuthorizer::new(
+            state.clone(),
+            refresher.clone(),
+            providers.clone(),
+            audit.clone(),
+            logs.clone(),
+            remote_operators,
+        ));
+        let router = Arc::new(CallRouter::new(
+            state.clone(),
+            refresher.clone(),
+            peers.clone(),
+            authorizer.clone(),
+            providers.clone(),
+            secrets.clone(),
+            running.clone(),
+            replicas.clone(),
+            executor.clone(),
+            repeats.clone(),
+            http_client,
+            tracer.clone(),
+            logs.clone(),
+        ));
+        let questions = Arc::new(QuestionService::new(
+            state.clone(),
+            authorizer.clone(),
+            peers.clone(),
+            stores.clone(),
+            running.clone(),
+            logs.clone(),
+        ));
+        let dispatcher = Arc::new(InboundDispatcher {
+            state: state.clone(),
+            authorizer: authorizer.clone(),
+            router: router.clone(),
+            secrets: secrets.clone(),
+            stores: stores.clone(),
+            questions: questions.clone(),
+            artifacts,
+            executor: executor.clone(),
+            tracer: tracer.clone(),
+        });
+        let deployer = Arc::new(Deployer::new(
+            state.clone(),
+            refresher.clone(),
+            policy.clone(),
+            loader.clone(),
+            secrets.clone(),
+            providers.clone(),
+            stores.clone(),
+            updates.clone(),
+            replicas.clone(),
+            router.host_services(),
+            dev,
+        ));
+        let sources = Arc::new(MetricSources {
+            state: state.clone(),
+            running: running.clone(),
+            known_damage: known_damage.clone(),
+            repeats,
+            authorizer,
+            providers: providers.clone(),
+            telemetry,
+        });
+
+        let node = Self {
+            state,
+            refresher,
+            policy,
+            loader,
+            secrets,
+            providers,
+            stores,
+            router,
+            questions,
+            dispatcher,
+            deployer,
+            sources,
+            running,
+            replicas,
+            updates,
+            audit,
+            logs,
+            data_dir: data_dir.clone(),
+            database: database.clone(),
+            leave: Arc::default(),
+            executor,
+            peers,
+            processes,
+            known_damage,
+            tracer,
+        };
+        let messages = MessageTables::new(database.clone());
+        Ok((Arc::new(node), RecordTable::new(database, key), messages))
+    }
+
+    /// Starts the background tasks, which run until `stop`. Returns that of the timers, which ends once the node is stopping
+    /// and no timer is being handled.
+    pub(crate) fn spawn_tasks(
+        &self,
+        tasks: &TaskTracker,
+        mesh: &Mesh,
+        messenger: &Messenger,
+        stop: &CancellationToken,
+    ) -> JoinHandle<()> {
+        let starter = Starter::new(
+            self.state.clone(),
+            self.refresher.clone(),
+            self.loader.clone(),
+            self.secrets.clone(),
+            self.running.clone(),
+            self.updates.clone(),
+            self.audit.clone(),
+            self.router.host_services(),
+        );
+        let values = self.secrets.values();
+        let scheduler = Scheduler::new(
+            self.state.clone(),
+            self.refresher.clone(),
+            self.policy.clone(),
+            self.loader.clone(),
+            self.peers.clone(),
+            self.providers.clone(),
+            Arc::new(starter),
+            self.running.clone(),
+            self.replicas.clone(),
+            self.updates.clone(),
+            values.clone(),
+            self.executor.clone(),
+            self.known_damage.clone(),
+            self.audit.clone(),
+            mesh.clone(),
+        );
+        tasks.spawn(follow_records(self.refresher.clone(), mesh.clone(), stop.clone()));
+        tasks.spawn(scheduler::run(scheduler, stop.clone()));
+        tasks.spawn(scheduler::follow_values(
+            self.state.clone(),
+            self.running.clone(),
+            values.clone(),
+            self.providers.clone(),
+            stop.clone(),
+        ));
+        tasks.spawn(check_backends(self.providers.clone(), mesh.clone(), stop.clone()));
+        let driver = UpdateDriver {
+            state: self.state.clone(),
+            refresher: self.refresher.clone(),
+            updates: self.updates.clone(),
+            running: self.running.clone(),
+            replicas: self.replicas.clone(),
+        };
+        tasks.spawn(updates::run(driver, mesh.clone(), stop.clone()));
+        let prefetcher = Prefetcher {
+            state: self.state.clone(),
+            refresher: self.refresher.clone(),
+            policy: self.policy.clone(),
+            artifacts: self.loader.artifacts().clone(),
+            processes: self.processes.clone(),
+            replicas: self.replicas.clone(),
+        };
+        tasks.spawn(prefetch::run(prefetcher, mesh.clone(), stop.clone()));
+        tasks.spawn(look_after_stores(self.stores.clone(), stop.clone()));
+        tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
+        tasks.spawn(messenger::run(messenger.clone(), stop.clone()));
+        tasks.spawn(brokers::run(
+            self.providers.clone(),
+            mesh.clone(),
+            messenger.clone(),
+            stop.clone(),
+        ));
+        let host = TimerHost {
+            state: self.state.clone(),
+            refresher: self.refresher.clone(),
+            running: self.running.clone(),
+            executor: self.executor.clone(),
+            tracer: self.tracer.clone(),
+        };
+        tasks.spawn(timers::run(Arc::new(host), mesh.clone(), stop.clone()))
+    }
+
+    /// The handler of the gateway's requests.
+    pub(crate) fn request_handler(&self) -> RequestHandler {
+        RequestHandler {
+            state: self.state.clone(),
+            router: self.router.clone(),
+            tracer: self.tracer.clone(),
+        }
+    }
+}
+
+/// This program, told to compile. It may use more of the processors than it takes time: it has a
+/// thread for each.
+fn compiler(time: Duration, memory: Option<u64>) -> Result<CompilerProcess> {
+    // The very program that runs, also when its file was replaced meanwhile.
+    let running = PathBuf::from("/proc/self/exe");
+    let program = match running.exists() {
+        true => running,
+        false => std::env::current_exe().context("can't find this program, to compile with")?,
+    };
+    let seconds = time.as_secs().saturating_mul(4).to_string();
+    let args = ["compile".into(), "--seconds".into(), seconds.into(), "--memory".into()].to_vec();
+    Ok(CompilerProcess { program, args, memory, time })
+}
+
+/// Signs the compiled code on disk. Nobody without the node's key can make it.
+fn cache_secret(key: &SigningKey) -> [u8; 32] {
+    let text = b"wattle code cache v1\0".as_slice();
+    *Digest::of(&[text, key.seed()].concat()).as_bytes()
+}

@@ -1,0 +1,45 @@
+//! An operator's question to a node, as it travels between nodes.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use wattle_contracts::call::{CallError, CallRoute, ErrorKind, Source};
+use wattle_contracts::id::ComponentId;
+
+/// The package of the contract of questions: namespace and name.
+const PACKAGE: (&str, &str) = ("wattle", "node");
+
+/// What an operator wants to know.
+#[derive(Debug, Clone)]
+pub(crate) struct Question {
+    /// The component or provider that it is about. Its app decides who may ask.
+    pub(crate) target: ComponentId,
+    /// Which question.
+    pub(crate) name: String,
+    /// What else belongs to the question: JSON, as the operator has signed it.
+    pub(crate) arguments: String,
+}
+
+impl Question {
+    /// The arguments of this question.
+    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, CallError> {
+        serde_json::from_str(&self.arguments).map_err(|error| {
+            let message = format!("the arguments of `{}` can't be read: {error}", self.name);
+            CallError::new(ErrorKind::NotLinked, message)
+        })
+    }
+}
+
+/// Whether a call is a question to the node itself.
+pub(crate) fn is_question(route: &CallRoute) -> bool {
+    let contract = &route.contract;
+    route.source == Source::Operator && (contract.namespace(), contract.package()) == PACKAGE
+}
+
+/// One line of an answer.
+pub(crate) fn json_line(value: &impl Serialize) -> Result<Bytes, CallError> {
+    let mut line = serde_json::to_vec(value)
+        .map_err(|error| CallError::new(ErrorKind::Internal, error.to_string()))?;
+    line.push(b'\n');
+    Ok(line.into())
+}

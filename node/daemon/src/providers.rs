@@ -1,0 +1,181 @@
+//! The providers that this node serves: their backends, processes, transactions, embedded stores and broker sessions.
+
+mod backend_health;
+mod backends;
+pub(crate) mod brokers;
+mod outage;
+
+use std::sync::Arc;
+
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::routing::{LocalNode, ProviderCall, ServingNode};
+use wattle_mesh_net::{NodeStatus, View};
+use wattle_node_providers::backends::Backends;
+use wattle_node_providers::backends::processes::Processes;
+use wattle_node_providers::keyvalue::{ServedStores, StoreHost};
+use wattle_node_storage::state::{KeyValueTables, ProviderFiles};
+
+use self::backend_health::BackendHealth;
+pub(crate) use self::backend_health::check_backends;
+use self::brokers::Brokers;
+use crate::apps::{Running, home_in};
+use crate::artifacts::ArtifactLoader;
+use crate::peers::not_running;
+use crate::refresh::StateRefresher;
+use crate::secrets::SecretService;
+use crate::state::NodeState;
+use crate::telemetry::{Logs, Tracer};
+
+/// Opens the backends of providers, and executes requests on those that this node serves.
+pub(crate) struct ProviderHost {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    secrets: Arc<SecretService>,
+    loader: Arc<ArtifactLoader>,
+    backends: Arc<Backends>,
+    processes: Arc<Processes>,
+    keyvalue: KeyValueTables,
+    provider_files: ProviderFiles,
+    running: Arc<Running>,
+    logs: Arc<Logs>,
+    tracer: Tracer,
+    backend_health: BackendHealth,
+    brokers: Brokers,
+}
+
+impl ProviderHost {
+    #[expect(clippy::too_many_arguments, reason = "each handle is an argument of its own type")]
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        refresher: Arc<StateRefresher>,
+        secrets: Arc<SecretService>,
+        loader: Arc<ArtifactLoader>,
+        backends: Arc<Backends>,
+        processes: Arc<Processes>,
+        keyvalue: KeyValueTables,
+        provider_files: ProviderFiles,
+        running: Arc<Running>,
+        logs: Arc<Logs>,
+        tracer: Tracer,
+    ) -> Self {
+        Self {
+            state,
+            refresher,
+            secrets,
+            loader,
+            backends,
+            processes,
+            keyvalue,
+            provider_files,
+            running,
+            logs,
+            tracer,
+            backend_health: BackendHealth::default(),
+            brokers: Brokers::default(),
+        }
+    }
+
+    /// The connections to message brokers.
+    pub(crate) fn brokers(&self) -> &Brokers {
+        &self.brokers
+    }
+
+    /// The backends that this node has open.
+    pub(crate) fn backends(&self) -> &Backends {
+        &self.backends
+    }
+
+    /// The providers whose broker or backend fails, each with the reason.
+    pub(crate) fn failing(&self) -> impl Iterator<Item = (ComponentId, String)> {
+        self.brokers.away().into_iter().chain(self.backend_health.away())
+    }
+
+    /// The key-value stores for which this node answers.
+    pub(crate) fn served_stores(&self) -> ServedStores<'_, Self> {
+        ServedStores(self)
+    }
+
+    /// Whether this node serves a provider: as the home of its data, or as one that reaches it.
+    fn serves(&self, spec: &ProviderSpec) -> bool {
+        self.serves_call(ProviderCall::to(spec))
+    }
+
+    /// Whether this node serves `call` when it arrives from another node.
+    pub(crate) fn serves_call(&self, call: ProviderCall<'_>) -> bool {
+        call.serving_node(&Callee(&self.state)) == ServingNode::Local
+    }
+
+    /// The backend of a provider, for calls that have come from other nodes.
+    pub(crate) fn served_backend<'a>(
+        &self,
+        provider: &ComponentId,
+        spec: &'a ProviderSpec,
+    ) -> Result<&'a Backend, CallError> {
+        match &spec.kind {
+            ProviderKind::Backend(backend) if self.serves(spec) => Ok(backend),
+            ProviderKind::Backend(_) => {
+                Err(CallError::new(ErrorKind::Unreachable, not_running(provider, self.state.id())))
+            }
+            _ => Err(too_old(provider)),
+        }
+    }
+
+    /// Ends the transactions of components whose nodes have left, or are reached by no node.
+    pub(crate) fn end_abandoned_transactions(&self, view: &View) {
+        let is_gone = |status| matches!(status, NodeStatus::Unreachable | NodeStatus::Left);
+        self.backends.transactions().end_all_of(|node| {
+            view.node(node).is_some_and(|node| !node.is_self && is_gone(node.status))
+        });
+    }
+}
+
+impl StoreHost for ProviderHost {
+    fn tables(&self) -> &KeyValueTables {
+        &self.keyvalue
+    }
+
+    fn desired_state(&self) -> Arc<DesiredState> {
+        self.state.desired()
+    }
+
+    fn accepts(&self, call: ProviderCall<'_>) -> bool {
+        self.serves_call(call)
+    }
+
+    fn is_home_of(&self, store: &ComponentId) -> bool {
+        home_in(&self.refresher.fresh_desired_state(), store) == Some(self.state.id())
+    }
+}
+
+/// This node at the serving end. The caller has applied its link already, and a home counts as it is declared.
+struct Callee<'a>(&'a NodeState);
+
+impl LocalNode for Callee<'_> {
+    fn id(&self) -> NodeId {
+        self.0.id()
+    }
+
+    fn current_id(&self, node: NodeId) -> NodeId {
+        node
+    }
+
+    fn carries(&self, labels: &Labels) -> bool {
+        self.0.carries(labels)
+    }
+
+    fn may_answer(&self) -> bool {
+        true
+    }
+}
+
+/// A call of a provider that keeps no data in the mesh, such as an HTTP client or a broker.
+pub(crate) fn without_home(spec: &ProviderSpec) -> ProviderCall<'_> {
+    ProviderCall { home: None, ..ProviderCall::to(spec) }
+}
+
+pub(crate) fn too_old(provider: &ComponentId) -> CallError {
+    CallError::new(ErrorKind::Unreachable, format!("this node is too old to serve `{provider}`"))
+}

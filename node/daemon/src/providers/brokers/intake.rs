@@ -1,0 +1,137 @@
+//! Takes in a broker's messages. A durable one is acknowledged once it is on this node's disk. While the outbox or the
+//! queue of live messages is full, nothing is taken, and the backend stops reading.
+
+use std::future::pending;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use wattle_contracts::call::TraceContext;
+use wattle_contracts::id::{ComponentId, Subject};
+use wattle_contracts::message::{Group, LiveMessage, MAX_BODY, MessageId};
+use wattle_mesh_core::outbox::MessageOrigin;
+use wattle_mesh_net::{Messenger, PublishError};
+use wattle_node_providers::messaging::{DropReason, Incoming, MAX_INCOMING, Report};
+
+use super::live::LiveQueue;
+use crate::telemetry::{ClientTrace, Tracer, call_spans};
+
+/// Interval between attempts to put a message into a full outbox.
+const FULL_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Takes in the messages of one provider.
+pub(super) struct Intake {
+    pub(super) messenger: Messenger,
+    pub(super) tracer: Tracer,
+    pub(super) provider: ComponentId,
+    /// The mark of the messages that this mesh's bridges have published.
+    pub(super) mark: String,
+    pub(super) live: LiveQueue,
+    pub(super) report: Report,
+}
+
+/// A message that has recipients.
+struct Routed {
+    origin: MessageOrigin,
+    subject: Subject,
+    groups: Vec<Group>,
+    trace: TraceContext,
+}
+
+/// A write to the outbox that is under way.
+type Write = BoxFuture<'static, Result<MessageId, PublishError>>;
+
+impl Intake {
+    /// Takes in messages in their order until `stop`, and then finishes the acknowledgements. After an error, the broker
+    /// has to resend what is not acknowledged.
+    pub(super) async fn run(
+        &self,
+        incoming: &mut mpsc::Receiver<Incoming>,
+        stop: &CancellationToken,
+    ) -> Result<(), PublishError> {
+        let (begun, mut writes) = mpsc::channel(MAX_INCOMING);
+        let take = async move {
+            while let Ok(slot) = begun.reserve().await {
+                self.live.room().await;
+                // The backend reports why its connection has ended.
+                let Some(mut message) = incoming.recv().await else { return pending().await };
+                match message.acknowledge.take() {
+                    Some(acknowledge) => slot.send((self.keep(message).await?, acknowledge)),
+                    None => self.pass_live(message),
+                }
+            }
+            Ok(())
+        };
+        let acknowledge = async {
+            while let Some((write, acknowledge)) = writes.recv().await {
+                let write: Option<Write> = write;
+                if let Some(write) = write {
+                    write.await?;
+                }
+                acknowledge.await;
+            }
+            Ok(())
+        };
+        let take = async { stop.run_until_cancelled(take).await.unwrap_or(Ok(())) };
+        tokio::try_join!(take, acknowledge).map(drop)
+    }
+
+    /// Passes on the live messages that an ended session has left. The broker resends the others.
+    pub(super) fn drain(&self, mut incoming: mpsc::Receiver<Incoming>) {
+        while let Ok(message) = incoming.try_recv() {
+            if message.acknowledge.is_none() {
+                self.pass_live(message);
+            }
+        }
+    }
+
+    /// Puts a durable message into the outbox, once that has room. Returns no write if the message is dropped.
+    async fn keep(&self, message: Incoming) -> Result<Option<Write>, PublishError> {
+        let Some(Routed { origin, subject, trace, .. }) = self.route(&message) else {
+            return Ok(None);
+        };
+        loop {
+            match self.messenger.keep(&origin, &subject, message.body.to_vec(), trace) {
+                Err(PublishError::Full(_)) => {}
+                write => return write.map(Some),
+            }
+            sleep(FULL_RETRY_DELAY).await;
+        }
+    }
+
+    fn pass_live(&self, message: Incoming) {
+        if let Some(Routed { subject, groups, trace, .. }) = self.route(&message) {
+            self.live.push(groups, LiveMessage { subject, body: message.body.into() }, trace);
+        }
+    }
+
+    /// Finds the recipients of a message, or counts it as dropped. Left on the broker, it would hold up all others.
+    fn route(&self, message: &Incoming) -> Option<Routed> {
+        let dropped = |reason| {
+            self.report.dropped(reason, &message.name);
+            None
+        };
+        let Some(subject) = message.subject.clone() else {
+            return dropped(DropReason::InvalidSubject);
+        };
+        if message.body.len() > MAX_BODY {
+            return dropped(DropReason::TooLarge);
+        }
+        let is_own = message.mark.as_ref() == Some(&self.mark);
+        let origin = MessageOrigin::Broker { provider: self.provider.clone(), is_own };
+        let groups = self.messenger.subscriptions().recipients(&origin, &subject);
+        if groups.is_empty() {
+            // The echo of a bridge's own message is no loss.
+            return if is_own { None } else { dropped(DropReason::Unsubscribed) };
+        }
+        let start = || call_spans::receive_message(subject.as_str(), &self.provider);
+        let (trace, span) = self.tracer.begin_trace(ClientTrace::default(), start);
+        // The handling has spans of its own.
+        if let Some(span) = span {
+            span.end();
+        }
+        Some(Routed { origin, subject, groups, trace })
+    }
+}

@@ -1,0 +1,214 @@
+//! What operators ask about a node: answered by that node itself, or fetched from another one.
+//!
+//! Between nodes, a question is a call of an operator like that of `wattle call`, to the package
+//! `wattle:node`, which no component answers. So the same rules say who may ask, and refusals are in
+//! the same log.
+//!
+//! A new question is a function here, and a line in [`QuestionService::answer`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use wattle_contracts::call::{
+    CallError, CallRoute, Encoding, ErrorKind, OperatorCallProof, Source,
+};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::wire;
+use wattle_mesh_net::{BodyStream, Reply};
+use wattle_node_api::{ComponentCalls, LogQuery, QUESTIONS};
+use wattle_runtime::CallContext;
+
+use crate::apps::{Running, call_stats};
+use crate::calls::CallAuthorizer;
+use crate::peers::{PeerClient, Question, call_header, contract, json_line};
+use crate::state::NodeState;
+use crate::stores::StoreAdmin;
+use crate::telemetry::Logs;
+
+/// How long another node may take to begin its answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Before a question that has not arrived is asked once more.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// How many questions of other nodes are answered at a time; some answers go on until the asker goes away.
+const MAX_ANSWERS: usize = 256;
+
+static ANSWERS: Semaphore = Semaphore::const_new(MAX_ANSWERS);
+
+/// Answers operators' questions about this node, and forwards those about other nodes.
+pub(crate) struct QuestionService {
+    state: Arc<NodeState>,
+    authorizer: Arc<CallAuthorizer>,
+    peers: Arc<PeerClient>,
+    stores: Arc<StoreAdmin>,
+    running: Arc<Running>,
+    logs: Arc<Logs>,
+}
+
+impl QuestionService {
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        authorizer: Arc<CallAuthorizer>,
+        peers: Arc<PeerClient>,
+        stores: Arc<StoreAdmin>,
+        running: Arc<Running>,
+        logs: Arc<Logs>,
+    ) -> Self {
+        Self { state, authorizer, peers, stores, running, logs }
+    }
+
+    /// Answers a question about this node with lines of JSON. The caller has checked who asks.
+    async fn answer(&self, question: &Question) -> Result<BodyStream, CallError> {
+        match question.name.as_str() {
+            "logs" => self.answer_logs(question),
+            "calls" => Ok(self.answer_calls(question)),
+            "peer-calls" => Ok(self.answer_peer_calls()),
+            "stores" => Ok(self.stores.answer_stores(question)),
+            "check-stores" => Ok(self.stores.answer_check(question)),
+            "repair-store" => Ok(self.stores.answer_repair(question)),
+            "move-store" => self.stores.answer_move(question).await,
+            "delete-store" => self.stores.answer_delete(question),
+            "open-store" => self.stores.answer_open(question),
+            "copy-store" => self.stores.answer_copy(question),
+            unknown => {
+                let version = env!("CARGO_PKG_VERSION");
+                let message =
+                    format!("it runs Wattle {version}, which has no question `{unknown}`");
+                Err(CallError::new(ErrorKind::NotLinked, message))
+            }
+        }
+    }
+
+    fn answer_logs(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let (query, target) = (question.read::<LogQuery>()?, question.target.clone());
+        let wanted = move |id: &ComponentId| match query.whole_app {
+            true => id.app == target.app,
+            false => *id == target,
+        };
+        let lines = self.logs.read(&query, wanted);
+        Ok(BodyStream::new(lines.flat_map(futures::stream::iter).map(|line| json_line(&*line))))
+    }
+
+    /// How the calls of the app's components went that run here.
+    fn answer_calls(&self, question: &Question) -> BodyStream {
+        let ids = self.running.ids().into_iter().filter(|id| id.app == question.target.app);
+        let stats = ids.filter_map(|component| {
+            let stats = call_stats(&self.state, &self.running, &component)?;
+            Some(json_line(&ComponentCalls { component, stats }))
+        });
+        BodyStream::new(futures::stream::iter(stats.collect::<Vec<_>>()))
+    }
+
+    /// How many calls this node has made of the others, whatever they were for.
+    fn answer_peer_calls(&self) -> BodyStream {
+        let lines = self.peers.call_counts().into_iter().map(|calls| json_line(&calls));
+        BodyStream::new(futures::stream::iter(lines.collect::<Vec<_>>()))
+    }
+
+    /// Answers a question that an operator has asked through another node, and that was admitted.
+    pub(crate) async fn serve_question(
+        &self,
+        route: &CallRoute,
+        payload: &[u8],
+    ) -> Result<Reply, CallError> {
+        let arguments = match route.encoding {
+            Encoding::Signed => self.authorizer.authorize_operator_call(route, payload)?,
+            _ => std::str::from_utf8(payload)
+                .map_err(|_| CallError::new(ErrorKind::Internal, "the arguments are no text"))?,
+        };
+        let question = Question {
+            target: route.target.clone(),
+            name: route.function.clone(),
+            arguments: arguments.into(),
+        };
+        let place = ANSWERS.try_acquire().map_err(|_| {
+            let message = format!("this node answers {MAX_ANSWERS} questions already, its limit");
+            CallError::new(ErrorKind::Overloaded, message)
+        })?;
+        let answer = self.answer(&question).await?;
+        let answer = answer.map(move |part| {
+            let _held = &place;
+            part
+        });
+        Ok(Reply::streaming(Bytes::new(), self.until_stopping(answer)))
+    }
+
+    /// Asks the node `to`, which may be this one. Where the mesh has operators, another node only answers what one of
+    /// them has `signed` for it.
+    pub(crate) async fn ask(
+        &self,
+        to: NodeId,
+        question: Question,
+        signed: Option<OperatorCallProof>,
+    ) -> Result<BodyStream, CallError> {
+        if to == self.state.id() {
+            return Ok(self.until_stopping(self.answer(&question).await?));
+        }
+        self.check_answers(to)?;
+        let (encoding, payload) = match (self.state.has_operators(), signed) {
+            (false, _) => (Encoding::Wave, question.arguments.into_bytes()),
+            (true, Some(proof)) => {
+                let payload = proof.with(&question.arguments);
+                let internal =
+                    |error: wire::WireError| CallError::new(ErrorKind::Internal, error.to_string());
+                (Encoding::Signed, payload.map_err(internal)?)
+            }
+            (true, None) => return Err(CallError::new(ErrorKind::NotAllowed, UNSIGNED)),
+        };
+        let context = CallContext::new(Source::Operator, Instant::now() + ANSWER_TIMEOUT);
+        let contract = contract(QUESTIONS)?;
+        let header = call_header(&context, &question.target, &contract, &question.name, encoding);
+        // Not as calls of components are sent: how a node answers questions says nothing about those.
+        let (mesh, payload) = (self.state.mesh_started()?, Bytes::from(payload));
+        let mut reply = mesh.call(to, header.clone(), payload.clone(), None).await;
+        // One of two connections to that node may just have been closed.
+        if reply.as_ref().is_err_and(CallError::is_unprocessed) {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            reply = mesh.call(to, header, payload, None).await;
+        }
+        let reply = reply.map_err(|error| match error.kind {
+            ErrorKind::Deadline => {
+                let message = format!("it has not answered within {ANSWER_TIMEOUT:?}");
+                CallError::new(error.kind, message)
+            }
+            _ => error,
+        })?;
+        let answer = reply.body.unwrap_or_else(|| BodyStream::from_bytes(reply.payload));
+        Ok(self.until_stopping(answer))
+    }
+
+    /// Whether `to` can be asked: it is reached, and knows questions.
+    fn check_answers(&self, to: NodeId) -> Result<(), CallError> {
+        let view = self.state.view()?;
+        let (kind, why) = match view.node(to) {
+            None => (ErrorKind::Unreachable, "no such node is known here".into()),
+            Some(node) if !node.is_reachable() => {
+                let status = node.status.name();
+                (ErrorKind::Unreachable, format!("it can't be reached from here now ({status})"))
+            }
+            Some(node) if node.reads <= wire::VERSION => (
+                ErrorKind::NotLinked,
+                "it runs Wattle 0.1, which does not answer other nodes".into(),
+            ),
+            Some(_) => return Ok(()),
+        };
+        Err(CallError::new(kind, why))
+    }
+
+    /// An answer that may go on for long must not keep this node from stopping.
+    fn until_stopping(
+        &self,
+        answer: impl Stream<Item = Result<Bytes, CallError>> + Send + 'static,
+    ) -> BodyStream {
+        BodyStream::new(answer.take_until(self.state.stopping().clone().cancelled_owned()))
+    }
+}
+
+/// Why another node is not asked.
+const UNSIGNED: &str = "in a mesh with operators, other nodes answer only what one of them has signed: say whose key \
+                        (--operator-key, or operator.key in the data folder)";

@@ -1,0 +1,207 @@
+//! Keeps the desired state up to date with the records.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use wattle_contracts::id::{AppName, ComponentId};
+use wattle_contracts::manifest::Process;
+use wattle_contracts::record::{App, ProviderKind, ProviderSpec, RecordKey};
+use wattle_mesh_core::desired_state::{DesiredState, Target, app_of};
+use wattle_mesh_net::{Mesh, Records};
+use wattle_node_providers::backends::Backends;
+use wattle_node_providers::backends::processes::Processes;
+use wattle_node_storage::state::ArtifactStore;
+
+use crate::apps::{Running, StoreHomes, Updates};
+use crate::artifacts::{PublisherPolicy, may_sign};
+use crate::state::{NodeState, probe_against};
+
+/// What the desired state was made of.
+#[derive(Default)]
+struct Known {
+    /// Weak, so that the records need not be copied to be changed.
+    records: Weak<Records>,
+    /// How often they had changed by then; `None` where all of them are to be read.
+    changes: Option<u64>,
+}
+
+impl Known {
+    /// The apps that `records` say something else of, if nothing but apps has changed.
+    fn changed_apps(&self, records: &Records) -> Option<BTreeSet<AppName>> {
+        records.changed_since(self.changes?)?.map(|key| app_of(key).cloned()).collect()
+    }
+}
+
+/// Rebuilds the desired state from the records, and ends what it no longer allows.
+pub(crate) struct StateRefresher {
+    state: Arc<NodeState>,
+    policy: Arc<PublisherPolicy>,
+    updates: Arc<Updates>,
+    running: Arc<Running>,
+    artifacts: ArtifactStore,
+    homes: Arc<StoreHomes>,
+    backends: Arc<Backends>,
+    processes: Arc<Processes>,
+    known: Mutex<Known>,
+}
+
+impl StateRefresher {
+    #[expect(clippy::too_many_arguments, reason = "each handle is an argument of its own type")]
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        policy: Arc<PublisherPolicy>,
+        updates: Arc<Updates>,
+        running: Arc<Running>,
+        artifacts: ArtifactStore,
+        homes: Arc<StoreHomes>,
+        backends: Arc<Backends>,
+        processes: Arc<Processes>,
+    ) -> Self {
+        Self {
+            state,
+            policy,
+            updates,
+            running,
+            artifacts,
+            homes,
+            backends,
+            processes,
+            known: Mutex::default(),
+        }
+    }
+
+    /// Calls `read` with the desired state, which is not replaced meanwhile.
+    pub(crate) fn with_desired<T>(&self, read: impl FnOnce(&DesiredState) -> T) -> T {
+        let _known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        read(&self.state.published())
+    }
+
+    /// Runs the `probe` of a new version of `app` against the desired state that counts once it has passed.
+    pub(crate) async fn as_probed<F: Future>(
+        &self,
+        mesh: &Mesh,
+        app: &AppName,
+        probe: F,
+    ) -> F::Output {
+        let in_force = |one: &App| {
+            self.updates.with(|rollouts| {
+                if one.name == *app {
+                    rollouts.in_force_for_probe(one)
+                } else {
+                    rollouts.in_force(one)
+                }
+            })
+        };
+        let changed = BTreeSet::from([app.clone()]);
+        let probed = self.state.published().with_changed(
+            changed,
+            mesh.records().iter(),
+            in_force,
+            self.state.now(),
+        );
+        probe_against(probed, probe).await
+    }
+
+    /// Takes over what is declared now. Read under the lock of what is known, so that an older
+    /// table never replaces a newer one; calls go on by the older one meanwhile.
+    pub(crate) fn refresh_desired_state(&self, mesh: &Mesh) {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let records = mesh.records();
+        if Weak::ptr_eq(&known.records, &Arc::downgrade(&records)) {
+            return;
+        }
+        let (before, changed) = (self.state.published(), known.changed_apps(&records));
+        let is_of_apps_only = changed.is_some();
+        let in_force = |app: &App| self.updates.in_force(app, &self.running);
+        let desired = Arc::new(match changed {
+            Some(apps) => before.with_changed(apps, records.iter(), in_force, self.state.now()),
+            None => {
+                self.updates.read(&records);
+                DesiredState::with_updates(records.iter(), in_force)
+                    .after(&before, self.state.now())
+            }
+        });
+        let stored = |key: &RecordKey| records.get(key).map(|record| record.version);
+        for digest in before.artifacts_replaced_by(&desired, stored) {
+            self.artifacts.set_aside(digest);
+        }
+        self.homes.note(&desired);
+        self.leave_backends(&desired);
+        self.state.publish_desired(Arc::clone(&desired));
+        // What runs was allowed to, and only publishers and revocations change that.
+        if !is_of_apps_only {
+            self.policy.stop_what_may_not_run(&desired);
+        }
+        *known = Known { records: Arc::downgrade(&records), changes: Some(records.changes()) };
+        self.updates.wake();
+    }
+
+    /// The same, where not a record has changed but which version of an app runs here.
+    pub(crate) fn reconsider_desired_state(&self, mesh: &Mesh) {
+        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Known::default();
+        self.refresh_desired_state(mesh);
+    }
+
+    /// What is declared, with all that this node has been told.
+    pub(crate) fn fresh_desired_state(&self) -> Arc<DesiredState> {
+        if let Some(mesh) = self.state.mesh() {
+            self.refresh_desired_state(mesh);
+        }
+        self.state.desired()
+    }
+
+    /// Ends the connections to what `desired` does not declare.
+    fn leave_backends(&self, desired: &DesiredState) {
+        let is_declared = |provider: &ComponentId| match desired.target(provider) {
+            Ok(Target::Provider(spec)) => self.may_still_run(desired, provider, spec),
+            _ => false,
+        };
+        self.backends.retain(is_declared);
+    }
+
+    /// Whether what runs of a provider may go on to: a publisher may have been revoked, or its rules changed.
+    fn may_still_run(
+        &self,
+        desired: &DesiredState,
+        provider: &ComponentId,
+        spec: &ProviderSpec,
+    ) -> bool {
+        let ProviderKind::Backend(backend) = &spec.kind else { return false };
+        if backend.name != Process::BACKEND {
+            return true;
+        }
+        let Some((digest, publisher)) = self.processes.signed(provider) else { return true };
+        match may_sign(&self.policy, desired, provider, backend, digest, publisher) {
+            Ok(()) => true,
+            Err(why) => {
+                tracing::warn!(%provider, why = why.to_string(), "its process is ended");
+                false
+            }
+        }
+    }
+}
+
+/// Keeps this node's table of apps at what is declared, until `stop`. Apart from the scheduler,
+/// which may be fetching and compiling for a while: calls must not wait for that.
+pub(crate) async fn follow_records(
+    refresher: Arc<StateRefresher>,
+    mesh: Mesh,
+    stop: CancellationToken,
+) {
+    let mut records = mesh.watch_records();
+    loop {
+        let begun = Instant::now();
+        records.mark_unchanged();
+        refresher.refresh_desired_state(&mesh);
+        refresher.state.wake_scheduler();
+        // The table takes longer the more there is, and thousands of records may come one after the other: most of the
+        // time is for other things.
+        tokio::time::sleep(begun.elapsed() * 4).await;
+        tokio::select! {
+            () = stop.cancelled() => return,
+            changed = records.changed() => if changed.is_err() { return },
+        }
+    }
+}

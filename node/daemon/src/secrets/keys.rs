@@ -1,0 +1,110 @@
+//! What opens secrets on this node: its keys, and what other nodes have re-sealed to it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use wattle_contracts::id::NodeId;
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{ConfigKey, Secret, Version};
+use wattle_contracts::secret::{self, SecretError};
+use zeroize::Zeroizing;
+
+/// How many secrets that were re-sealed by others are kept, sealed to this node, in memory only.
+const MAX_RESEALED: usize = 1024;
+
+/// What opens secrets on this node.
+pub(crate) struct Secrets {
+    /// The node's own, and those that it had before.
+    keys: Vec<Arc<SigningKey>>,
+    /// Those that others sealed to this node, by name and version.
+    resealed: Mutex<BTreeMap<ConfigKey, (Version, Secret)>>,
+}
+
+impl Secrets {
+    pub(crate) fn new(keys: Vec<Arc<SigningKey>>) -> Self {
+        Self { keys, resealed: Mutex::default() }
+    }
+
+    /// What was re-sealed to this node, if it is of this version.
+    pub(crate) fn resealed(&self, about: &ConfigKey, version: Version) -> Option<Secret> {
+        let resealed = self.resealed.lock().unwrap_or_else(PoisonError::into_inner);
+        resealed.get(about).filter(|(of, _)| *of == version).map(|(_, secret)| secret.clone())
+    }
+
+    pub(crate) fn keep(&self, about: ConfigKey, version: Version, secret: Secret) {
+        let mut resealed = self.resealed.lock().unwrap_or_else(PoisonError::into_inner);
+        if resealed.len() >= MAX_RESEALED && !resealed.contains_key(&about) {
+            resealed.pop_first();
+        }
+        resealed.insert(about, (version, secret));
+    }
+
+    pub(crate) fn open(
+        &self,
+        about: &ConfigKey,
+        secret: &Secret,
+    ) -> Result<Zeroizing<Vec<u8>>, SecretError> {
+        self.with_own(|key| secret::open(about, secret, key))
+    }
+
+    /// The same secret, for `node`.
+    pub(crate) fn seal_on(
+        &self,
+        about: &ConfigKey,
+        secret: &Secret,
+        node: NodeId,
+    ) -> Result<Secret, SecretError> {
+        self.with_own(|key| secret::seal_on(about, secret, key, &[node]))
+    }
+
+    /// What comes of the first of this node's keys to which a secret is sealed.
+    fn with_own<T>(
+        &self,
+        attempt: impl Fn(&SigningKey) -> Result<T, SecretError>,
+    ) -> Result<T, SecretError> {
+        let mut attempts = self.keys.iter().map(|key| attempt(key));
+        let is_for_us =
+            |outcome: &Result<T, SecretError>| !matches!(outcome, Err(SecretError::NotForUs));
+        attempts.find(is_for_us).unwrap_or(Err(SecretError::NotForUs))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::record::Hlc;
+
+    use super::*;
+
+    fn key(seed: u8) -> Arc<SigningKey> {
+        Arc::new(SigningKey::from_seed([seed; 32]).unwrap())
+    }
+
+    fn node(seed: u8) -> NodeId {
+        NodeId::from_bytes(key(seed).public())
+    }
+
+    #[test]
+    fn a_node_opens_and_re_seals_what_was_sealed_to_a_key_that_it_had_before() {
+        let about: ConfigKey = "shop/basket/token".parse().unwrap();
+        let secret = secret::seal(&about, b"hush", &[node(2)]).unwrap();
+        let secrets = Secrets::new(vec![key(1), key(2)]);
+        assert_eq!(**secrets.open(&about, &secret).unwrap(), *b"hush");
+        let other = secrets.seal_on(&about, &secret, node(3)).unwrap();
+        assert_eq!(**Secrets::new(vec![key(3)]).open(&about, &other).unwrap(), *b"hush");
+        assert_eq!(secrets.open(&about, &other), Err(SecretError::NotForUs));
+    }
+
+    #[test]
+    fn what_was_re_sealed_is_kept_for_its_version_and_there_is_a_bound_on_it() {
+        let secrets = Secrets::new(Vec::new());
+        let about = |name: usize| -> ConfigKey { format!("shop/basket/t{name}").parse().unwrap() };
+        let secret = Secret { sealed: Vec::new(), keys: Vec::new() };
+        let later = Version { at: Hlc { millis: 1, counter: 0 }, ..Version::LEAST };
+        for name in 0..=MAX_RESEALED {
+            secrets.keep(about(name), Version::LEAST, secret.clone());
+        }
+        assert_eq!(secrets.resealed(&about(MAX_RESEALED), Version::LEAST), Some(secret));
+        assert_eq!(secrets.resealed(&about(MAX_RESEALED), later), None);
+        assert_eq!(secrets.resealed.lock().unwrap().len(), MAX_RESEALED);
+    }
+}

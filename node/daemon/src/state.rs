@@ -1,0 +1,173 @@
+//! The node's view of itself and of the mesh, which every service reads.
+
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::wire;
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::placement::Candidate as Home;
+use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::time::Time;
+use wattle_mesh_net::{Mesh, Messenger, View};
+
+tokio::task_local! {
+    /// The desired state that a probe sees: it has the new version's links before they count for other calls.
+    static PROBED: Arc<DesiredState>;
+}
+
+/// The identity of this node, its handles to the mesh, the desired state, and the signals between its tasks.
+pub(crate) struct NodeState {
+    id: NodeId,
+    labels: Labels,
+    started: Instant,
+    desired: RwLock<Arc<DesiredState>>,
+    /// Set once, after the services are built: the mesh needs them to answer calls.
+    mesh: OnceLock<Mesh>,
+    /// Set once, right after the mesh.
+    messenger: OnceLock<Messenger>,
+    /// Wakes the scheduler.
+    reschedule: Notify,
+    /// Cancelled when the node begins to stop.
+    stopping: CancellationToken,
+}
+
+impl NodeState {
+    pub(crate) fn new(id: NodeId, labels: Labels) -> Self {
+        Self {
+            id,
+            labels,
+            started: Instant::now(),
+            desired: RwLock::default(),
+            mesh: OnceLock::new(),
+            messenger: OnceLock::new(),
+            reschedule: Notify::new(),
+            stopping: CancellationToken::new(),
+        }
+    }
+
+    pub(crate) fn attach(&self, mesh: Mesh) {
+        if self.mesh.set(mesh).is_err() {
+            tracing::error!("a second mesh was attached to the node; the first one stays");
+        }
+    }
+
+    pub(crate) fn attach_messenger(&self, messenger: Messenger) {
+        if self.messenger.set(messenger).is_err() {
+            tracing::error!("a second messenger was attached to the node; the first one stays");
+        }
+    }
+
+    pub(crate) fn id(&self) -> NodeId {
+        self.id
+    }
+
+    /// Whether this node carries all of `wanted`, as the others see it: what its invitation says is written
+    /// down, also where its certificate names that no more.
+    pub(crate) fn carries(&self, wanted: &Labels) -> bool {
+        let view = self.mesh().map(Mesh::view);
+        let seen = view.as_ref().and_then(|view| view.node(self.id));
+        carries(seen.map_or(&self.labels, |node| &node.about.labels), wanted)
+    }
+
+    pub(crate) fn uptime(&self) -> std::time::Duration {
+        self.started.elapsed()
+    }
+
+    pub(crate) fn started(&self) -> Instant {
+        self.started
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        Time::since_start(self.started().elapsed())
+    }
+
+    /// The mesh; `None` while the node is still starting.
+    pub(crate) fn mesh(&self) -> Option<&Mesh> {
+        self.mesh.get()
+    }
+
+    pub(crate) fn mesh_started(&self) -> Result<&Mesh, CallError> {
+        let starting = || CallError::new(ErrorKind::Unreachable, "this node is still starting");
+        self.mesh().ok_or_else(starting)
+    }
+
+    /// What this node knows of the others now.
+    pub(crate) fn view(&self) -> Result<Arc<View>, CallError> {
+        Ok(self.mesh_started()?.view())
+    }
+
+    /// Publishes and delivers messages; `None` while the node is still starting.
+    pub(crate) fn messenger(&self) -> Option<&Messenger> {
+        self.messenger.get()
+    }
+
+    /// Whether only operators declare, and call through other nodes.
+    pub(crate) fn has_operators(&self) -> bool {
+        self.mesh().is_some_and(|mesh| mesh.rights().has_operators())
+    }
+
+    /// Whether the home of a store was revoked, under the key that it has now.
+    pub(crate) fn is_gone(&self, home: NodeId) -> bool {
+        self.mesh().is_some_and(|mesh| mesh.rights().is_revoked(mesh.present(home)))
+    }
+
+    /// Whether `node` reads more than version 0.1 does.
+    pub(crate) fn reads_more(&self, node: NodeId) -> bool {
+        let view = self.view();
+        view.is_ok_and(|view| view.nodes.get(&node).is_some_and(|node| node.reads > wire::VERSION))
+    }
+
+    /// The declared apps as they are now.
+    pub(crate) fn desired(&self) -> Arc<DesiredState> {
+        PROBED.try_with(Arc::clone).unwrap_or_else(|_| self.published())
+    }
+
+    /// The desired state of all calls but probes.
+    pub(crate) fn published(&self) -> Arc<DesiredState> {
+        Arc::clone(&self.desired.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Replaces the desired state.
+    pub(crate) fn publish_desired(&self, desired: Arc<DesiredState>) {
+        *self.desired.write().unwrap_or_else(PoisonError::into_inner) = desired;
+    }
+
+    /// Makes the scheduler look again.
+    pub(crate) fn wake_scheduler(&self) {
+        self.reschedule.notify_one();
+    }
+
+    pub(crate) async fn woken(&self) {
+        self.reschedule.notified().await;
+    }
+
+    /// Cancelled when the node begins to stop: streams that would go on for as long as they are read end then.
+    pub(crate) fn stopping(&self) -> &CancellationToken {
+        &self.stopping
+    }
+
+    /// `instant` on the clock of [`Self::now`].
+    pub(crate) fn time_at(&self, instant: Instant) -> Time {
+        Time::since_start(instant.saturating_duration_since(self.started()))
+    }
+}
+
+/// The nodes that something may be placed on.
+pub(crate) fn homes(view: &View) -> Vec<Home<'_>> {
+    view.alive().map(|node| Home { node: node.id, labels: &node.about.labels }).collect()
+}
+
+/// Runs `probe` with `desired` as the result of [`NodeState::desired`].
+pub(crate) async fn probe_against<F: Future>(desired: DesiredState, probe: F) -> F::Output {
+    PROBED.scope(Arc::new(desired), probe).await
+}
+
+/// Upgrades a weak handle to a service. The error is for a caller that comes after the node has stopped.
+pub(crate) fn upgrade<T>(service: &Weak<T>) -> Result<Arc<T>, CallError> {
+    let stopping = || CallError::new(ErrorKind::Unreachable, "this node is shutting down");
+    service.upgrade().ok_or_else(stopping)
+}
