@@ -150,6 +150,17 @@ impl StoreCall {
         if link.options.grant.bytes_per_call.is_some_and(|limit| self.data.len() as u64 > limit) {
             return Err(ErrorKind::NotAllowed);
         }
+        // The later checks also accept the links of the app's other version, which would hide a narrowed grant from a probe.
+        if let Some((_, function, asked, _)) = self.request.access() {
+            let is_blob = matches!(self.request, StoreRequest::Blob(_));
+            let grants = |other: &Link| {
+                (if is_blob { other == link } else { other.to == link.to })
+                    && other.options.grant.allows(function, &asked, 0).is_ok()
+            };
+            if !import.targets().iter().any(grants) {
+                return Err(ErrorKind::NotAllowed);
+            }
+        }
         Ok(link)
     }
 }
