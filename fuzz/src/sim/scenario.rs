@@ -58,7 +58,7 @@ pub fn holds(data: &[u8]) {
         }
     }
     for load in &scenario.load {
-        assert!(!load.every.is_zero() && load.until <= scenario.run);
+        assert!(load.every.is_none_or(|every| !every.is_zero()) && load.until <= scenario.run);
         assert!(!load.on.is_empty());
     }
 }
