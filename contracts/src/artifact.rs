@@ -1,4 +1,4 @@
-//! A component with its publisher's signature inside: signed and verified without a network.
+//! Signed components. The publisher's signature is embedded in the file, so signing and verifying work offline.
 //!
 //! The format is that of the WebAssembly tool conventions ("Wasm signatures",
 //! <https://github.com/WebAssembly/tool-conventions/blob/main/Signatures.md>): a custom section
@@ -21,14 +21,14 @@ pub const MAX_ARTIFACT: usize = 256 * 1024 * 1024;
 
 /// The first eight bytes of every component: magic number, version 13, layer 1.
 const COMPONENT_HEADER: [u8; 8] = [0x00, 0x61, 0x73, 0x6d, 0x0d, 0x00, 0x01, 0x00];
-/// The same of a core module.
+/// The first eight bytes of a core module.
 const MODULE_HEADER: [u8; 8] = [0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00];
 
-/// Why a file is not taken as a component that a trusted publisher has signed.
+/// An error from signing a component or verifying its signature.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ArtifactError {
-    /// The file is no Wasm component.
+    /// The file is not a Wasm component.
     #[error("not a WebAssembly component: {0}")]
     NotAComponent(String),
     /// The file is too large.
@@ -37,13 +37,13 @@ pub enum ArtifactError {
         /// Its size, in bytes.
         size: usize,
     },
-    /// There is no signature in it.
+    /// The component has no signature.
     #[error(
         "the component is not signed; expected a signature by {}. \
          Sign it: wattle sign FILE --key PUBLISHER.key", expected(.trusted)
     )]
     Unsigned {
-        /// Whose signature would have been taken.
+        /// The publishers whose signatures would be accepted.
         trusted: Vec<PublisherKey>,
     },
     /// No trusted publisher has signed it.
@@ -53,15 +53,15 @@ pub enum ArtifactError {
         listed(.signers), expected(.trusted), key = first(.signers)
     )]
     Untrusted {
-        /// Who signed it.
+        /// The publishers that signed the component.
         signers: Vec<PublisherKey>,
-        /// Whose signature would have been taken.
+        /// The publishers whose signatures would be accepted.
         trusted: Vec<PublisherKey>,
     },
-    /// A trusted publisher has signed it, but other bytes.
+    /// The file was modified after a trusted publisher signed it.
     #[error("the signature by {0} does not fit: the file was changed after it was signed")]
     Altered(PublisherKey),
-    /// Others have signed it so often that there is no room for one more.
+    /// The component already has the maximum number of signatures.
     #[error("the component carries {MAX_SIGNATURES} signatures already, as many as it may")]
     Full,
     /// The signature section can't be read.
@@ -76,7 +76,7 @@ fn listed(keys: &[PublisherKey]) -> String {
     keys.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The key to name in a command.
+/// The key to show in a suggested command.
 fn first(keys: &[PublisherKey]) -> String {
     keys.first().map_or_else(|| "PUBLISHER-KEY".into(), ToString::to_string)
 }
@@ -88,22 +88,21 @@ fn expected(trusted: &[PublisherKey]) -> String {
     }
 }
 
-/// Signs `component` and gives back the signed file. Signatures that are already in it, and
-/// still fit, stay; one by the same key is replaced.
+/// Signs `component` and returns the signed file. Existing signatures that still match are kept;
+/// one by the same key is replaced.
 pub fn sign(component: &[u8], key: &SigningKey) -> Result<Vec<u8>, ArtifactError> {
     let (found, rest) = split(component)?;
     joined(&signed(found, rest, key)?, rest)
 }
 
-/// Signs `component`, and gives back the signatures alone: what stands in a file beside it
-/// ("detached" in the tool conventions).
+/// Signs `component` and returns only the signatures, for a separate file ("detached" in the tool conventions).
 pub fn sign_detached(component: &[u8], key: &SigningKey) -> Result<Vec<u8>, ArtifactError> {
     let (found, rest) = split(component)?;
     Ok(signed(found, rest, key)?.payload())
 }
 
-/// The signed file that a component and the signatures beside it are together. Signatures that
-/// stand in the component already are left out.
+/// Combines a component and its detached signatures into a signed file. Signatures already embedded
+/// in the component are dropped.
 pub fn attach(component: &[u8], detached: &[u8]) -> Result<Vec<u8>, ArtifactError> {
     let (_, rest) = split(component)?;
     joined(&SignatureSection::read(detached)?, rest)
@@ -125,7 +124,7 @@ fn signed(
         Some(signer) => *signer != publisher,
         None => !signature.verifies_raw(publisher.as_bytes(), &message),
     });
-    // Readers accept no more.
+    // Readers reject files with more signatures.
     if section.signatures.len() >= MAX_SIGNATURES {
         return Err(ArtifactError::Full);
     }
@@ -146,21 +145,21 @@ pub fn unsigned(component: &[u8]) -> Result<&[u8], ArtifactError> {
     split(component).map(|(_, rest)| rest)
 }
 
-/// Who has signed `component`, by their own word: nothing is verified. Who left out their key is
-/// not named.
+/// Returns the publishers that claim to have signed `component`, without verifying anything.
+/// Signatures without a key identifier are skipped.
 pub fn signers(component: &[u8]) -> Result<Vec<PublisherKey>, ArtifactError> {
     let (found, _) = split(component)?;
     let section = found.map(|section| section.signatures).unwrap_or_default();
     Ok(section.into_iter().filter_map(|(signer, _)| signer).collect())
 }
 
-/// Checks that one of `trusted` has signed exactly these bytes, and says who.
+/// Checks that one of `trusted` has signed exactly these bytes, and returns that publisher.
 pub fn verify(component: &[u8], trusted: &[PublisherKey]) -> Result<PublisherKey, ArtifactError> {
     let unsigned = || ArtifactError::Unsigned { trusted: trusted.to_vec() };
     verify_all(component, trusted)?.first().copied().ok_or_else(unsigned)
 }
 
-/// Says who of `trusted` has signed exactly these bytes; an error where nobody has.
+/// Returns all of `trusted` that have signed exactly these bytes, or an error if none has.
 pub fn verify_all(
     component: &[u8],
     trusted: &[PublisherKey],
@@ -199,7 +198,7 @@ pub fn verify_all(
     })
 }
 
-/// Cuts a component into its signature section, if it has one, and everything after that.
+/// Splits a component into its signature section, if any, and the rest.
 fn split(component: &[u8]) -> Result<(Option<SignatureSection>, &[u8]), ArtifactError> {
     if component.len() > MAX_ARTIFACT {
         return Err(ArtifactError::TooLarge { size: component.len() });
@@ -264,7 +263,7 @@ mod tests {
         let full = (1..=64).fold(component(), |file, seed| sign(&file, &key(seed)).unwrap());
         assert_eq!(verify(&full, &[publisher(64)]), Ok(publisher(64)));
         assert_eq!(sign(&full, &key(65)), Err(ArtifactError::Full));
-        // One's own takes the place of itself.
+        // A new signature replaces the one by the same key.
         verify(&sign(&full, &key(1)).unwrap(), &[publisher(1)]).unwrap();
     }
 
@@ -280,8 +279,8 @@ mod tests {
         assert!(matches!(attach(&component(), b"junk"), Err(ArtifactError::Malformed(_))));
     }
 
-    /// What `wasmsign2` 0.2.8, the reference implementation of the tool conventions, makes of the same
-    /// component with the same key: without a name for the key, and with the key as its name.
+    /// The output of `wasmsign2` 0.2.8, the reference implementation of the tool conventions, for the same component
+    /// and key: without a key identifier, and with the public key as the identifier.
     const BY_WASMSIGN2: [&str; 2] = [
         "0061736d0d0001000075097369676e6174757265010101016601236183eca43e8abeba86b5248a64657474e95c\
          ad7891563e3d44f58b50a54eb901430001409316fe3127b8240055ceb135e1b147bb28c41596fdc33db126e3\
@@ -294,13 +293,13 @@ mod tests {
 
     #[test]
     fn other_tools_read_what_is_signed_here_and_the_other_way_round() {
-        // Ed25519 is deterministic: what is written alike is read alike.
+        // Ed25519 is deterministic, so both tools produce the same bytes.
         assert_eq!(hex::encode(sign(&component(), &key(1)).unwrap()), BY_WASMSIGN2[1]);
         for theirs in BY_WASMSIGN2 {
             let mut signed = hex::decode(theirs).unwrap();
             assert_eq!(verify(&signed, &[publisher(2), publisher(1)]), Ok(publisher(1)));
             assert!(verify(&signed, &[publisher(2)]).is_err());
-            // Signing it here as well leaves theirs.
+            // Adding a signature keeps the one from `wasmsign2`.
             let both = sign(&signed, &key(2)).unwrap();
             assert_eq!(verify_all(&both, &[publisher(2), publisher(1)]).unwrap().len(), 2);
             assert_eq!(

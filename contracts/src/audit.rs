@@ -1,8 +1,8 @@
-//! What a node logs of what was admitted, refused, changed and run: entries in a chain of
-//! hashes, so that nobody can change, take out or put in one without it showing.
+//! A node's audit log of admissions, refusals, changes and component runs. Entries form a hash
+//! chain, so modifying, removing or inserting one is detectable.
 //!
-//! The node keeps the file (`wattle audit`); the mesh carries [`Head`]s, by which other nodes can
-//! tell whether a log was cut short.
+//! The node stores the file (`wattle audit`). The mesh carries [`Head`]s, which let other nodes
+//! detect a truncated log.
 
 mod chain;
 mod event;
@@ -16,18 +16,17 @@ use crate::id::{Digest, NodeId};
 use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire;
 
-/// How far a log reaches: the number of its last entry and that entry's hash, which stands for
-/// everything before it.
+/// The head of a log: the number and hash of its last entry. The hash covers all earlier entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// The number of the last entry, from 1; 0 where there is none yet.
+    /// The number of the last entry, starting at 1; 0 for an empty log.
     pub number: u64,
     /// Its hash.
     pub hash: Digest,
 }
 
 impl Head {
-    /// Signs it, by the node whose log this is.
+    /// Signs the head with the key of the node that owns the log.
     pub fn sign(&self, key: &SigningKey) -> Option<Signature> {
         let node = NodeId::from_bytes(key.public());
         Some(key.sign(Purpose::Audit, &self.signed_bytes(node)?))

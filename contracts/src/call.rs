@@ -1,4 +1,4 @@
-//! One invocation as it is recorded: who calls what, until when, and how it can fail.
+//! The description of a call: its caller, target and deadline, and its errors.
 
 mod operator_call;
 mod proof;
@@ -14,17 +14,17 @@ pub use proof::CallProof;
 
 use crate::id::{ComponentId, ContractId, NodeId};
 
-/// What kind of failure a call met. The names are the ones that users see.
+/// The kind of a call's failure. Users see these names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
-    /// No link says where this import goes, or the target does not exist.
+    /// The import has no link, or the target does not exist.
     NotLinked,
     /// A rule refuses the call.
     NotAllowed,
-    /// No node that could answer can be reached from here now.
+    /// No node that could serve the call is currently reachable.
     Unreachable,
-    /// A bounded queue on the way is full; the call was not begun.
+    /// A bounded queue on the path is full. The call was not started.
     Overloaded,
     /// The deadline passed first. The call may have run.
     Deadline,
@@ -32,7 +32,7 @@ pub enum ErrorKind {
     Trapped,
     /// The caller gave up. The call may have run.
     Cancelled,
-    /// Something that should not happen, on the node that says so.
+    /// An unexpected error on the reporting node.
     Internal,
 }
 
@@ -82,13 +82,13 @@ impl fmt::Display for ErrorKind {
     }
 }
 
-/// A failed call: its kind, and a sentence for the caller.
+/// The error of a failed call: its kind and a message for the caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{kind}: {message}")]
 pub struct CallError {
-    /// What kind of failure.
+    /// The kind of failure.
     pub kind: ErrorKind,
-    /// What was tried, on what, why it failed.
+    /// The operation, its target, and the cause of the failure.
     pub message: String,
     /// Known on the caller's node only: not sent to others.
     #[serde(skip)]
@@ -96,15 +96,15 @@ pub struct CallError {
 }
 
 impl CallError {
-    /// The longest message that travels, in bytes.
+    /// The maximum length of a message on the wire, in bytes.
     pub const MAX_MESSAGE: usize = 4096;
 
-    /// A failure of `kind`. A message longer than [`CallError::MAX_MESSAGE`] is cut.
+    /// Creates an error of `kind`. The message is truncated to [`CallError::MAX_MESSAGE`].
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: Self::truncate(message.into()), unprocessed: false }
     }
 
-    /// Cuts the text of an error to [`CallError::MAX_MESSAGE`], and frees the rest.
+    /// Truncates an error message to [`CallError::MAX_MESSAGE`] and frees the excess memory.
     pub fn truncate(mut message: String) -> String {
         if message.len() > Self::MAX_MESSAGE {
             let end = (0..=Self::MAX_MESSAGE).rev().find(|at| message.is_char_boundary(*at));
@@ -124,13 +124,13 @@ impl CallError {
         self.unprocessed
     }
 
-    /// The same as the failure of the component that made this call: that one was processed.
+    /// Converts this error into a failure of the calling component, whose own call was processed.
     pub fn of_caller(&self) -> Self {
         Self { unprocessed: false, ..self.clone() }
     }
 }
 
-/// Where a call comes from.
+/// The origin of a call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Source {
     /// A component of an app.
@@ -160,23 +160,23 @@ impl fmt::Display for Source {
 /// The trace that a call is part of (W3C Trace Context, ids in the same sizes).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TraceContext {
-    /// The trace; zero where there is none.
+    /// The trace id; zero if there is no trace.
     pub trace_id: u128,
-    /// The span that calls; zero where no spans of this trace are recorded.
+    /// The calling span; zero if this trace is not sampled.
     pub parent_span: u64,
 }
 
 impl TraceContext {
-    /// Whether nodes record their spans of it. The node at which it began has decided that for all.
+    /// Whether nodes record spans for this trace. The node that started the trace decides for all.
     pub fn is_recorded(&self) -> bool {
         self.trace_id != 0 && self.parent_span != 0
     }
 }
 
-/// How the payload of a call, and of its reply, is written.
+/// The encoding of the payload of a call and of its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Encoding {
-    /// Component values, written by their types; both sides know the types.
+    /// Component values, encoded by their types, which both sides know.
     Values,
     /// WAVE text, from an operator who does not have the component: the callee's node reads and
     /// writes it.
@@ -184,15 +184,15 @@ pub enum Encoding {
     /// A message of this crate for the contract that is called (an HTTP head, a key-value
     /// request), where the contract hands out resources that can't leave their process.
     Message,
-    /// WAVE text behind the signature of the operator whose call it is ([`OperatorCallProof`]).
+    /// WAVE text, preceded by the calling operator's signature ([`OperatorCallProof`]).
     Signed,
 }
 
-/// Who calls what: that part of a call's header which is the same for many calls. It is shared,
-/// and stands once on each stream ([`crate::wire::FrameEncoder`]).
+/// The caller and target of a call. Many calls share this part of the header, so it is sent only
+/// once per stream ([`crate::wire::FrameEncoder`]).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CallRoute {
-    /// Who calls.
+    /// The caller.
     pub source: Source,
     /// The component or provider that is called.
     pub target: ComponentId,
@@ -200,46 +200,45 @@ pub struct CallRoute {
     pub contract: ContractId,
     /// The function of the contract.
     pub function: String,
-    /// How the arguments and the result are written.
+    /// The encoding of the arguments and the result.
     pub encoding: Encoding,
 }
 
-/// What stands at the head of every call between nodes.
+/// The header of every call between nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallHeader {
-    /// How much time is left, from the moment this was written.
+    /// The time remaining until the deadline when the header was written.
     pub time_left: Duration,
     /// The trace it belongs to.
     pub trace: TraceContext,
-    /// Who calls what.
+    /// The caller and the target.
     pub route: Arc<CallRoute>,
-    /// How many nodes this call has passed.
+    /// The number of nodes that the call has passed through.
     pub hops: u8,
-    /// Where it is to be passed on to, when its caller can't reach the callee's node by itself.
+    /// Relay information, if the caller can't reach the callee's node directly.
     pub relay: Option<Box<Relay>>,
 }
 
-/// The way of a call through other nodes than its caller's and its callee's.
+/// The path of a call that other nodes relay.
 ///
-/// Each node on the way adds the node that passed the call to it, which it has authenticated. So
-/// the callee's node knows by itself the last of them only, and the first one by its signature
-/// ([`CallProof`]).
+/// Each relay appends the authenticated node from which it received the call. The callee's node therefore
+/// authenticates only the last relay directly, and the caller by its signature ([`CallProof`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relay {
-    /// The node that is to answer the call.
+    /// The node that serves the call.
     pub to: NodeId,
-    /// The call's number, unlike those of all other calls of its caller that are under way: a node
-    /// that is passing it on already refuses it.
+    /// The call's number, unique among the caller's calls in progress. A node that is already
+    /// relaying this call refuses it.
     pub call: u64,
-    /// The nodes that the call has come from, the caller's first.
+    /// The nodes that the call has passed through, starting with the caller's.
     pub path: Vec<NodeId>,
-    /// The signature of the caller's node. Messages are without one: they carry their own.
+    /// The signature of the caller's node. Messages have none here, because they carry their own.
     pub proof: Option<Box<CallProof>>,
 }
 
 impl Relay {
-    /// How many nodes may pass on one call: the common neighbour of caller and callee, and one
-    /// more if that one has just lost its own connection to the callee.
+    /// The maximum number of relays for one call: the common neighbour of caller and callee, and
+    /// one more in case that neighbour has just lost its connection to the callee.
     pub const MAX: usize = 2;
 }
 
@@ -249,18 +248,18 @@ impl CallRoute {
 }
 
 impl CallHeader {
-    /// The node that the call comes from, where `from` passed it on. Of one that was passed
-    /// on, its path says so, which the mesh has checked by its [`CallProof`].
+    /// The node that originated a call received from `from`. For a relayed call this is the start
+    /// of its path, which the mesh has verified with the [`CallProof`].
     pub fn origin(&self, from: NodeId) -> NodeId {
         let first = self.relay.as_ref().and_then(|relay| relay.path.first());
         first.copied().unwrap_or(from)
     }
 
-    /// How many nodes a call may pass before it is refused as one that goes round in circles.
+    /// The maximum number of hops, after which a call is refused as a routing loop.
     pub const MAX_HOPS: u8 = 8;
 
-    /// The longest that a call from another node may take. One that says more has this much: what
-    /// another node says must not reach beyond what a clock can count to.
+    /// The maximum timeout of a call from another node. Longer ones are clamped, so that a peer
+    /// can't overflow the clock.
     pub const MAX_TIME_LEFT: Duration = Duration::from_secs(7 * 24 * 3600);
 }
 

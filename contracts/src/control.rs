@@ -1,6 +1,6 @@
-//! What nodes tell each other besides calls: gossip, records, and addresses of others.
+//! Control messages between nodes: gossip, records and peer addresses.
 //!
-//! Messages of the control stream, each encoded by [`crate::wire::encode`] behind a `u32` length.
+//! On the control stream, each message has a `u32` length prefix and is encoded by [`crate::wire::encode`].
 
 use serde::{Deserialize, Serialize};
 
@@ -23,23 +23,23 @@ pub enum Control {
     Records(RecordMessage),
     /// Nodes that the sender knows, and where it reached them.
     Peers(Vec<PeerHint>),
-    /// The node that this statement names leaves on purpose; no node need suspect it. It says so
-    /// itself, or a node that heard it passes that on to those who did not.
+    /// The node named in this statement is leaving gracefully, so no node needs to suspect it. Sent
+    /// by that node, or forwarded by a node that heard it to those that did not.
     ///
-    /// A statement of the receiver itself has another meaning: the sender holds it, and therefore ignores the receiver's
-    /// current one, whose number is lower. Nodes before 0.3 ignore that; a new kind would end a connection of
-    /// [`wire::VERSION`].
+    /// A statement about the receiver itself means something else: the sender holds this statement, and therefore
+    /// ignores the receiver's current one, which has a lower sequence number. Nodes before 0.3 ignore it, whereas a
+    /// new message kind would close a connection of [`wire::VERSION`].
     Goodbye(Box<SignedStatement>),
-    /// Whether a node is there.
+    /// A liveness probe.
     Probe(Probe),
-    /// Two nodes that don't reach each other want to, with the help of one that reaches both.
+    /// Hole punching between two nodes that can't reach each other, coordinated by a node that reaches both.
     HolePunch(HolePunch),
     /// The time by the sender's wall clock. Nodes of version 0.1 can't read it.
     Clock(UnixMillis),
 }
 
 impl Control {
-    /// How many kinds there are: one with a higher number is of a version to come.
+    /// The number of message kinds. Higher numbers belong to future versions.
     pub const KINDS: u32 = 7;
 
     /// Whether a peer that speaks this version of the wire can read messages of this kind.
@@ -47,7 +47,7 @@ impl Control {
         version > wire::VERSION || !matches!(self, Self::Clock(_))
     }
 
-    /// The same for a peer that speaks this version of the wire: without the records that it can't read.
+    /// Removes the records that a peer of this wire version can't read.
     #[must_use]
     pub fn readable_by(self, version: u16) -> Self {
         let Self::Records(mut message) = self else { return self };
@@ -61,55 +61,54 @@ impl Control {
     }
 }
 
-/// As a list of numbers travels, and not one by one.
+/// Serializes bytes in bulk. The encoding is the same as for a list of numbers.
 fn at_once<S: serde::Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
     to.serialize_bytes(bytes)
 }
 
-/// How two nodes behind NATs come to dial each other at the same moment, so that each one's packets
-/// open its own NAT for those of the other (UDP hole punching: Ford, Srisuresh, Kegel,
+/// The messages that make two nodes behind NATs dial each other simultaneously, so that each one's
+/// packets open its own NAT for the other's (UDP hole punching: Ford, Srisuresh, Kegel,
 /// "Peer-to-Peer Communication Across Network Address Translators", 2005).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HolePunch {
-    /// To a neighbour of both: bring me together with `node`, and tell it where you see me.
+    /// Asks a common neighbour to introduce the sender to `node` and to pass on the sender's observed address.
     Ask {
-        /// Whom to meet.
+        /// The node to connect to.
         node: NodeId,
     },
-    /// From that neighbour: `by` has asked for you. Who wants that too, asks for it.
+    /// Sent by the neighbour: `by` wants to connect. The receiver agrees by sending its own `Ask`.
     Wanted {
-        /// Who has asked.
+        /// The requesting node.
         by: NodeId,
     },
-    /// From that neighbour, to both once both have asked: dial now.
+    /// Sent by the neighbour to both nodes once both have asked: dial now.
     Meet {
-        /// Whom.
+        /// The node to connect to.
         node: NodeId,
-        /// Where the neighbour sees it, as multiaddresses in text.
+        /// The node's addresses as the neighbour observes them, as multiaddresses in text.
         addresses: Vec<String>,
     },
 }
 
-/// A question whether a node is there, asked of it or of a third node (as in SWIM: Das, Gupta,
-/// Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership Protocol",
-/// 2002), and its answer.
+/// A direct or indirect liveness probe, or its acknowledgement (as in SWIM: Das, Gupta, Motivala,
+/// "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership Protocol", 2002).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Probe {
-    /// Are you there?
+    /// A direct probe of the receiver.
     Ping {
-        /// Drawn at random by the node that asks.
+        /// A random value chosen by the probing node.
         nonce: u64,
     },
-    /// Is `target` there? To be answered only if it is.
+    /// Asks the receiver to probe `target`. It is acknowledged only if `target` responds.
     PingFor {
-        /// Drawn at random by the node that asks.
+        /// A random value chosen by the probing node.
         nonce: u64,
-        /// Whom to ask.
+        /// The node to probe.
         target: NodeId,
     },
-    /// Yes.
+    /// The acknowledgement of a probe.
     Ack {
-        /// That of the question.
+        /// The nonce of the probe.
         nonce: u64,
     },
 }
@@ -123,80 +122,79 @@ pub struct PeerHint {
     pub addresses: Vec<String>,
 }
 
-/// The exchange that makes two nodes' records equal: new ones are pushed at once, and what a push
-/// missed is found by comparing one hash, then those of the ranges that differ.
+/// The protocol that synchronizes two nodes' records. New records are pushed immediately. Missed
+/// ones are found by comparing a root hash, then the hashes of the ranges that differ.
 ///
-/// What is compared are *elements*: the current record of each key, and the changes that lost.
+/// The units of comparison are *elements*: the current record of each key, and the superseded writes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecordMessage {
     /// Records that the sender holds.
     Push {
-        /// Those that are current.
+        /// Current records.
         current: Vec<Record>,
-        /// Changes that lost against one that was made at the same time.
+        /// Writes that were superseded by a concurrent one.
         lost: Vec<Record>,
     },
     /// The hash of everything the sender holds.
     Root([u8; 32]),
-    /// The hashes of what the sender holds in some ranges, each cut into sixteen.
+    /// The hashes of the sender's elements in some ranges, each split into sixteen parts.
     Ranges(Vec<RangeHashes>),
     /// A tag of each element that the sender holds in some ranges.
     Tags {
-        /// What the tags are made with. New for each message, so that nobody can prepare two
-        /// elements with one tag.
+        /// The salt of the tags. It is new for each message, so that nobody can prepare two
+        /// elements with the same tag.
         salt: u64,
         /// The ranges.
         ranges: Vec<RangeTags>,
     },
-    /// The answer to tags: what the two hold differently.
+    /// The response to `Tags`: the differences between the two nodes.
     Differ {
-        /// The salt of the tags that are answered.
+        /// The salt of the `Tags` message.
         salt: u64,
-        /// Elements of the sender whose tags were not among those.
+        /// The sender's elements whose tags were not in that message.
         lines: Vec<(ElementId, Hlc)>,
-        /// Tags among those of which the sender holds no element: please send these.
+        /// The tags from that message that match none of the sender's elements. The sender requests these.
         unknown: Vec<RangeTags>,
-        /// What the other side lacks, where it is little enough to go along.
+        /// Current records that the other side lacks, if they are small enough to include.
         current: Vec<Record>,
-        /// The same, of changes that lost.
+        /// Superseded writes that the other side lacks, under the same condition.
         lost: Vec<Record>,
     },
-    /// Please send these.
+    /// Requests these elements.
     Want(Vec<ElementId>),
-    /// The sender holds these, as of then; a node that lacks them may ask.
+    /// Announces elements with their timestamps, so that a node that lacks them can request them.
     Have(Vec<(ElementId, Hlc)>),
 }
 
-/// The name of an element: the start of the SHA-256 of its key, for a change that lost also of its
-/// version.
+/// The id of an element: a prefix of the SHA-256 of its key and, for a superseded write, its version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ElementId(pub [u8; 16]);
 
-/// All elements whose name starts with some hexadecimal digits.
+/// All elements whose id starts with the given hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ElementRange {
-    /// How many digits, 15 at most.
+    /// The number of digits, at most 15.
     pub digits: u8,
     /// The digits, from the highest bits down; the rest is zero.
     pub path: u64,
 }
 
-/// The hash of an empty range: no hash of anything.
+/// The placeholder for the hash of an empty range.
 pub const NOTHING: [u8; 16] = [0; 16];
 
-/// The hashes of a range that is cut into sixteen.
+/// The hashes of the sixteen parts of a range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeHashes {
-    /// Which range.
+    /// The range.
     pub range: ElementRange,
-    /// The start of the hash of each part; [`NOTHING`] where there is nothing.
+    /// A prefix of each part's hash; [`NOTHING`] for an empty part.
     pub parts: [[u8; 16]; 16],
 }
 
 /// The tags of all elements in a range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeTags {
-    /// Which range.
+    /// The range.
     pub range: ElementRange,
     /// A tag for each element: the start of the SHA-256 of the salt and the element's hash.
     pub tags: Vec<[u8; 8]>,

@@ -107,7 +107,7 @@ pub(crate) fn is_base58(c: char) -> bool {
     c.is_ascii_alphanumeric() && !matches!(c, '0' | 'O' | 'I' | 'l')
 }
 
-/// A text without comment lines, and without everything that wrapping inserts.
+/// A text with its comment lines, and everything that line wrapping inserts, removed.
 struct Words {
     joined: Zeroizing<String>,
     /// The offsets in `joined` at which a word ends, in ascending order.

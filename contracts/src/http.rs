@@ -1,8 +1,8 @@
-//! HTTP messages between nodes of which both read more than version 0.1 does.
+//! HTTP messages between nodes that both support a newer protocol than version 0.1.
 //!
-//! A request is what version 0.1 sends, a [`HttpRequestHead`], with [`HttpRequestOptions`] behind it. A node that finds
-//! them there answers with an [`HttpReply`], and the bodies of both are in [records](HttpBodyDecoder), which have room
-//! for trailers and for the reason why a body broke off.
+//! A request is the [`HttpRequestHead`] of version 0.1, followed by [`HttpRequestOptions`]. A node
+//! that finds the options responds with an [`HttpReply`]. Both bodies are then sent as
+//! [records](HttpBodyDecoder), which can carry trailers and the reason that a body was aborted.
 
 mod body;
 
@@ -21,46 +21,46 @@ use crate::wire::{self, WireError};
 /// Names and values of headers or trailers, in their order.
 pub type HttpFields = Vec<(String, Vec<u8>)>;
 
-/// How a request is to be handled. Later versions may add fields.
+/// Options for handling a request. Later versions may add fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpRequestOptions {
-    /// The request ends once neither of its bodies has moved for so long.
+    /// The idle timeout: the request ends when neither body has made progress for this long.
     pub idle: Duration,
-    /// The longest time to connect to a host outside of the mesh, where its sender has chosen one.
+    /// The timeout for connecting to an external host, if the sender has set one.
     pub connect: Option<Duration>,
-    /// The longest time from then until the response begins.
+    /// The timeout from connecting until the first byte of the response.
     pub first_byte: Option<Duration>,
-    /// The longest time between two parts of the response's body.
+    /// The timeout between two chunks of the response body.
     pub between_bytes: Option<Duration>,
-    /// Who has sent the request, if a gateway has it from the client itself. The headers that say so are not among those
-    /// of the request: who receives it sets them.
+    /// The client, if a gateway received the request directly from it. The headers that identify
+    /// the client are not part of the request; the receiver sets them.
     pub client: Option<DirectClient>,
 }
 
-/// A client outside of the mesh for which no proxy speaks.
+/// An external client that connected without a proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectClient {
     /// Its address.
     pub address: IpAddr,
-    /// Whether it has asked by HTTPS.
+    /// Whether the client used HTTPS.
     pub is_https: bool,
 }
 
-/// The answer to a request with [`HttpRequestOptions`].
+/// The reply to a request with [`HttpRequestOptions`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HttpReply {
     /// A response, whose body follows.
     Response(HttpResponseHead),
-    /// The host outside of the mesh gave none. That is no failure of the node that asked it.
+    /// The external host did not respond. This is not a failure of the node that sent the request.
     Failed(HttpFailure),
 }
 
-/// Why there is no response, or not all of it.
+/// The reason that a response is missing or incomplete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpFailure {
     /// The name of the `error-code` of `wasi:http`.
     pub code: String,
-    /// What more is known, in words.
+    /// Additional details, as text.
     pub detail: String,
 }
 
@@ -74,7 +74,7 @@ pub fn encode_request(
     Ok(bytes)
 }
 
-/// Reads a request's head, and its options if its sender reads more than version 0.1 does.
+/// Decodes a request's head, and its options if the sender supports a newer protocol than version 0.1.
 pub fn decode_request(
     bytes: &[u8],
 ) -> Result<(HttpRequestHead, Option<HttpRequestOptions>), WireError> {
@@ -87,7 +87,7 @@ pub fn decode_request(
 }
 
 impl HttpReply {
-    /// How many kinds this version knows.
+    /// The number of variants that this version knows.
     const KNOWN: u32 = 2;
 
     /// Reads a reply; `None` if it is of a kind that only later versions know.
@@ -123,7 +123,7 @@ mod tests {
         );
         assert_eq!(decode_request(&old), Ok((head(), None)));
         assert_eq!(decode_request(&bytes), Ok((head(), Some(options.clone()))));
-        // What a later version adds.
+        // A field added by a later version.
         bytes.push(7);
         assert_eq!(decode_request(&bytes), Ok((head(), Some(options))));
         decode_request(&bytes[..old.len() + 2]).unwrap_err();

@@ -1,6 +1,6 @@
-//! Names of things: nodes, meshes, publishers, artifacts, contracts, apps and what is in them.
+//! Identifiers of nodes, meshes, publishers, artifacts, contracts, apps and the parts of apps.
 //!
-//! Each is parsed once, where it comes in, and is right from then on.
+//! Each is validated once, when it is parsed.
 
 mod config;
 mod contract;
@@ -19,10 +19,10 @@ pub use name::{AppName, CellName, ComponentId, LinkName, LocalName};
 pub use node_value::NodeValueName;
 pub use subject::{Subject, SubjectPattern};
 
-/// Words that a node carries and a placement asks for: `region = "north"`.
+/// Key-value labels that nodes carry and placement selects by: `region = "north"`.
 pub type Labels = std::collections::BTreeMap<String, String>;
 
-/// Why a text is not the identifier it was taken for.
+/// An error from parsing an identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not {expected}: {why}")]
 pub struct IdError {
@@ -33,14 +33,14 @@ pub struct IdError {
 
 impl IdError {
     pub(crate) fn new(text: &str, expected: &'static str, why: impl Into<String>) -> Self {
-        // An error goes to a terminal or a log: a megabyte of bad input must not.
+        // Errors go to a terminal or a log, so truncate the input.
         let text: String = text.chars().take(80).collect();
         let text = crate::redact::redact(&text).into_owned();
         Self { text, expected, why: why.into() }
     }
 }
 
-/// Text in readable formats (JSON, TOML), through `Display` and `FromStr`.
+/// Implements serde as text, through `Display` and `FromStr`.
 macro_rules! serde_as_text {
     ($type:ty) => {
         impl serde::Serialize for $type {
@@ -60,7 +60,7 @@ macro_rules! serde_as_text {
 }
 pub(crate) use serde_as_text;
 
-/// Shows a type that wraps its text as that text, quoted in `Debug`; serde writes and reads it so.
+/// Implements `Display`, `Debug` (quoted) and serde for a type that wraps a string.
 macro_rules! shown_as_text {
     ($type:ty) => {
         impl std::fmt::Display for $type {

@@ -1,5 +1,5 @@
-//! Ed25519 keys (RFC 8032) and the one way in which Wattle signs: `ring` over a message that
-//! starts with what kind of thing it is, so that a signature made for one can't serve as another.
+//! Ed25519 keys (RFC 8032) and signing with `ring`. Every signed message starts with a prefix for
+//! its purpose, so a signature made for one purpose is invalid for any other.
 
 pub mod remembered;
 mod weak;
@@ -10,26 +10,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::credential::{Credential, CredentialError};
 
-/// What a signature is for. Its text is the first part of every signed message.
+/// The purpose of a signature, which determines the prefix of the signed message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// A node's certificate, signed by the mesh's authority.
     NodeCertificate,
     /// A replicated record, signed by its writer.
     Record,
-    /// What a node says of itself in gossip.
+    /// A statement that a node gossips about itself.
     SignedStatement,
-    /// Durable messages that a third node passes on, signed by the publisher's.
+    /// Relayed durable messages, signed by the publisher's node.
     Delivery,
-    /// The answer to those, signed by the node that handled them.
+    /// The receipt for such messages, signed by the node that handled them.
     Receipt,
-    /// How far a node's audit log reaches.
+    /// The head of a node's audit log.
     Audit,
-    /// A call that a third node passes on, signed by its caller's.
+    /// A relayed call, signed by the caller's node.
     Call,
     /// An invitation, signed by the mesh's authority.
     Invitation,
-    /// What an operator shows a node's API.
+    /// An operator's access token for a node's API.
     Access,
     /// A call by an operator.
     OperatorCall,
@@ -37,11 +37,11 @@ pub enum Purpose {
     Delegation,
     /// The renewal of a certificate, signed by a node that has that right.
     Renewal,
-    /// That a node goes on with a new key, signed by both keys.
+    /// A rotation of a node's key, signed by both keys.
     NodeKeyRotation,
-    /// That a mesh's authority has a new key, signed by both keys.
+    /// A rotation of the authority's key, signed by both keys.
     KeyRotation,
-    /// That a node or an operator accepts an invitation, signed with its own key.
+    /// A node's or operator's acceptance of an invitation, signed with its own key.
     Acceptance,
 }
 
@@ -71,11 +71,11 @@ impl Purpose {
     }
 }
 
-/// Why a key could not be made or read.
+/// An error from generating or parsing a key.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
-    /// The operating system gave no random bytes.
+    /// The operating system's random source failed.
     #[error("the system's random source gave no bytes for a new key")]
     NoRandomness,
     /// The text or bytes are not a key.

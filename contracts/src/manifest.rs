@@ -1,8 +1,7 @@
-//! What a developer writes to declare an app (TOML), and how it is checked.
+//! The manifest, a TOML file that declares an app, and its validation.
 //!
-//! Everything wrong is an error that points at line and column; nothing of a manifest with an
-//! error is used. Reading the components that it names, and choosing homes for its providers, is
-//! up to the node: this module does no I/O.
+//! Every error points to a line and column, and a manifest with an error is rejected as a whole.
+//! This module does no I/O: the node reads the components and chooses homes for the providers.
 
 mod backend;
 mod bridge;
@@ -46,17 +45,17 @@ pub struct Manifest {
     pub components: BTreeMap<LocalName, ManifestComponent>,
     /// Its providers.
     pub providers: BTreeMap<LocalName, ManifestProvider>,
-    /// Where imports go.
+    /// The links that resolve imports.
     pub links: Vec<LinkSpec>,
-    /// What the gateway serves.
+    /// The HTTP routes that the gateway serves.
     pub http: Vec<HttpRoute>,
-    /// Which messages components handle.
+    /// The components' message subscriptions.
     pub subscriptions: Vec<SubscriptionSpec>,
-    /// Which messages go to brokers, or come from them.
+    /// The bridges that carry messages to and from brokers.
     pub bridges: Vec<BridgeSpec>,
-    /// When components are called without anybody asking.
+    /// The timers that call components on a schedule.
     pub timers: Vec<TimerSpec>,
-    /// What a new version of it has to prove.
+    /// The policy for rolling out a new version.
     pub update: UpdatePolicy,
 }
 
@@ -65,39 +64,40 @@ pub struct Manifest {
 pub struct ManifestComponent {
     /// The signed component, relative to the manifest's folder.
     pub wasm: PathBuf,
-    /// Where `wasm` is named, for errors found when the file is read: line and column from 1.
+    /// The 1-based line and column of `wasm`, for errors from reading the file.
     pub position: (usize, usize),
     /// The folder of its source, relative to the manifest's folder. Only the command line reads it.
     pub source: Option<PathBuf>,
-    /// The command that builds it there, in the place of the language's own tool chain. Only the command line reads it.
+    /// The build command to run there instead of the language's toolchain. Only the command line reads it.
     pub build: Option<String>,
-    /// Signed components that it is composed with, relative to the manifest's folder: each gives it what it imports and nodes
-    /// don't serve.
+    /// Signed adapters to compose it with, relative to the manifest's folder. Each supplies imports
+    /// that nodes don't serve.
     pub adapters: Vec<PathBuf>,
-    /// The folder whose files it may read, relative to the manifest's folder. They travel as its last adapter.
+    /// The folder whose files it may read, relative to the manifest's folder. The files are shipped
+    /// as its last adapter.
     pub files: Option<PathBuf>,
-    /// On how many nodes. Where that follows the load, the number for versions that know no ranges.
+    /// The number of replicas. With autoscaling, the number used by versions that don't support ranges.
     pub replicas: u32,
-    /// Between which numbers it follows the load.
+    /// The autoscaling range.
     pub range: Option<ReplicaRange>,
-    /// The label of which its nodes are to have different values.
+    /// The label whose value should differ between the replicas' nodes.
     pub spread: Option<String>,
     /// The labels that a node must carry.
     pub on: Labels,
-    /// What its `wasi:config` says.
+    /// Its `wasi:config` values.
     pub config: BTreeMap<String, String>,
-    /// What it reads of the node that it runs on.
+    /// The values that it reads from the node that it runs on.
     pub from_node: FromNode,
-    /// What one call may use.
+    /// The resource limits of one call.
     pub limits: LimitSpec,
 }
 
 /// A provider as declared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestProvider {
-    /// What it provides.
+    /// The kind of provider.
     pub kind: ProviderKind,
-    /// Where its contract is named, for errors that a node finds: line and column from 1.
+    /// The 1-based line and column of its contract, for errors that a node detects.
     pub position: (usize, usize),
     /// The labels that a node must carry.
     pub on: Labels,
@@ -109,8 +109,8 @@ impl Manifest {
         parse::manifest(file, text)
     }
 
-    /// The same app where its brokers can't be reached, as in a rehearsal: what its components publish there and handle
-    /// from there stays in the mesh.
+    /// Removes the app's brokers, for when they are unreachable, as in a rehearsal. Messages to and
+    /// from them stay in the mesh instead.
     #[must_use]
     pub fn without_brokers(mut self) -> Self {
         for provider in self.providers.values_mut().filter(|provider| provider.kind.is_broker()) {

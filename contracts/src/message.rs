@@ -1,4 +1,4 @@
-//! Messages by subject: how they are named, and what nodes tell each other to deliver them.
+//! Messages by subject: their identifiers, and the protocol that delivers them between nodes.
 //!
 //! A [`Delivery`] and its [`Receipt`] are the payloads of a call with
 //! [`crate::call::Encoding::Message`].
@@ -15,8 +15,8 @@ use crate::wire::{self, WireError};
 /// The largest body of a message, in bytes: a delivery fits into one frame.
 pub const MAX_BODY: usize = 512 * 1024;
 
-/// Who shares the messages of a subscription: each message goes to one of them. Written
-/// `app/group`.
+/// A consumer group: the subscribers that share a subscription, so that each message goes to one of
+/// them. Written `app/group`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Group {
     /// The app that subscribes.
@@ -48,12 +48,12 @@ impl fmt::Debug for Group {
 
 crate::id::serde_as_text!(Group);
 
-/// Names a durable message: no two have the same, whatever restarts.
+/// The id of a durable message. It is unique, even across restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessageId {
-    /// The node that took it from its publisher, as it was called first.
+    /// The original id of the node that accepted the message from its publisher.
     pub publisher: NodeId,
-    /// Grows with each message of that node.
+    /// A number that increases with each message of that node.
     pub sequence: u64,
 }
 
@@ -68,31 +68,30 @@ impl fmt::Display for MessageId {
 pub struct Delivery {
     /// The node that holds them until they are acknowledged.
     pub publisher: NodeId,
-    /// What it was called first, if it has had another key: by that the receiver remembers what it
-    /// has handled.
+    /// The node's original id, if it has rotated its key. The receiver tracks handled messages under this id.
     pub first: Option<NodeId>,
-    /// For whom they are.
+    /// The receiving group.
     pub group: Group,
-    /// Everything of this publisher and for this group below this sequence is settled, and never
-    /// comes again.
+    /// All messages from this publisher to this group with a lower sequence number are settled and
+    /// are never redelivered.
     pub floor: u64,
-    /// What they are about.
+    /// The subject of the messages.
     pub subject: Subject,
     /// Their sequences and bodies.
     #[serde(with = "wire::at_once")]
     pub messages: Vec<(u64, Vec<u8>)>,
-    /// The publisher's signature, where a third node passes this on.
+    /// The publisher's signature, if the delivery is relayed.
     pub proof: Option<Signature>,
 }
 
 impl Delivery {
-    /// The name by which the publisher is remembered.
+    /// The id under which the receiver tracks the publisher.
     pub fn remembered_as(&self) -> NodeId {
         self.first.unwrap_or(self.publisher)
     }
 
-    /// Signs it with the publisher's key, for the node `to` alone: the node that passes it on can
-    /// neither change it nor give it to another.
+    /// Signs the delivery for the node `to` with the publisher's key, so that a relay can neither
+    /// modify nor redirect it.
     pub fn sign(&mut self, key: &SigningKey, to: NodeId) -> Result<(), WireError> {
         self.proof = Some(key.sign(Purpose::Delivery, &self.statement(to)?));
         Ok(())
@@ -104,7 +103,7 @@ impl Delivery {
         proof.verifies(self.publisher.as_bytes(), Purpose::Delivery, &statement)
     }
 
-    /// What is signed: everything, with the digest of each body in its place.
+    /// The signed bytes: all fields, with each body replaced by its digest.
     fn statement(&self, to: NodeId) -> Result<Vec<u8>, WireError> {
         let Self { publisher, first, group, floor, subject, messages, proof: _ } = self;
         let one = |(sequence, body): &(u64, Vec<u8>)| (*sequence, Digest::of(body));
@@ -113,22 +112,23 @@ impl Delivery {
     }
 }
 
-/// How far a delivery came.
+/// The progress of a delivery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryReply {
-    /// So many of its messages, from the first, are handled and will be known as such.
+    /// The number of messages, from the first, that were handled and are remembered as handled.
     pub handled: u32,
-    /// Why it did not go on. Without a reason, it only had no more time: please go on.
+    /// The reason that the delivery stopped. `None` means that it only ran out of time and the
+    /// sender should continue.
     pub stopped: Option<DeliveryStop>,
 }
 
-/// A reply as it travels back.
+/// A delivery reply as it is sent back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     /// The reply.
     pub reply: DeliveryReply,
-    /// The answering node's signature, where a third node passes this on: that one could say that
-    /// messages were handled which it has kept to itself.
+    /// The replying node's signature, if the receipt is relayed. Without it, a relay could
+    /// acknowledge messages that it never forwarded.
     pub proof: Option<Signature>,
 }
 
@@ -153,12 +153,12 @@ impl Receipt {
     }
 }
 
-/// Why a node did not handle the next message of a delivery.
+/// The reason that a node did not handle the next message of a delivery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeliveryStop {
-    /// The component was given it, and failed.
+    /// The component received the message and failed.
     Failed(String),
-    /// The component was not given it now; later, please.
+    /// The component did not receive the message. Retry later.
     Busy(String),
     /// The component does not run on this node.
     NotHere,
@@ -167,9 +167,9 @@ pub enum DeliveryStop {
 /// A live message for one group: handled at most once, and not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiveMessage {
-    /// What it is about.
+    /// The subject.
     pub subject: Subject,
-    /// What it says.
+    /// The body.
     #[serde(with = "wire::at_once")]
     pub body: Vec<u8>,
 }

@@ -25,11 +25,11 @@ use crate::wire;
 pub struct KeyValueRequest {
     /// The bucket, as the component opened it.
     pub bucket: String,
-    /// What to do.
+    /// The operation.
     pub operation: KeyValueOperation,
 }
 
-/// What to do with a bucket. The semantics are those of the WIT documentation.
+/// An operation on a bucket. The semantics are those of the WIT documentation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyValueOperation {
     /// `store.open`.
@@ -61,16 +61,14 @@ impl KeyValueRequest {
     pub const MAX_BUCKET: usize = 256;
     /// The largest value, in bytes.
     pub const MAX_VALUE: usize = 16 * 1024 * 1024;
-    /// How many keys one operation may name, and one page of a listing has: so a page can be read
-    /// or removed at once.
+    /// The maximum number of keys in one operation and in one page of a listing, so that one
+    /// operation can read or delete a whole page.
     pub const MAX_KEYS: usize = 1_000;
-    /// How many bytes all values of one operation may have together, of those that it writes or
-    /// of those that it is answered with. Who holds them, on either side, holds no more than one
-    /// value of the largest size.
+    /// The maximum total size of the values that one operation writes or returns, in bytes. Neither
+    /// side ever buffers more than one value of the maximum size.
     pub const MAX_VALUES: usize = Self::MAX_VALUE;
 
-    /// Whether it keeps the bounds that every store has. Asked on both
-    /// sides: before it is sent, and by the store, which trusts no caller.
+    /// Checks the limits common to all stores. Both the sender and the store check, since the store trusts no caller.
     pub fn check(&self) -> Result<(), RequestError> {
         use KeyValueOperation as Op;
         let Self { bucket, operation } = self;
@@ -107,7 +105,7 @@ impl KeyValueRequest {
         Self::check_values(together)
     }
 
-    /// Whether so many bytes of values may go in one operation.
+    /// Checks the total size of the values in one operation.
     pub fn check_values(bytes: usize) -> Result<(), RequestError> {
         match bytes <= Self::MAX_VALUES {
             true => Ok(()),
@@ -120,16 +118,16 @@ fn longest<'a>(keys: impl Iterator<Item = &'a String>) -> usize {
     keys.map(String::len).max().unwrap_or(0)
 }
 
-/// What an operation gave.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyValueReply {
-    /// Done; nothing to say.
+    /// Success, without a value.
     Done,
     /// A value, or none under this key.
     Value(#[serde(with = "wire::at_once")] Option<Vec<u8>>),
-    /// Whether the key is there.
+    /// Whether the key exists.
     Exists(bool),
-    /// Some keys, and where to go on.
+    /// A page of keys, and the cursor of the next page.
     Keys(Vec<String>, Option<u64>),
     /// The number after an increment.
     Number(u64),
@@ -137,15 +135,14 @@ pub enum KeyValueReply {
     Values(#[serde(with = "wire::at_once")] Vec<Option<(String, Vec<u8>)>>),
     /// The operation failed as the WIT's `error.other` says.
     Failed(String),
-    /// The WIT's `error.no-such-store`. Only components answer so, to nodes that can read it.
+    /// The WIT's `error.no-such-store`. Only components return it, and only to nodes that can read it.
     NoSuchStore,
-    /// The WIT's `error.access-denied`, of which the same holds.
+    /// The WIT's `error.access-denied`, with the same restriction.
     AccessDenied,
 }
 
 impl KeyValueReply {
-    /// Itself, where it keeps the bounds that every store has; else a failure that says what is wrong. Asked of stores
-    /// that others have written.
+    /// Replaces a reply that exceeds the limits common to all stores with a failure. Used for third-party stores.
     #[must_use]
     pub fn within_bounds(self) -> Self {
         let wrong = |why: String| Self::Failed(format!("the store's answer is not taken: {why}"));

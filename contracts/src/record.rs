@@ -1,5 +1,5 @@
-//! The replicated records: what operators declare. Each is signed by its writer and carries a
-//! version, so that any node can check it and any two nodes agree which of two is newer.
+//! The replicated records that hold operators' declarations. Each is signed by its writer and
+//! carries a version, so any node can verify it and all nodes agree on which of two is newer.
 
 mod adapter;
 mod ancestry;
@@ -105,42 +105,42 @@ impl Hlc {
     }
 }
 
-/// Which of two records of one key is newer: the later clock, and for equal clocks the higher
-/// writer id. Total, so every node decides alike.
+/// The version of a record. The later clock is newer, with the higher writer id breaking ties. The
+/// order is total, so every node decides the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
-    /// When, by the writer's clock.
+    /// The time of writing, by the writer's clock.
     pub at: Hlc,
-    /// Who.
+    /// The writer.
     pub writer: NodeId,
 }
 
 impl Version {
-    /// Not after any other.
+    /// The lowest version.
     pub const LEAST: Self =
         Self { at: Hlc { millis: 0, counter: 0 }, writer: NodeId::from_bytes([0; 32]) };
-    /// Not before any other.
+    /// The highest version.
     pub const GREATEST: Self = Self {
         at: Hlc { millis: u64::MAX, counter: u32::MAX },
         writer: NodeId::from_bytes([0xFF; 32]),
     };
 }
 
-/// What a record says.
+/// The contents of a record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RecordBody {
-    /// This app shall run.
+    /// An app to run.
     App(Box<App>),
-    /// What the key named is gone. Kept forever, so that no node can bring it back.
+    /// A deletion. It is kept forever, so that no node can resurrect the key.
     Tombstone,
-    /// This import goes there.
+    /// A link override.
     Link(Box<Link>),
-    /// This is the value.
+    /// A configuration value.
     Config(Config),
-    /// These nodes are in the cell.
+    /// The summary of a cell's nodes.
     Cell(Summary),
-    /// This is the value, for those who can open it.
+    /// A sealed secret.
     Secret(Box<Secret>),
     /// This publisher's components may run.
     Publisher(Box<Publisher>),
@@ -151,87 +151,87 @@ pub enum RecordBody {
     Operator(Operator),
     /// This key may declare everything.
     Admin(Admin),
-    /// Only operators declare.
+    /// The operators-only policy.
     #[serde(rename = "Charter")]
     OperatorsOnly(OperatorsOnlyPolicy),
     /// This key is no longer valid.
     Revocation(Revocation),
     /// This node may renew certificates.
     Renewer(Box<Delegation>),
-    /// This is the node's certificate now.
+    /// The node's renewed certificate.
     Renewed(Box<NodeCertificate>),
-    /// The node has this key now.
+    /// A rotation of the node's key.
     #[serde(rename = "Succession")]
     NodeKeyRotation(Box<NodeKeyRotationRecord>),
-    /// The mesh's authority has this key now.
+    /// A rotation of the authority's key.
     #[serde(rename = "Handover")]
     KeyRotation(Box<KeyRotationRecord>),
-    /// Something in a form that a later version added. The last kind in this encoding.
+    /// A body in the extensible format, for kinds that later versions add. This is the last variant of the encoding.
     Open(Box<Open>),
 }
 
 /// A signed, versioned statement about one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// What it is about.
+    /// The record's key.
     pub key: RecordKey,
-    /// When and by whom it was written.
+    /// The time of writing and the writer.
     pub version: Version,
-    /// What its writer knew of the key.
+    /// The earlier versions of this key that the writer had seen.
     pub ancestry: Ancestry,
-    /// What it says.
+    /// The contents of a record.
     pub body: RecordBody,
     signature: Signature,
     #[serde(skip)]
     read: ReadApp,
 }
 
-/// Why a record is not taken.
+/// The reason that a record is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
     /// Its writer did not sign it.
     #[error("the record of {0} is not signed by the writer that it names")]
     BadSignature(RecordKey),
-    /// Its key and its body do not belong together.
+    /// Its key and its body don't match.
     #[error("the record of {0} speaks of something else")]
     Mismatched(RecordKey),
-    /// It says of its own past what can't be.
+    /// Its ancestry is impossible.
     #[error("the record of {key} {why}")]
     Inconsistent {
-        /// What it is about.
+        /// The record's key.
         key: RecordKey,
-        /// What can't be.
+        /// A description of the inconsistency.
         why: &'static str,
     },
-    /// What it says is out of bounds.
+    /// Its contents exceed a limit.
     #[error("the record of {key}: {why}")]
     OutOfBounds {
-        /// What it is about.
+        /// The record's key.
         key: RecordKey,
         /// The bound that it exceeds.
         why: BoundsError,
     },
-    /// It is larger than any record may be.
+    /// It exceeds the maximum record size.
     #[error("the record of {key} has {size} bytes, where at most {limit} are allowed")]
     TooLarge {
-        /// What it is about.
+        /// The record's key.
         key: RecordKey,
         /// Its size, in bytes.
         size: usize,
         /// The largest allowed, in bytes.
         limit: usize,
     },
-    /// It can't be recorded.
+    /// It can't be encoded.
     #[error(transparent)]
     Wire(#[from] WireError),
 }
 
 impl Record {
-    /// The largest record, in bytes as it travels.
+    /// The maximum encoded size of a record, in bytes.
     pub const MAX_SIZE: usize = 256 * 1024;
 
-    /// Signs the first record of a key; its writer is the node whose key this is.
+    /// Signs the first record of a key, with the holder of `key` as its writer.
     pub fn sign(
         key: &SigningKey,
         about: RecordKey,
@@ -241,7 +241,7 @@ impl Record {
         Self::sign_after(key, about, at, None, body)
     }
 
-    /// Signs a record that takes the place of `previous`, which its writer knew.
+    /// Signs a record that replaces `previous`.
     pub fn sign_after(
         key: &SigningKey,
         about: RecordKey,
@@ -253,7 +253,7 @@ impl Record {
         Self::sign_knowing(key, about, at, previous, body)
     }
 
-    /// The same, by a signer who knows only the version and the ancestry of the record before.
+    /// Like [`Record::sign_after`], for a signer that has only the version and ancestry of the previous record.
     fn sign_knowing(
         key: &SigningKey,
         about: RecordKey,
@@ -271,7 +271,7 @@ impl Record {
         Ok(record)
     }
 
-    /// Checks that its writer signed it, that it is what it says to be, and its size.
+    /// Checks the writer's signature, the record's consistency and its size.
     pub fn verify(&self) -> Result<(), RecordError> {
         let bytes = self.signed_bytes()?;
         self.check_shape(bytes.len())?;
@@ -353,14 +353,14 @@ impl Record {
         signed_bytes(&self.key, &self.version, &self.ancestry, &self.body)
     }
 
-    /// Whether it is what nodes say of nodes, and nobody's edit: what of it loses is not kept.
+    /// Whether this is a node's report about nodes rather than an edit. Superseded reports are not kept.
     pub fn is_node_report(&self) -> bool {
         use RecordBody::{Cell, Membership, Renewed};
         let is_other = matches!(&self.key, RecordKey::Other(key) if key.kept == Kept::Latest);
         is_other || matches!(self.body, Cell(_) | Membership(_) | Renewed(_))
     }
 
-    /// That of all that its writer signed: names it in the list of what a revocation lets stand.
+    /// The fingerprint of the signed contents, which identifies the record in a revocation's retained list.
     pub fn fingerprint(&self) -> Result<Fingerprint, WireError> {
         self.digest().map(|digest| Fingerprint::of(&digest))
     }
@@ -373,7 +373,7 @@ impl Record {
         }
     }
 
-    /// Whether it only says that its key is gone.
+    /// Whether the record is a deletion.
     pub fn is_tombstone(&self) -> bool {
         matches!(self.body, RecordBody::Tombstone)
     }

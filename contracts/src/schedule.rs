@@ -1,7 +1,7 @@
-//! When a timer is due: at intervals, or by a cron pattern in a time zone.
+//! Timer schedules: intervals, or cron patterns in a time zone.
 //!
-//! Every node must find the same moments. So intervals are counted from 1970, and the rules of time zones are those
-//! that Wattle was built with, whatever the machine has.
+//! Every node must compute the same times. Intervals therefore count from the Unix epoch, and time
+//! zone rules come from the database built into Wattle, not from the machine.
 
 pub mod crontab;
 
@@ -20,7 +20,7 @@ pub struct Schedule(Kind);
 
 #[derive(Debug, Clone)]
 enum Kind {
-    /// At each multiple of so many milliseconds since the Unix epoch.
+    /// At each multiple of this many milliseconds since the Unix epoch.
     Every(u64),
     Cron {
         pattern: Box<Cron>,
@@ -55,7 +55,7 @@ impl Schedule {
     pub const MIN_INTERVAL: Duration = Duration::from_secs(1);
     /// The longest interval.
     pub const MAX_INTERVAL: Duration = Duration::from_secs(366 * 24 * 3600);
-    /// The time zone of a pattern that names none.
+    /// The default time zone of a pattern.
     pub const DEFAULT_ZONE: &str = "UTC";
 
     /// At each multiple of `interval` since 1970, in UTC.
@@ -66,10 +66,10 @@ impl Schedule {
         }
     }
 
-    /// By a cron pattern of five fields in its [recorded form](crontab), in the time zone that is called `zone`.
+    /// A schedule from a five-field cron pattern in its [recorded form](crontab), in the time zone `zone`.
     ///
-    /// Where clocks are put forward, a pattern with a fixed time in the hour that is left out is due at the end of
-    /// the gap; where they are put back, it is due once.
+    /// When clocks go forward, a fixed time in the skipped hour fires at the end of the gap. When
+    /// they go back, it fires once.
     pub fn cron(pattern: &str, zone: &str) -> Result<Self, ScheduleError> {
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
@@ -82,7 +82,7 @@ impl Schedule {
         Ok(Self(Kind::Cron { pattern: Box::new(pattern), zone: time_zone(zone)? }))
     }
 
-    /// The first moment after `after`; `None` where there is none any more.
+    /// The first scheduled time after `after`, if any.
     pub fn next_after(&self, after: UnixMillis) -> Option<UnixMillis> {
         match &self.0 {
             Kind::Every(interval) => {
@@ -95,7 +95,7 @@ impl Schedule {
         }
     }
 
-    /// The last moment that is not after `at`; `None` where there was none.
+    /// The last scheduled time at or before `at`, if any.
     pub fn latest(&self, at: UnixMillis) -> Option<UnixMillis> {
         match &self.0 {
             Kind::Every(interval) => {
@@ -112,7 +112,7 @@ fn time_zone(name: &str) -> Result<TimeZone, ScheduleError> {
     TimeZoneDatabase::bundled().get(name).map_err(|_| ScheduleError::Zone)
 }
 
-/// The second in which `at` is: patterns know nothing shorter.
+/// Converts `at` to a zoned time, truncated to the second, the resolution of patterns.
 fn zoned(at: UnixMillis, zone: &TimeZone) -> Option<ZonedDateTime> {
     let second = i64::try_from(at.0 / 1000).ok()?;
     Some(Timestamp::from_second(second).ok()?.to_zoned_datetime(zone.clone()))
@@ -152,13 +152,13 @@ mod tests {
     fn a_fixed_time_comes_once_a_day_also_when_clocks_are_changed() {
         let night = Schedule::cron("30 2 * * *", "Europe/Berlin").unwrap();
         let mut due = at("2026-03-27T12:00:00Z");
-        // 2:30 is left out on the 29th: the clock goes from 2 to 3.
+        // 2:30 is skipped on the 29th: the clock jumps from 2 to 3.
         for expected in ["2026-03-28T01:30:00Z", "2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"] {
             due = night.next_after(due).unwrap();
             assert_eq!(due, at(expected));
             assert_eq!(night.latest(UnixMillis(due.0 + 999)), Some(due));
         }
-        // And there is twice on the 25th of October.
+        // It occurs twice on the 25th of October.
         due = at("2026-10-24T12:00:00Z");
         for expected in ["2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"] {
             due = night.next_after(due).unwrap();

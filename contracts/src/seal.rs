@@ -1,5 +1,5 @@
-//! A seal on what a node keeps for itself: HMAC-SHA-256 (RFC 2104, FIPS 180-4) with a secret that
-//! only the node has, cut to 16 bytes. A hundred times cheaper to check than a signature.
+//! Authenticates data that a node stores for itself: HMAC-SHA-256 (RFC 2104, FIPS 180-4) with a secret that only the
+//! node has, truncated to 16 bytes. A seal is a hundred times cheaper to check than a signature.
 
 use ring::hmac;
 
@@ -9,21 +9,21 @@ use crate::key::SigningKey;
 /// The length of a seal, in bytes.
 pub const SEAL_BYTES: usize = 16;
 
-/// Makes and checks the seals of one node for one purpose.
+/// Creates and checks the seals of one node for one purpose.
 #[derive(Clone)]
 pub struct Seal {
     key: hmac::Key,
 }
 
 impl Seal {
-    /// The seal that the node with this key sets for `purpose`. Nobody without the key can.
+    /// Derives the sealing key for `purpose` from the node's key. Nobody without that key can create seals.
     pub fn new(key: &SigningKey, purpose: &str) -> Self {
         let secret = [b"wattle seal v1\0", purpose.as_bytes(), b"\0", key.seed().as_slice()];
         let secret = Digest::of(&secret.concat());
         Self { key: hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()) }
     }
 
-    /// Seals what lies under `name`: the seal does not hold for the same bytes elsewhere.
+    /// Seals the bytes stored under `name`. The seal is invalid under any other name.
     pub fn of(&self, name: &str, bytes: &[u8]) -> [u8; SEAL_BYTES] {
         let tag = hmac::sign(&self.key, &message(name, bytes));
         tag.as_ref().first_chunk().copied().unwrap_or_default()
@@ -31,8 +31,7 @@ impl Seal {
 
     /// Whether this node has sealed these bytes under this name.
     pub fn holds(&self, name: &str, bytes: &[u8], seal: &[u8]) -> bool {
-        // Nobody can try seals against a file that only its owner can write: no need to compare
-        // in constant time.
+        // The comparison need not be constant-time: only the file's owner can write it, so nobody can guess seals.
         self.of(name, bytes) == seal
     }
 }

@@ -25,36 +25,36 @@ type Kem = X25519HkdfSha256;
 
 const INFO: &[u8] = b"wattle secret v1";
 
-/// Why a secret can't be sealed or opened.
+/// An error from sealing or opening a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SecretError {
-    /// It is longer than a secret may be.
+    /// The secret is too long.
     #[error("the secret has {size} bytes, where at most {limit} are allowed")]
     TooLong {
         /// Its length, in bytes.
         size: usize,
-        /// The most that is allowed, in bytes.
+        /// The limit, in bytes.
         limit: usize,
     },
-    /// No node could open it, or more than can be named.
+    /// The list of nodes is empty or too long.
     #[error("a secret is sealed to 1 to {limit} nodes, not to {nodes}")]
     Nodes {
-        /// How many there are.
+        /// The number of nodes.
         nodes: usize,
-        /// How many there may be.
+        /// The maximum number of nodes.
         limit: usize,
     },
-    /// The system gave no random bytes.
+    /// The system's random source failed.
     #[error("the system's random source gave no bytes")]
     NoRandomness,
-    /// A node's id is no key that something can be sealed to.
+    /// A node's id is not a valid public key.
     #[error("nothing can be sealed to node {0}: its id is not a point of the curve")]
     BadNode(NodeId),
     /// It is not sealed to this node.
     #[error("it is not sealed to this node")]
     NotForUs,
-    /// It was changed, or is not the secret of this name.
+    /// The secret was modified, or was sealed under another name.
     #[error("it was changed after it had been sealed, or is the secret of another name")]
     Damaged,
 }
@@ -104,7 +104,7 @@ fn seal_key(
     nodes.iter().map(seal_to).collect()
 }
 
-/// Opens the secret that `about` names, on the node whose key this is.
+/// Opens the secret that `about` names with a node's key.
 pub fn open(
     about: &ConfigKey,
     secret: &Secret,
@@ -114,7 +114,7 @@ pub fn open(
     value(about, secret, &key)
 }
 
-/// The value, by the key under which it was encrypted.
+/// Decrypts the value with the content key.
 fn value(
     about: &ConfigKey,
     secret: &Secret,
@@ -130,8 +130,8 @@ fn value(
     Ok(value)
 }
 
-/// Seals the key of a secret that the node with this key may open to others as well: the same
-/// secret, word for word, so that who knows it from elsewhere needs to believe nobody that it is.
+/// Seals the content key of a secret that `key` can open to other nodes. The ciphertext is unchanged, so a node that
+/// already has it can verify that it is the same secret without trusting the sender.
 pub fn seal_on(
     about: &ConfigKey,
     secret: &Secret,
@@ -139,12 +139,12 @@ pub fn seal_on(
     nodes: &[NodeId],
 ) -> Result<Secret, SecretError> {
     let key = content_key(about, secret, key)?;
-    // A node is given only what opens.
+    // Pass the key on only if it decrypts the value.
     value(about, secret, &key)?;
     Ok(Secret { sealed: secret.sealed.clone(), keys: seal_key(about, &key, nodes)? })
 }
 
-/// The key under which the value was encrypted, as it was sealed to the node whose key this is.
+/// Unseals the content key with a node's key.
 fn content_key(
     about: &ConfigKey,
     secret: &Secret,
@@ -169,7 +169,7 @@ fn content_key(
     Ok(Zeroizing::new(opened.as_slice().try_into().map_err(|_| SecretError::Damaged)?))
 }
 
-/// The X25519 private key of a node: what RFC 8032 (section 5.1.5) makes of its seed.
+/// The X25519 private key of a node, derived from its seed as in RFC 8032 (section 5.1.5).
 fn private(key: &SigningKey) -> Result<<Kem as KemTrait>::PrivateKey, SecretError> {
     let hashed = digest(&SHA512, key.seed());
     let mut scalar = Zeroizing::new([0u8; 32]);
@@ -179,13 +179,13 @@ fn private(key: &SigningKey) -> Result<<Kem as KemTrait>::PrivateKey, SecretErro
     <Kem as KemTrait>::PrivateKey::from_bytes(scalar.as_ref()).map_err(|_| SecretError::Damaged)
 }
 
-/// A key that encrypts one value, and never another.
+/// A key that encrypts exactly one value.
 fn once(key: &[u8; 32]) -> Result<LessSafeKey, SecretError> {
     let key = UnboundKey::new(&AES_256_GCM, key).map_err(|_| SecretError::Damaged)?;
     Ok(LessSafeKey::new(key))
 }
 
-/// Its nonce may be anything, as the key is never used twice.
+/// The nonce can be constant, because a key is never used twice.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }
@@ -215,7 +215,7 @@ mod tests {
             assert_eq!(**open(&about(), &secret, &key(seed)).unwrap(), *b"hush");
         }
         assert_eq!(open(&about(), &secret, &key(3)), Err(SecretError::NotForUs));
-        // In the place of one who may.
+        // Another node poses as an authorized one.
         let mut stolen = secret.clone();
         stolen.keys[0].node = node(3);
         assert_eq!(open(&about(), &stolen, &key(3)), Err(SecretError::Damaged));
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(handed.sealed, secret.sealed);
         assert_eq!(**open(&about(), &handed, &key(2)).unwrap(), *b"hush");
         assert_eq!(seal_on(&about(), &secret, &key(2), &[node(3)]), Err(SecretError::NotForUs));
-        // Another value under a key of one's own does not open what the secret holds.
+        // The key of a different secret does not open this one.
         let other = seal(&about(), b"lies", &[node(2)]).unwrap();
         let mixed = Secret { sealed: secret.sealed.clone(), keys: other.keys };
         assert_eq!(open(&about(), &mixed, &key(2)), Err(SecretError::Damaged));
@@ -246,7 +246,7 @@ mod tests {
         let long = vec![0; Secret::MAX_VALUE + 1];
         assert!(matches!(seal(&about(), &long, &[node(1)]), Err(SecretError::TooLong { .. })));
         assert!(matches!(seal(&about(), b"x", &[]), Err(SecretError::Nodes { .. })));
-        // Not every 32 bytes are a point.
+        // Not every 32-byte string is a point on the curve.
         let bad = (0..=255).map(|byte| NodeId::from_bytes([byte; 32]));
         assert!(
             bad.into_iter()

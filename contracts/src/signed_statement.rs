@@ -1,4 +1,4 @@
-//! What a node says of itself in gossip: signed by it, because a node that relays it may lie.
+//! Statements that a node gossips about itself. They are signed, because a relaying node may lie.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -9,19 +9,19 @@ use crate::wire::{self, WireError};
 /// A signed statement of a node about itself on one topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedStatement {
-    /// Who says it.
+    /// The node that makes the statement.
     pub node: NodeId,
-    /// What about, for instance `about` or `load`.
+    /// The topic, such as `about` or `load`.
     pub topic: String,
-    /// Grows with each statement on this topic, across restarts; an older one is never taken.
+    /// Increases with each statement on this topic, across restarts. An older statement is never accepted.
     pub sequence: u64,
-    /// What is said, encoded.
+    /// The encoded statement.
     pub body: Vec<u8>,
     signature: Signature,
 }
 
 impl SignedStatement {
-    /// Signs `statement`, by the node whose key this is.
+    /// Signs `statement` with the node's key.
     pub fn sign<T: Serialize>(
         key: &SigningKey,
         topic: &str,
@@ -41,14 +41,14 @@ impl SignedStatement {
         Ok(Self { sequence, signature: key.sign(Purpose::SignedStatement, &bytes), ..self.clone() })
     }
 
-    /// Whether the node it names said it.
+    /// Whether the named node signed the statement.
     pub fn is_genuine(&self) -> bool {
         signed_bytes(self.node, &self.topic, self.sequence, &self.body).is_ok_and(|bytes| {
             self.signature.verifies(self.node.as_bytes(), Purpose::SignedStatement, &bytes)
         })
     }
 
-    /// What is stated.
+    /// Decodes the statement.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, WireError> {
         wire::decode(&self.body)
     }

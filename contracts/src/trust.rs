@@ -1,5 +1,5 @@
-//! The members of a mesh: its authority signs a certificate for each node, or an invitation whose
-//! key signs certificates in its place; and any node can check that chain without asking anybody.
+//! Mesh membership. The authority signs a certificate for each node, or an invitation whose key
+//! signs certificates on its behalf. Any node can verify that chain offline.
 
 mod access;
 mod invitation;
@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 pub struct UnixMillis(pub u64);
 
 impl UnixMillis {
-    /// This moment plus `duration`, or the end of time.
+    /// This moment plus `duration`, saturating at the maximum.
     pub fn plus(self, duration: Duration) -> Self {
         let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(millis))

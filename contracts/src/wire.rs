@@ -1,10 +1,10 @@
 //! Every message between nodes, and the one place that touches `bincode`.
 //!
-//! A frame is `u32` length (little-endian, of what follows), `u16` length of the head, the head
-//! (bincode), and the payload as it is: a body is never copied through the codec. Who calls what
-//! stands in the first call of each kind on a stream; later ones name it by a number. Upstream
-//! `bincode` has stopped (RUSTSEC-2025-0141), so nothing outside this module names it, and golden
-//! bytes in the tests pin the format.
+//! A frame consists of a `u32` length (little-endian, of what follows), a `u16` length of the head,
+//! the head (bincode), and the raw payload, so a body is never copied through the codec. The first
+//! call of each route on a stream carries the route; later ones refer to it by number. Upstream
+//! `bincode` is unmaintained (RUSTSEC-2025-0141), so nothing outside this module uses it directly,
+//! and golden bytes in the tests pin the format.
 
 mod admission;
 pub(crate) mod at_once;
@@ -17,8 +17,8 @@ pub use admission::{AdmissionMessage, Hello, MAX_HELLO_BYTES, MAX_PROOF_BYTES, M
 pub use codec::{WireError, decode, decode_first, decode_known, decode_large, encode};
 pub use frame::{Frame, FrameDecoder, FrameEncoder, FrameHead, Head, MAX_FRAME, Side};
 
-/// The oldest version of what nodes say to each other that is spoken: that of Wattle 0.1. It is what two nodes of one
-/// mesh speak as long as a member of it reads no other one ([`MeshIdProof::version`]), and its bytes never change.
+/// The oldest supported protocol version, that of Wattle 0.1. Nodes use it as long as any member of
+/// their mesh supports no other ([`MeshIdProof::version`]). Its encoding never changes.
 pub const VERSION: u16 = 6;
 
 /// The first version with records of kinds that a node need not know ([`crate::record::Open`]), and whose control

@@ -1,4 +1,4 @@
-//! What version 0.1 has written goes on being read, and written alike.
+//! Records from version 0.1 still decode, and encode to the same bytes.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 

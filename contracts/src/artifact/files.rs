@@ -1,4 +1,4 @@
-//! The files of a model as one signed file, in the form in which programs are signed.
+//! Packs the files of a model into one signed file, in the same format as programs.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::{ArtifactError, leb};
 /// The name of the section.
 const NAME: &[u8] = b"wattle:files";
 
-/// The component as which files are signed, each by its path.
+/// Packs files, keyed by path, into a component that can be signed.
 pub fn of_files(files: &BTreeMap<String, Vec<u8>>) -> Result<Vec<u8>, ArtifactError> {
     let mut all = Vec::with_capacity(files.values().map(Vec::len).sum::<usize>() + 4096);
     for (path, content) in files {
@@ -18,7 +18,7 @@ pub fn of_files(files: &BTreeMap<String, Vec<u8>>) -> Result<Vec<u8>, ArtifactEr
     enclose(NAME, &all)
 }
 
-/// The files in a signed file; `None` where it is another one.
+/// Unpacks the files from a signed file. Returns `None` for any other kind of component.
 pub fn files(component: &[u8]) -> Option<BTreeMap<&str, &[u8]>> {
     let mut rest = enclosed(NAME, component)?;
     let mut files = BTreeMap::new();

@@ -12,7 +12,7 @@ pub(super) fn write(mut value: u32, out: &mut Vec<u8>) {
     }
 }
 
-/// Takes a number off the front of `bytes`.
+/// Reads a number from the front of `bytes`.
 pub(super) fn read(bytes: &mut &[u8]) -> Option<u32> {
     let mut value = 0u64;
     for shift in (0..35).step_by(7) {
@@ -26,13 +26,13 @@ pub(super) fn read(bytes: &mut &[u8]) -> Option<u32> {
     None
 }
 
-/// Appends `slice` behind its length.
+/// Appends `slice` with a length prefix.
 pub(super) fn write_slice(slice: &[u8], out: &mut Vec<u8>) {
     write(slice.len() as u32, out);
     out.extend_from_slice(slice);
 }
 
-/// Takes bytes that stand behind their length off the front of `bytes`.
+/// Reads a length-prefixed slice from the front of `bytes`.
 pub(super) fn read_slice<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = read(bytes)? as usize;
     let (slice, rest) = bytes.split_at_checked(length)?;

@@ -1,5 +1,5 @@
-//! The program of a provider as a signed file: a component that has nothing but a custom section with the program. So
-//! it is signed, sent, verified and kept as every component is, also by nodes that run no programs.
+//! Wraps a provider's program in a component that consists of one custom section. The program can then be signed,
+//! sent, verified and stored like any component, even by nodes that run no programs.
 
 use super::{ArtifactError, COMPONENT_HEADER, MAX_ARTIFACT, leb, unsigned};
 
@@ -12,17 +12,17 @@ pub fn is_program(file: &[u8]) -> bool {
     file.starts_with(b"#!") || file.starts_with(b"\x7fELF")
 }
 
-/// The component as which `program` is signed.
+/// Wraps `program` in a component that can be signed.
 pub fn of_program(program: &[u8]) -> Result<Vec<u8>, ArtifactError> {
     enclose(NAME, program)
 }
 
-/// The program in a signed file; `None` where it is a component like others.
+/// Extracts the program from a signed file. Returns `None` for an ordinary component.
 pub fn program(component: &[u8]) -> Option<&[u8]> {
     enclosed(NAME, component)
 }
 
-/// A component that has nothing but a section of this name.
+/// Builds a component that consists of one custom section called `name`.
 pub(super) fn enclose(name: &[u8], data: &[u8]) -> Result<Vec<u8>, ArtifactError> {
     if data.len() >= MAX_ARTIFACT {
         return Err(ArtifactError::TooLarge { size: data.len() });
@@ -36,7 +36,7 @@ pub(super) fn enclose(name: &[u8], data: &[u8]) -> Result<Vec<u8>, ArtifactError
     Ok(component)
 }
 
-/// What is in that section of a signed file; `None` where it is a component like others.
+/// Returns the contents of the section `name`, if it is the only section of a signed file.
 pub(super) fn enclosed<'a>(name: &[u8], component: &'a [u8]) -> Option<&'a [u8]> {
     let mut rest = unsigned(component).ok()?.strip_prefix(&[0])?;
     let mut content = leb::read_slice(&mut rest)?;

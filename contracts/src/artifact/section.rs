@@ -1,8 +1,7 @@
-//! The custom section that holds the signatures, byte by byte as the tool conventions say.
+//! The custom section that holds the signatures, as specified by the tool conventions.
 //!
-//! Where their text leaves something open, it is as the reference implementation has it
-//! (`wasmsign2`, which is the only one that others use): each set of hashes and each signature
-//! stands behind its own length. The text shows them without.
+//! Ambiguities in the specification follow the reference implementation (`wasmsign2`, the only one in common use):
+//! each set of hashes and each signature has its own length prefix, which the specification omits.
 
 use super::{ArtifactError, leb};
 use crate::id::{Digest, PublisherKey};
@@ -14,15 +13,15 @@ const SPECIFICATION_VERSION: u8 = 0x01;
 const CONTENT_TYPE: u8 = 0x01;
 const HASH_SHA256: u8 = 0x01;
 const SIGNATURE_ED25519: u8 = 0x01;
-/// How many signatures one file may carry.
+/// The maximum number of signatures in one file.
 pub(super) const MAX_SIGNATURES: usize = 64;
 
-/// What the section says.
+/// The contents of the signature section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SignatureSection {
     /// The SHA-256 of everything after the section.
     pub(super) digest: Digest,
-    /// Who signed it. Other tools may leave out who: that is then tried.
+    /// The signatures with their signers. Other tools may omit the signer; every trusted key is then tried.
     pub(super) signatures: Vec<(Option<PublisherKey>, Signature)>,
 }
 
@@ -35,7 +34,7 @@ impl SignatureSection {
         message
     }
 
-    /// The section's payload: what a detached signature is.
+    /// The section's payload, which is also the format of a detached signature.
     pub(super) fn payload(&self) -> Vec<u8> {
         let mut set = Vec::new();
         leb::write(1, &mut set); // one hash
@@ -66,8 +65,8 @@ impl SignatureSection {
         section
     }
 
-    /// Reads a payload. It must be written as this module writes it: two ways to write one
-    /// signature would be two digests of one artifact.
+    /// Parses a payload. Only the canonical encoding is accepted, because two encodings of one
+    /// signature would give one artifact two digests.
     pub(super) fn read(payload: &[u8]) -> Result<Self, ArtifactError> {
         let malformed = |why: &str| ArtifactError::Malformed(why.into());
         let section = Self::parse(payload)
@@ -117,7 +116,7 @@ impl SignatureSection {
     }
 }
 
-/// Takes the signature section off the front of a file's sections, if it stands there.
+/// Splits the signature section, if present, off the front of a file's sections.
 pub(super) fn take(sections: &[u8]) -> Result<(Option<SignatureSection>, &[u8]), ArtifactError> {
     let Some(mut rest) = sections.strip_prefix(&[0]) else {
         return Ok((None, sections));
@@ -128,7 +127,7 @@ pub(super) fn take(sections: &[u8]) -> Result<(Option<SignatureSection>, &[u8]),
         return Ok((None, sections));
     }
     let section = SignatureSection::read(content)?;
-    // The lengths before it, too.
+    // The length prefixes must be canonical too.
     match sections.strip_prefix(section.to_bytes().as_slice()) {
         Some(after) => Ok((Some(section), after)),
         None => Err(ArtifactError::Malformed("it is written in an unusual way".into())),

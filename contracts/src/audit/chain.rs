@@ -15,38 +15,37 @@ use crate::trust::UnixMillis;
 /// The longest line of a log, in bytes.
 pub const MAX_ENTRY_BYTES: usize = 64 * 1024;
 
-/// The longest text in an entry, in characters: most of them come from other nodes.
+/// The maximum length of a string in an entry, in characters. Most strings come from other nodes.
 const MAX_TEXT_CHARS: usize = 1000;
 
-/// The longest reason why something is no entry, in characters.
+/// The maximum length of the reason for an invalid entry, in characters.
 const MAX_REASON_CHARS: usize = 200;
 
-/// One entry, as it stands in a log. What happened is kept as JSON: a log may hold more than this
-/// version knows.
+/// A log entry. The event stays JSON, because a log may contain events that this version does not know.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// From 1, without a gap.
+    /// The entry's number. Numbers start at 1 and have no gaps.
     pub n: u64,
-    /// When, by the node's clock, in milliseconds since the Unix epoch.
+    /// The time by the node's clock, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// What happened.
+    /// The event.
     #[serde(flatten)]
     pub event: serde_json::Map<String, serde_json::Value>,
 }
 
 impl Entry {
-    /// What happened, if this version knows it.
+    /// Parses the event, if this version knows its kind.
     pub fn event(&self) -> Option<AuditEvent> {
         serde_json::from_value(serde_json::Value::Object(self.event.clone())).ok()
     }
 
-    /// The name of what happened.
+    /// The kind of the event.
     pub fn what(&self) -> &str {
         self.event.get("what").and_then(serde_json::Value::as_str).unwrap_or("")
     }
 }
 
-/// How an entry is written.
+/// The serialized form of an entry.
 #[derive(Serialize)]
 struct Written<'a> {
     n: u64,
@@ -55,42 +54,42 @@ struct Written<'a> {
     event: &'a AuditEvent,
 }
 
-/// Where a chain stands: what the next entry is chained to.
+/// The state of a hash chain: the head that the next entry links to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Chain {
     head: Head,
 }
 
-/// Why a line is not the next entry of a chain.
+/// The reason that a line is not the next entry of a chain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Broken {
-    /// It is no entry at all.
+    /// The line is not a valid entry.
     #[error("what should be entry {number} is no entry: {why}")]
     NoEntry {
-        /// Which entry it should be.
+        /// The expected entry number.
         number: u64,
-        /// Why it is none.
+        /// The reason that the line is invalid.
         why: String,
     },
-    /// Its hash is not the one that follows from what it says and from the entry before it.
+    /// The hash does not match the entry's contents and the previous entry.
     #[error("entry {number} was changed, or the one before it was: its hash does not fit")]
     Changed {
-        /// Which entry it should be.
+        /// The expected entry number.
         number: u64,
     },
-    /// It has another number than the one after the entry before it.
+    /// The entry's number does not follow that of the previous entry.
     #[error("entry {expected} is missing: entry {found} stands in its place")]
     Missing {
-        /// Which entry it should be.
+        /// The expected entry number.
         expected: u64,
-        /// Which it says it is.
+        /// The entry number found.
         found: u64,
     },
 }
 
 impl Chain {
-    /// The chain of a log of `node` that has no entry yet.
+    /// The chain of an empty log of `node`.
     pub fn begin(node: NodeId) -> Self {
         let hash = Digest::of(&[b"wattle audit v1\0".as_slice(), node.as_bytes()].concat());
         Self { head: Head { number: 0, hash } }
@@ -101,12 +100,12 @@ impl Chain {
         Self { head }
     }
 
-    /// How far it reaches.
+    /// The current head.
     pub fn head(&self) -> Head {
         self.head
     }
 
-    /// The next line, without its line feed.
+    /// Appends an event and returns its line, without the line feed.
     pub fn append(
         &mut self,
         at: UnixMillis,
@@ -122,10 +121,10 @@ impl Chain {
         Ok(format!("{} {json}", hash.hex()))
     }
 
-    /// Checks that `line` is the next entry, and goes on behind it.
+    /// Checks that `line` is the next entry, and advances past it.
     pub fn follow(&mut self, line: &str) -> Result<Entry, Broken> {
         let number = self.head.number.saturating_add(1);
-        // What is not JSON of an entry may be anything, and an error goes to a terminal.
+        // The parser's message may quote arbitrary input and goes to a terminal, so truncate it.
         let no_entry = |why: &str| {
             let why = why.chars().take(MAX_REASON_CHARS).collect();
             Broken::NoEntry { number, why }
@@ -144,8 +143,8 @@ impl Chain {
         Ok(entry)
     }
 
-    /// Goes on behind `line` whatever it says, as far as it says anything: what comes after a
-    /// damaged entry can still be read. The number that it was taken for.
+    /// Advances past `line` without verifying it, so that the entries after a damaged one can still
+    /// be read. Returns the entry number assumed for it.
     pub fn skip(&mut self, line: &str) -> u64 {
         let said = line.split_once(' ').and_then(|(hash, json)| {
             let entry: Entry = serde_json::from_str(json).ok()?;
@@ -162,7 +161,7 @@ impl Chain {
     }
 }
 
-/// The entry with its texts cut.
+/// Truncates the long strings in an entry.
 fn shortened(json: &str) -> Result<String, serde_json::Error> {
     let mut entry: Entry = serde_json::from_str(json)?;
     for value in entry.event.values_mut() {
@@ -175,7 +174,7 @@ fn shortened(json: &str) -> Result<String, serde_json::Error> {
     serde_json::to_string(&entry)
 }
 
-/// The first line of a file of a log: whose it is, and what its first entry is chained to.
+/// The first line of a log file: the node that owns it, and the head that its first entry links to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
     /// The node whose log it is.
@@ -295,8 +294,8 @@ mod tests {
             let mut bad = good.clone();
             let (at, to) = (at.index(good.len()), to.index(good.len()));
             match change {
-                // Entries taken out (but for the last, which only a witness can tell), doubled,
-                // swapped, replaced, and one bit changed.
+                // Entries removed (except the last, which only a witness can detect), duplicated,
+                // swapped or replaced, and one bit flipped.
                 0 => { bad.remove(at.min(good.len() - 2)); }
                 1 => bad.insert(to, good[at].clone()),
                 2 => bad.swap(at, to),

@@ -1,11 +1,11 @@
-//! What can stand in an audit log.
+//! The events of an audit log.
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::{ComponentId, Digest, MeshId, NodeId, OperatorKey, PublisherKey};
 use crate::key::Signature;
 
-/// Something that happened on a node. In a log, `what` is its name.
+/// An event on a node. In a log, the field `what` holds its kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -17,142 +17,141 @@ pub enum AuditEvent {
         /// The version of its software.
         version: String,
     },
-    /// The node was asked to stop, and did.
+    /// The node stopped on request.
     Stopped {
-        /// By what.
+        /// The cause of the stop.
         by: String,
     },
-    /// A node has shown good certificates, and is connected.
+    /// A node presented a valid certificate and is connected.
     Admitted {
         /// The node.
         node: NodeId,
-        /// Where it is.
+        /// The node's address.
         address: String,
     },
     /// A peer was not admitted.
     Refused {
-        /// Who, as far as its key says.
+        /// The peer, as identified by its key.
         peer: String,
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// A peer is no member any more, and its connections were closed.
+    /// A peer is no longer a member, and its connections were closed.
     CutOff {
         /// The node.
         node: NodeId,
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// Another node did not let this one in.
+    /// Another node refused to admit this one.
     RefusedByPeer {
-        /// Which one.
+        /// The refusing peer.
         peer: String,
-        /// Why, by its own words.
+        /// The reason that the peer gave.
         why: String,
     },
-    /// A record is current now that was not.
+    /// A record became the current one for its key.
     RecordTaken {
-        /// What it is about, as `wattle history` takes it.
+        /// The record's key, in the form that `wattle history` accepts.
         key: String,
-        /// Which node wrote it.
+        /// The node that wrote the record.
         writer: NodeId,
-        /// When, by the writer's clock, in milliseconds since the Unix epoch.
+        /// The time of writing by the writer's clock, in milliseconds since the Unix epoch.
         written: u64,
-        /// Whether it deletes what the key named.
+        /// Whether the record is a deletion.
         deletes: bool,
     },
-    /// A change lost against another made at the same time.
+    /// A write was superseded by a concurrent one.
     RecordLost {
-        /// What it is about, as `wattle history` takes it.
+        /// The record's key, in the form that `wattle history` accepts.
         key: String,
-        /// Which node wrote it.
+        /// The node that wrote the record.
         writer: NodeId,
     },
-    /// A record, or a message about records, was not taken.
+    /// A record, or a message about records, was rejected.
     RecordRefused {
         /// The node that sent it; none if it was on this node's disk.
         #[serde(skip_serializing_if = "Option::is_none")]
         from: Option<NodeId>,
-        /// Why.
+        /// The reason.
         why: String,
     },
     /// A component was verified, and runs here.
     ComponentStarted {
         /// The component.
         component: ComponentId,
-        /// Which artifact.
+        /// The digest of the artifact.
         digest: Digest,
-        /// Who signed it.
+        /// The publisher that signed the artifact.
         publisher: PublisherKey,
     },
-    /// A component does not run here any more.
+    /// A component stopped running on this node.
     ComponentStopped {
         /// The component.
         component: ComponentId,
     },
-    /// A component may not run here any more, and was stopped.
+    /// A component was stopped because it is no longer allowed to run on this node.
     ComponentForbidden {
         /// The component.
         component: ComponentId,
-        /// Which artifact.
+        /// The digest of the artifact.
         digest: Digest,
-        /// Who signed it.
+        /// The publisher that signed the artifact.
         publisher: PublisherKey,
-        /// Why.
+        /// The reason.
         why: String,
     },
     /// A component should run here, and could not be started.
     ComponentFailed {
         /// The component.
         component: ComponentId,
-        /// Which artifact.
+        /// The digest of the artifact.
         digest: Digest,
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// An operator has used the API over the network for more than looking, or has asked it for
-    /// what they may not.
+    /// An operator made a remote API request that was not read-only, or that their role does not permit.
     ApiUsed {
-        /// Whose token was shown.
+        /// The operator whose token was presented.
         operator: OperatorKey,
-        /// The address that it came from.
+        /// The client's address.
         from: String,
-        /// What was asked for: a method and a path.
+        /// The method and path of the request.
         request: String,
-        /// How it was answered (HTTP).
+        /// The HTTP status of the response.
         status: u16,
     },
     /// The API refused a request that came over the network.
     ApiRefused {
-        /// Whose token was shown, as far as that is proven.
+        /// The operator whose token was presented, if the token could be verified.
         #[serde(skip_serializing_if = "Option::is_none")]
         operator: Option<OperatorKey>,
-        /// The address that it came from.
+        /// The client's address.
         from: String,
-        /// What was asked for: a method and a path.
+        /// The method and path of the request.
         request: String,
-        /// Why.
+        /// The reason.
         why: String,
     },
     /// A call was not allowed.
     CallDenied {
-        /// Who called: a component, or `operator`, `gateway`, `messages`.
+        /// The caller: a component, or `operator`, `gateway`, `messages`.
         caller: String,
         /// The node that it came from; none if from this one.
         #[serde(skip_serializing_if = "Option::is_none")]
         from: Option<NodeId>,
-        /// What was called.
+        /// The target of the call.
         target: String,
-        /// Which rule was missing.
+        /// The rule that denied the call.
         why: String,
     },
-    /// A component has asked for a secret.
+    /// A component requested a secret.
     SecretUsed {
         /// The component.
         component: ComponentId,
         /// The name of the secret.
         name: String,
-        /// Why it did not get it.
+        /// The reason, if the component did not receive the secret.
         #[serde(skip_serializing_if = "Option::is_none")]
         why: Option<String>,
     },
@@ -165,56 +164,56 @@ pub enum AuditEvent {
         /// The node.
         to: NodeId,
     },
-    /// Another node's log reached so far.
+    /// This node witnessed the head of another node's log.
     Witnessed {
-        /// Which node.
+        /// The node that owns the log.
         node: NodeId,
         /// The number of its last entry.
         number: u64,
         /// That entry's hash.
         hash: Digest,
     },
-    /// Another node's log does not hold what it once held.
+    /// Another node's log no longer contains an entry that was witnessed earlier.
     WitnessFailed {
-        /// Which node.
+        /// The node that owns the log.
         node: NodeId,
-        /// What is wrong with it.
+        /// A description of the problem.
         why: String,
     },
-    /// How far this log reached just before, signed by the node.
+    /// The head of this log before this entry, signed by the node.
     Checkpoint {
-        /// Of the node, over the entry before this one.
+        /// The node's signature over the previous entry.
         signature: Signature,
     },
-    /// Happened again, and was counted only, so that nobody can fill the disk.
+    /// An event recurred and was only counted, so that nobody can fill the disk.
     Repeated {
-        /// What.
+        /// The repeated event.
         of: String,
-        /// How often.
+        /// The number of repetitions.
         times: u64,
     },
-    /// Could not be written: the disk failed, or more happened than can be written.
+    /// Entries were lost, because the disk failed or events arrived faster than they could be written.
     Lost {
-        /// How many entries.
+        /// The number of lost entries.
         entries: u64,
     },
-    /// The oldest entries were taken out, because the log is as long as it may be.
+    /// The oldest entries were dropped, because the log reached its size limit.
     Dropped {
-        /// The last one that was.
+        /// The number of the last dropped entry.
         through: u64,
         /// Its hash.
         hash: Digest,
     },
-    /// The log was not as the node had left it.
+    /// The log was modified or damaged since the node last wrote it.
     Damaged {
-        /// What is wrong with it.
+        /// A description of the problem.
         why: String,
     },
 }
 
 impl AuditEvent {
-    /// What a peer or a caller can cause as often as it likes without leaving anything else behind,
-    /// told apart by who and where; `None` for everything else.
+    /// The deduplication key of an event that a peer or caller can trigger at will, based on its
+    /// origin and target. Returns `None` for all other events.
     pub fn provoked_by(&self) -> Option<String> {
         match self {
             Self::Refused { peer, .. } => Some(format!("refused {peer}")),
@@ -227,12 +226,12 @@ impl AuditEvent {
             Self::CallDenied { caller, from: None, target, .. } => {
                 Some(format!("call-denied {caller} {target}"))
             }
-            // However often they look for what they may not see, it is seen what they tried to change.
+            // Key by method, so that a flood of refused reads can't hide an attempted write.
             Self::ApiRefused { operator: Some(operator), request, .. } => {
                 Some(format!("api-refused {operator} {}", Self::method(request)))
             }
             Self::ApiRefused { operator: None, from, .. } => Some(format!("api-unknown {from}")),
-            // What was asked in vain can be anything.
+            // The path of a failed request is arbitrary, so leave it out of the key.
             Self::ApiUsed { operator, status: status @ 400.., .. } => {
                 Some(format!("api-used {operator} {status}"))
             }
@@ -250,8 +249,8 @@ impl AuditEvent {
         }
     }
 
-    /// The method of a request to the API, if it is one that the API has: everything else in it can be made
-    /// up.
+    /// The method of an API request, or `other` if the API has no such method. The rest of the
+    /// request is arbitrary client input.
     fn method(request: &str) -> &str {
         let method = request.split(' ').next().unwrap_or_default();
         match method {
@@ -260,8 +259,7 @@ impl AuditEvent {
         }
     }
 
-    /// Whether a request to the API changes nothing that stays: calls and messages, of which there
-    /// may be very many.
+    /// Whether an API request makes no lasting change. These are calls and messages, which can be very frequent.
     fn is_passing(request: &str) -> bool {
         matches!(request, "POST /v1/calls" | "POST /v1/messages")
     }

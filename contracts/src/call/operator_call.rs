@@ -1,8 +1,8 @@
-//! That a call which comes over the mesh is that of the operator who is said to have made it.
+//! Proof that a call arriving over the mesh was made by the operator that it names.
 //!
-//! An operator is at some node, and what is called runs at another. That one would have to believe
-//! the first one that an operator stands behind it. So the operator signs the call, for the node
-//! that is to answer it alone, and with everything that decides what it does; each is taken once
+//! An operator connects to one node, while the target may run on another, which would have to trust
+//! the first. Instead, the operator signs the call. The signature covers the serving node and
+//! everything that determines the call's effect, and is accepted only once
 //! (`wattle_mesh_core::routing::replay_cache`). The key never leaves the operator's machine.
 
 use std::str;
@@ -14,14 +14,14 @@ use crate::key::{Purpose, Signature, SigningKey};
 use crate::trust::UnixMillis;
 use crate::wire::{self, WireError};
 
-/// What an operator calls, where, and of whom.
+/// The details of a call that an operator signs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OperatorCall<'a> {
     /// The mesh.
     pub mesh: MeshId,
-    /// The node that is to answer.
+    /// The node that serves the call.
     pub to: NodeId,
-    /// What is called there.
+    /// The component to call.
     pub target: &'a ComponentId,
     /// The contract of the function.
     pub contract: &'a ContractId,
@@ -34,11 +34,11 @@ pub struct OperatorCall<'a> {
 /// An operator's signature of one call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorCallProof {
-    /// Whose.
+    /// The operator's public key.
     pub key: OperatorKey,
-    /// Tells the call from all others; drawn at random.
+    /// A random value that makes the call unique.
     pub nonce: [u8; 16],
-    /// When it was signed, by the operator's clock.
+    /// The time of signing, by the operator's clock.
     pub at: UnixMillis,
     signature: Signature,
 }
@@ -74,7 +74,7 @@ impl OperatorCallProof {
         Ok([&length.to_le_bytes(), proof.as_slice(), arguments.as_bytes()].concat())
     }
 
-    /// Reads what [`OperatorCallProof::with`] wrote.
+    /// Parses the output of [`OperatorCallProof::with`].
     pub fn read(payload: &[u8]) -> Result<(Self, &str), WireError> {
         let malformed = |why: &str| WireError::Malformed(why.into());
         let (length, rest) =

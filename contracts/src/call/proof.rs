@@ -1,12 +1,11 @@
-//! That a call which a third node passes on is its caller's.
+//! Proof that a relayed call comes from its caller.
 //!
-//! Over a connection of its own, a node is known by that. One that passes a call on could say that
-//! it is any node's. So the caller's node signs each call that goes through another one: for the
-//! callee's node alone, with everything that decides what the call does. The node that passes it on
-//! can neither change it nor make one of its own, and the callee's node takes each once
-//! (`wattle_mesh_core::routing::replay_window`).
+//! A direct connection authenticates the caller, but a relay could attribute a call to any node.
+//! The caller's node therefore signs each relayed call. The signature covers the callee's node and
+//! everything that determines the call's effect. A relay can neither modify nor forge a call, and
+//! the callee's node accepts each one only once (`wattle_mesh_core::routing::replay_window`).
 //!
-//! Not signed are the time that is left and what is streamed after the payload.
+//! The remaining time and the data streamed after the payload are not signed.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,12 +15,12 @@ use crate::key::{Purpose, Signature, SigningKey};
 use crate::trust::UnixMillis;
 use crate::wire::{self, WireError};
 
-/// The caller's signature of a call that another node passes on.
+/// The caller's signature of a relayed call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallProof {
-    /// Drawn at random when the caller's node started: its calls are numbered again.
+    /// A random id chosen when the caller's node starts, because call numbers restart then.
     pub run: u64,
-    /// When it was signed, by the caller's clock.
+    /// The time of signing, by the caller's clock.
     pub at: UnixMillis,
     signature: Signature,
 }
@@ -78,7 +77,7 @@ mod tests {
         let relay = Relay { to, call: 7, path: vec![caller], proof: None };
         let proof = CallProof::sign(&key, 3, UnixMillis(5), &relay, &route, b"arguments").unwrap();
         assert!(proof.is_by(caller, &relay, &route, b"arguments"));
-        // Who passes it on is recorded on the way.
+        // Relays add themselves to the path after signing.
         let path = vec![caller, NodeId::from_bytes([8; 32])];
         assert!(proof.is_by(caller, &Relay { path, ..relay.clone() }, &route, b"arguments"));
 

@@ -1,7 +1,7 @@
-//! The body of an HTTP message as records: data, and an end with its trailers or with the reason why it broke off.
+//! The body of an HTTP message as records: data, then an end record with the trailers or the reason for an abort.
 //!
-//! A record is a little-endian `u32`, its kind in the lowest byte and its length above, and then its bytes. Kinds that a
-//! reader does not know are skipped, as is whatever comes after the end.
+//! A record starts with a little-endian `u32` that has the kind in its lowest byte and the length in the others. The
+//! payload follows. Readers skip unknown kinds, and anything after the end record.
 
 use bytes::{Buf as _, Bytes};
 use serde::{Deserialize, Serialize};
@@ -12,10 +12,10 @@ use crate::wire::{self, WireError};
 /// The longest record, in bytes.
 const MAX_RECORD: usize = (1 << 24) - 1;
 
-/// The longest end that is read, in bytes: that is more than the trailers that a node takes in.
+/// The maximum length of an end record, in bytes. It exceeds the size of the trailers that a node accepts.
 const MAX_END: usize = 256 << 10;
 
-/// From so many bytes on, a copy costs more than a part of its own for the header.
+/// The size from which sending the header as a separate chunk is cheaper than copying the data.
 const MIN_UNCOPIED: usize = 16 << 10;
 
 /// The length and the kind of a record, in bytes.
@@ -24,16 +24,16 @@ const HEADER: usize = 4;
 const DATA: u8 = 0;
 const END: u8 = 1;
 
-/// How a body ended.
+/// The end of a body.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HttpBodyEnd {
-    /// It is complete.
+    /// The body is complete, with these trailers.
     Complete(HttpFields),
-    /// It broke off.
+    /// The body was aborted.
     Failed(HttpFailure),
 }
 
-/// What is in a body.
+/// A decoded part of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HttpBodyPart {
     /// Some of its bytes.
@@ -42,24 +42,24 @@ pub enum HttpBodyPart {
     End(HttpBodyEnd),
 }
 
-/// Why bytes are no body.
+/// An error from encoding or decoding a body.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HttpBodyError {
-    /// The record of its end is too long.
+    /// The end record is too long.
     #[error("the end of an HTTP body has {length} bytes, where at most {MAX_END} are allowed")]
     LongEnd {
         /// Its length, in bytes.
         length: usize,
     },
-    /// What it says of its end can't be read.
+    /// The end record is malformed.
     #[error("the end of an HTTP body: {0}")]
     End(#[from] WireError),
-    /// Its end is of a kind that only later versions know.
+    /// The end record is of a kind that only later versions know.
     #[error("the end of an HTTP body is of a kind that this version does not know")]
     UnknownEnd,
 }
 
-/// A part of a body's bytes, as records.
+/// Encodes a chunk of a body as records.
 pub fn encode_data(data: &[u8]) -> Bytes {
     let mut records = Vec::with_capacity(data.len() + HEADER);
     for part in data.chunks(MAX_RECORD) {
@@ -68,7 +68,7 @@ pub fn encode_data(data: &[u8]) -> Bytes {
     records.into()
 }
 
-/// The same bytes as [`encode_data`] gives. Data that is long enough to be sent by itself is not copied.
+/// Produces the same bytes as [`encode_data`], but does not copy data that is large enough to send separately.
 pub fn encode_data_in_parts(data: Bytes) -> Vec<Bytes> {
     match (MIN_UNCOPIED..=MAX_RECORD).contains(&data.len()) {
         true => vec![Bytes::copy_from_slice(&header(DATA, data.len())), data],
@@ -79,7 +79,7 @@ pub fn encode_data_in_parts(data: Bytes) -> Vec<Bytes> {
 impl HttpBodyEnd {
     const KNOWN: u32 = 2;
 
-    /// The end as a record. An error if it is too long to be read.
+    /// Encodes the end record. Fails if it is longer than a decoder accepts.
     pub fn encode(&self) -> Result<Bytes, HttpBodyError> {
         let end = wire::encode(self)?;
         check_end(end.len())?;
@@ -104,11 +104,11 @@ fn check_end(length: usize) -> Result<(), HttpBodyError> {
     if length > MAX_END { Err(HttpBodyError::LongEnd { length }) } else { Ok(()) }
 }
 
-/// Reads a body out of its records, however they were cut on the way.
+/// Decodes a body from its records, regardless of how they were split in transit.
 #[derive(Debug, Default)]
 pub struct HttpBodyDecoder {
     state: State,
-    /// What is kept of a record that is read as a whole: its header, or an end.
+    /// The buffer for an incomplete header or end record.
     held: Vec<u8>,
 }
 
@@ -116,7 +116,7 @@ pub struct HttpBodyDecoder {
 enum State {
     #[default]
     Header,
-    /// So many bytes of a record are still to come.
+    /// The number of bytes remaining in a data record.
     Data(usize),
     End(usize),
     Unknown(usize),
@@ -124,7 +124,7 @@ enum State {
 }
 
 impl HttpBodyDecoder {
-    /// Takes the next part out of `bytes`; `None` if more bytes have to come first.
+    /// Decodes the next part from `bytes`. Returns `None` if more input is needed.
     pub fn next(&mut self, bytes: &mut Bytes) -> Result<Option<HttpBodyPart>, HttpBodyError> {
         while !bytes.is_empty() {
             match self.state {
@@ -193,7 +193,7 @@ mod tests {
 
     use super::*;
 
-    /// What a reader makes of records that come in parts of these lengths, over and over.
+    /// Decodes records that arrive in chunks, cycling through the given lengths.
     fn read(mut records: Bytes, cuts: &[usize]) -> (Vec<u8>, Option<HttpBodyEnd>) {
         let (mut decoder, mut data, mut end) = (HttpBodyDecoder::default(), Vec::new(), None);
         for cut in cuts.iter().cycle() {
@@ -228,7 +228,7 @@ mod tests {
             cuts in vec(1_usize..400, 1..9),
         ) {
             let mut records: Vec<u8> = parts.iter().flat_map(|part| encode_data(part)).collect();
-            // Of a later version.
+            // A record kind of a later version.
             push_record(&mut records, 9, b"news");
             records.extend(end.encode().unwrap());
             records.extend(encode_data(b"more"));

@@ -15,10 +15,10 @@ impl ConfigName {
     /// The longest name, in bytes.
     pub const MAX: usize = 256;
 
-    /// What the names of those begin with that the component also has as environment variables, without it.
+    /// The prefix of the values that the component also gets as environment variables, with the prefix removed.
     pub const ENVIRONMENT: &str = "env.";
 
-    /// The name of the routes of a component that was built for Spin, as Spin writes them, with spaces between them.
+    /// The name of the value that holds the routes of a Spin component, in Spin's syntax and separated by spaces.
     pub const SPIN_ROUTES: &str = "spin.routes";
 
     /// The name as text.

@@ -16,7 +16,7 @@ const MAX_CONTRACT: usize = 256;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContractId(Arc<Parts>);
 
-/// Shared, since each call takes its contract along.
+/// Reference-counted, because every call carries its contract.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Parts {
     namespace: String,
@@ -26,7 +26,7 @@ struct Parts {
 }
 
 impl ContractId {
-    /// An interface, of any version, whose name stands in the code.
+    /// An unversioned interface whose name is hard-coded.
     pub fn fixed(namespace: &'static str, package: &'static str, interface: &'static str) -> Self {
         let (namespace, package) = (namespace.into(), package.into());
         Self(Arc::new(Parts {
@@ -66,8 +66,8 @@ impl ContractId {
     }
 
     /// Whether `self`, as written in a link or offered by a provider, covers the contract that a
-    /// component asks for: the package is the same, the interface is the same unless `self` names
-    /// the whole package, and the versions go together.
+    /// component imports: the packages are equal, the interfaces are equal unless `self` names the
+    /// whole package, and the versions are compatible.
     pub fn covers(&self, wanted: &ContractId) -> bool {
         self.0.namespace == wanted.0.namespace
             && self.0.package == wanted.0.package
@@ -139,7 +139,7 @@ impl FromStr for ContractId {
     }
 }
 
-/// Whether it is written so. Each call asks, so no text is made for it.
+/// Compares with the text form without allocating it, since this runs on every call.
 impl PartialEq<str> for ContractId {
     fn eq(&self, text: &str) -> bool {
         let rest = text

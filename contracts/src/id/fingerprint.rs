@@ -1,4 +1,4 @@
-//! A short name for what a revocation lets stand.
+//! Short identifiers for the items that a revocation retains.
 
 use std::fmt;
 
@@ -6,18 +6,17 @@ use serde::{Deserialize, Serialize};
 
 use super::Digest;
 
-/// The first half of a SHA-256: names one record, one member or one renewal in a list of those that
-/// stay.
+/// The first half of a SHA-256. Identifies a record, member or renewal in a list of retained items.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fingerprint(pub [u8; 16]);
 
 impl Fingerprint {
-    /// That of what has this digest.
+    /// The fingerprint of the item with this digest.
     pub fn of(digest: &Digest) -> Self {
         Self(digest.as_bytes().first_chunk().copied().unwrap_or_default())
     }
 
-    /// That of a member: a node's or an operator's public key.
+    /// The fingerprint of a node's or an operator's public key.
     pub fn of_member(key: &[u8; 32]) -> Self {
         Self::of(&Digest::of(key))
     }

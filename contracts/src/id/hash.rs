@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::IdError;
 
-/// How libp2p writes an Ed25519 public key as a peer id: an identity multihash (0x00, length 36)
+/// The prefix of an Ed25519 public key in a libp2p peer id: an identity multihash (0x00, length 36)
 /// over the protobuf encoding of the key (libp2p specification "Peer Ids and Keys").
 const PEER_ID_PREFIX: [u8; 6] = [0x00, 0x24, 0x08, 0x01, 0x12, 0x20];
 
@@ -18,7 +18,7 @@ macro_rules! bytes32 {
         #[derive(Clone, Copy, PartialEq, Eq, Hash)]
         pub struct $name([u8; 32]);
 
-        // As bytes; of two hashes or keys, the first eight nearly always tell.
+        // Byte order. For hashes and keys, the first eight bytes nearly always decide.
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> Ordering {
                 let first = |all: &Self| all.0.first_chunk().map(|first| u64::from_be_bytes(*first));
@@ -108,7 +108,7 @@ impl Digest {
         Self::from_hash(ring::digest::digest(&ring::digest::SHA256, bytes))
     }
 
-    /// The SHA-256 of all parts together, or the first error among them.
+    /// The SHA-256 of the concatenated parts, or the first error among them.
     pub fn of_parts<E>(
         parts: impl IntoIterator<Item = Result<impl AsRef<[u8]>, E>>,
     ) -> Result<Self, E> {
@@ -147,7 +147,7 @@ impl NodeId {
 
     /// The last eight characters of the text form: enough for a log line.
     pub fn short(&self) -> String {
-        // Only these digits of the number in base 58 are worked out: logs are full of them.
+        // Compute only the last base-58 digits, because logs print short ids very often.
         const DIGITS: &[u8; 58] = b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
         let limit = 58u64.pow(8);
         let add = |rest: u64, byte: &u8| (rest * 256 + u64::from(*byte)) % limit;
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_node_id_reads_as_libp2p_writes_it() {
-        // From the libp2p specification's style: every Ed25519 peer id starts so.
+        // Every Ed25519 peer id has this prefix, as in the libp2p specification.
         let id = NodeId::from_bytes([0; 32]);
         assert!(id.to_string().starts_with("12D3KooW"), "{id}");
     }

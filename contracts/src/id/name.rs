@@ -72,17 +72,17 @@ name!(
 );
 
 impl LocalName {
-    /// A name that stands in the code.
+    /// A hard-coded name.
     pub(crate) fn fixed(name: &'static str) -> Self {
         Self(name.into())
     }
 }
 
 impl CellName {
-    /// The cell of a node that carries no label that says otherwise.
+    /// The cell of a node without a cell label.
     pub const DEFAULT: &str = "default";
 
-    /// The label by which a node says which cell it is in.
+    /// The label that assigns a node to a cell.
     pub const LABEL: &str = "cell";
 }
 
@@ -93,7 +93,7 @@ impl Default for CellName {
 }
 
 impl LinkName {
-    /// What a link is called where nobody gave it a name.
+    /// The name of an unnamed link.
     pub const DEFAULT: &str = "default";
 }
 

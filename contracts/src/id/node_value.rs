@@ -1,11 +1,11 @@
-//! The name of a value that a node has for components: never a path, so that who writes a manifest can't name a file.
+//! The name of a value that a node provides to components. It is never a path, so a manifest can't refer to a file.
 
 use std::str::FromStr;
 use std::sync::Arc;
 
 use super::{IdError, shown_as_text};
 
-/// What a node's operator calls a value: the name of a file that a service manager or a container's runtime mounts.
+/// The name of a node value: the name of a file that a service manager or a container runtime mounts.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeValueName(Arc<str>);
 
@@ -18,7 +18,7 @@ impl NodeValueName {
         &self.0
     }
 
-    /// The name as environment variables have it: `DB_HOST` for `db-host`.
+    /// The name as an environment variable: `DB_HOST` for `db-host`.
     pub fn as_variable(&self) -> String {
         let upper = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
         self.0.chars().map(upper).collect()
@@ -39,7 +39,7 @@ impl FromStr for NodeValueName {
         if !text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
             return error("only letters, digits, `-`, `_` and `.` may stand in it: it is no path");
         }
-        // Neither `..` nor what Kubernetes keeps beside the values (`..data`).
+        // Rejects `..` and the entries that Kubernetes keeps next to the values (`..data`).
         if !text.starts_with(|c: char| c.is_ascii_alphanumeric()) {
             return error("it must start with a letter or a digit");
         }

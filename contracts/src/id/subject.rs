@@ -10,10 +10,10 @@ use super::{IdError, shown_as_text, topic_level};
 
 /// The longest subject or pattern, in bytes.
 const MAX_LENGTH: usize = 255;
-/// The most tokens of one.
+/// The maximum number of tokens in a subject or pattern.
 const MAX_TOKENS: usize = 16;
 
-/// What a message is about: `orders.eu.placed`.
+/// The subject of a message: `orders.eu.placed`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Subject(Arc<str>);
 
@@ -39,7 +39,7 @@ impl SubjectPattern {
         &self.0
     }
 
-    /// Whether `subject` is one of those that are meant.
+    /// Whether `subject` matches the pattern.
     pub fn matches(&self, subject: &Subject) -> bool {
         let (mut wanted, mut tokens) = (self.0.split('.'), subject.0.split('.'));
         loop {

@@ -1,21 +1,21 @@
-//! Signatures that were found good, remembered: for a process that runs many nodes in one thread, each of
-//! which checks what the others have checked. Whether a signature is good depends on nothing but
-//! the key, the message and the signature, so the answer is the same; only the time it takes is not.
+//! A cache of verified signatures, for a process that runs many nodes on one thread, where each
+//! node verifies what the others already have. Validity depends only on the key, the message and
+//! the signature, so the cache changes no result.
 //!
-//! A node of its own has no use for it: it hardly ever checks the same thing twice.
+//! A standalone node does not need it, since it rarely verifies the same signature twice.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-/// So many are remembered; then it starts over.
+/// The capacity of the cache. It is cleared when full.
 const MAX_REMEMBERED: usize = 1 << 16;
 
 thread_local! {
     static REMEMBERED: RefCell<Option<Remembered>> = const { RefCell::new(None) };
 }
 
-/// Signatures that were found good, each with its key and its message: by the first bytes of the
-/// signature, which are those of a random point.
+/// Verified signatures with their keys and messages, indexed by the first bytes of the signature,
+/// which encode a random point.
 #[derive(Debug, Default)]
 pub struct Remembered(HashMap<u64, Good>);
 
@@ -27,9 +27,9 @@ struct Good {
 }
 
 impl Remembered {
-    /// Does something during which what was found good in this thread is not checked again.
+    /// Runs `act` with this cache enabled on the current thread.
     pub fn during<T>(&mut self, act: impl FnOnce() -> T) -> T {
-        /// Puts things back, whatever happens.
+        /// Restores the previous cache, even on a panic.
         struct Back<'a>(&'a mut Remembered, Option<Remembered>);
         impl Drop for Back<'_> {
             fn drop(&mut self) {
@@ -43,7 +43,7 @@ impl Remembered {
     }
 }
 
-/// The answer of `check`, which is asked only if it is not remembered that it was yes.
+/// Returns true for a cached signature, and otherwise the result of `check`.
 pub(super) fn or_check(
     public: &[u8; 32],
     message: &[u8],

@@ -1,12 +1,12 @@
-//! Public keys for which anybody can make signatures.
+//! Weak public keys, for which anybody can forge signatures.
 //!
-//! A few points of the curve come back to themselves after at most eight steps. For one of these as
-//! public key, a "signature" that verifies can be found in a few attempts, or is the same for every
-//! message (Chalkias, Garillot, Nikolaenko, "Taming the Many EdDSAs", 2020, section 3). RFC 8032
-//! leaves open whether they are keys. Here they are none: a signature has one signer.
+//! A few points of the curve have an order of at most eight. With one of them as the public key, a
+//! valid signature can be found in a few attempts, or is the same for every message (Chalkias,
+//! Garillot, Nikolaenko, "Taming the Many EdDSAs", 2020, section 3). RFC 8032 does not say whether
+//! such keys are valid. Wattle rejects them, so that a signature has exactly one signer.
 
-/// Their second coordinates as bytes, where the last bit is the first one's sign. Two are here also
-/// as they can be written above the prime.
+/// The encoded y-coordinates of the small-order points; the last bit is the sign of x. Two are also
+/// listed in their non-canonical encoding, above the prime.
 const SMALL_ORDER: [[u8; 32]; 7] = [
     // 0, of order 4; 1, which is the neutral point.
     [0; 32],
@@ -35,7 +35,7 @@ const fn first(byte: u8) -> [u8; 32] {
     bytes
 }
 
-/// 2^255 - 256 and so much: the prime is 2^255 - 19.
+/// 2^255 - 256 + `byte`. The prime is 2^255 - 19.
 const fn near_prime(byte: u8) -> [u8; 32] {
     let mut bytes = [0xff; 32];
     let [first, .., last] = &mut bytes;
@@ -43,7 +43,7 @@ const fn near_prime(byte: u8) -> [u8; 32] {
     bytes
 }
 
-/// Whether this key is no secret at all.
+/// Whether anybody can forge signatures for this key.
 pub(super) fn is_weak(public: &[u8; 32]) -> bool {
     let mut point = *public;
     let [.., last] = &mut point;
@@ -71,7 +71,7 @@ mod tests {
         assert!(!is_weak(&[2; 32]));
     }
 
-    /// What a fuzzer makes of a signed thing first: zeros.
+    /// All zeros, the first input that a fuzzer tries.
     #[test]
     fn nobody_signs_with_a_key_that_is_no_secret() {
         let neutral = first(1);

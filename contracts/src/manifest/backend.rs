@@ -1,4 +1,4 @@
-//! What a manifest says of the back end of a provider. Which ones there are, a node knows.
+//! Parses a provider's backend. Only a node knows which backends exist.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::values;
 use crate::id::ContractId;
 use crate::record::Backend;
 
-/// The back end that a provider names; none where it is the one that nodes have in themselves.
+/// The backend that a provider names; `None` for the embedded one.
 pub(super) fn provider(
     at: Text<'_>,
     raw: &RawProvider,
@@ -71,7 +71,7 @@ fn is_embedded(contract: &ContractId, name: &str) -> bool {
     )
 }
 
-/// A setting, as users write numbers and switches with and without quotes.
+/// Converts a setting to text. Users write numbers and booleans with or without quotes.
 fn text(at: Text<'_>, value: &Spanned<Value>) -> Result<String, ManifestError> {
     match value.get_ref() {
         Value::String(text) => Ok(text.clone()),

@@ -1,4 +1,4 @@
-//! What a manifest says of brokers outside of the mesh: which messages go there, and which come from there.
+//! Parses the bridges that carry messages to and from external brokers.
 
 use std::ops::Range;
 
@@ -29,7 +29,7 @@ pub(super) fn broker(
     Err(names.at.error(text.span(), message))
 }
 
-/// The app's bridges. Messages wait for a broker under a name, which must be that of nothing else.
+/// Parses the app's bridges. Messages for a broker are queued under a name that nothing else may use.
 pub(super) fn bridges(
     names: &Names<'_>,
     raw: &RawManifest,
@@ -76,7 +76,7 @@ fn bridge(names: &Names<'_>, raw: &RawBridge) -> Result<BridgeSpec, ManifestErro
     Ok(BridgeSpec { provider, direction, subjects: patterns(names.at, &raw.subjects)? })
 }
 
-/// The name under which messages wait that bridges take to `provider`.
+/// The name of the queue for messages that bridges carry to `provider`.
 fn outlet(
     names: &Names<'_>,
     raw: &RawBridge,

@@ -1,4 +1,4 @@
-//! What a manifest says of what a link grants.
+//! Parses the grant of a link.
 
 use std::ops::Range;
 
@@ -44,7 +44,7 @@ pub(super) fn grant(
     Ok(grant)
 }
 
-/// Where a link speaks of a rule.
+/// The position of a rule in a link.
 fn place(raw: &RawLink, rule: Rule) -> Range<usize> {
     let list = |texts: &Option<Texts>| texts.as_ref().map(Spanned::span);
     let size = |text: &Option<Spanned<String>>| text.as_ref().map(Spanned::span);
@@ -71,7 +71,7 @@ fn texts(at: Text<'_>, raw: Option<&Texts>, what: &str) -> Result<Vec<String>, M
     Ok(raw.get_ref().iter().map(|text| text.get_ref().clone()).collect())
 }
 
-/// An empty list would grant nothing, or everything: nobody should have to know which.
+/// Rejects an empty list, which could be read as granting either nothing or everything.
 fn some(at: Text<'_>, raw: &Texts, what: &str) -> Result<(), ManifestError> {
     match raw.get_ref().is_empty() {
         false => Ok(()),
@@ -137,7 +137,7 @@ hosts = ["api.example.com"]
 methods = ["GET", "HEAD"]
 "#;
         assert_eq!(parse(web).unwrap().links[0].options.grant.methods, ["GET", "HEAD"]);
-        // A component that serves such a contract is granted in the same way.
+        // A link to a component that serves such a contract takes the same grants.
         let cache = "contract = \"wasi:keyvalue\"\nto = \"pricing\"\nkeys = [\"eu/\"]\n";
         assert_eq!(parse(cache).unwrap().links[0].options.grant.keys, ["eu/"]);
         let news = "contract = \"wattle:messaging\"\nto = \"news\"\nsubjects = [\"orders.>\"]\n";

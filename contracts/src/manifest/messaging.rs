@@ -1,4 +1,4 @@
-//! What a manifest says of messages: who may publish what, and who handles what.
+//! Parses messaging providers and subscriptions.
 
 use toml::Spanned;
 
@@ -9,7 +9,7 @@ use super::raw::{RawManifest, RawProvider};
 use crate::id::{ContractId, LocalName, SubjectPattern};
 use crate::record::{ProviderKind, SubscriptionSpec};
 
-/// The most patterns of one subscription or provider.
+/// The maximum number of patterns in one subscription or provider.
 const MAX_PATTERNS: usize = 100;
 
 /// A provider's kind with the subjects that it is declared with.
@@ -35,7 +35,7 @@ pub(super) fn provider(
     }
 }
 
-/// The app's subscriptions. A group has one component, so that it is clear who gets a message.
+/// Parses the app's subscriptions. A group has one component, so the recipient of a message is unambiguous.
 pub(super) fn subscriptions(
     names: &Names<'_>,
     raw: &RawManifest,

@@ -1,4 +1,4 @@
-//! A provider whose model comes with its app: the back end `onnx`, with a folder beside the manifest.
+//! A provider whose model ships with its app: the `onnx` backend, with a folder next to the manifest.
 
 use std::path::{Path, PathBuf};
 
@@ -13,35 +13,36 @@ pub struct ModelFolder {
 }
 
 impl ModelFolder {
-    /// The name of the back end.
+    /// The name of the backend.
     pub const BACKEND: &str = "onnx";
-    /// The setting with the folder: a whole path on the nodes, one that is relative to the manifest, or the digest of the
-    /// signed file once that was sent.
+    /// The setting for the folder: an absolute path on the nodes, a path relative to the manifest,
+    /// or the digest of the signed file after its upload.
     pub const MODEL: &str = "model";
     /// The setting with the name of the model.
     pub const NAME: &str = "name";
 
-    /// Where exporters put the graph, in that folder.
+    /// The paths in that folder to which exporters write the graph.
     pub const GRAPHS: [&str; 3] = ["model.onnx", "onnx/model.onnx", "onnx/model_quantized.onnx"];
-    /// What the names of files end with that have the numbers of a large graph, beside it.
+    /// The suffixes of the files that hold the weights of a large graph, next to it.
     pub const DATA: [&str; 2] = ["_data", ".data"];
-    /// The other files that a node reads; the first two must be there.
+    /// The other files that a node reads. The first two are required.
     pub const FILES: [&str; 4] =
         ["config.json", "tokenizer.json", "tokenizer_config.json", "1_Pooling/config.json"];
 
-    /// The folder that `backend` names, if that is to be sent along.
+    /// The folder that `backend` names, if it has to be uploaded.
     pub fn of(backend: &Backend) -> Option<Self> {
         let path = Path::new(Self::model(backend)?);
         let is_sent = path.is_relative() && Self::digest(backend).is_none();
         is_sent.then(|| Self { path: path.to_owned() })
     }
 
-    /// The signed file with the model, once that was sent.
+    /// The digest of the signed model file, after its upload.
     pub fn digest(backend: &Backend) -> Option<Digest> {
         Self::model(backend)?.parse().ok()
     }
 
-    /// Has `backend` name the signed file in the place of this folder, after which the model stays called.
+    /// Makes `backend` refer to the signed file instead of this folder. The folder's name remains
+    /// the model's default name.
     pub fn sent_as(&self, digest: Digest, backend: &mut Backend) {
         backend.settings.insert(Self::MODEL.to_owned(), digest.to_string());
         if let Some(name) = self.path.file_name() {

@@ -1,4 +1,4 @@
-//! From text to a checked manifest.
+//! Parses and validates a manifest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -156,7 +156,7 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
     Ok(ManifestProvider { kind, position, on: labels(at, &raw.on)? })
 }
 
-/// A provider that each node has in itself.
+/// Parses a provider that is embedded in every node.
 fn embedded(
     at: Text<'_>,
     raw: &RawProvider,
@@ -256,13 +256,13 @@ impl Names<'_> {
             hedge_millis,
             grant: grant::grant(self.at, raw, kind)?,
         };
-        // The labels were checked one by one: what is left is how many there are, or the weight.
+        // Each label is already checked, so only their number or the weight can be invalid.
         let place = raw.weight.as_ref().map_or(raw.from.span(), Spanned::span);
         options.check().map_err(|why| self.at.error(place, why))?;
         Ok(options)
     }
 
-    /// What a link says of calls that may be made more than once.
+    /// Parses a link's idempotent functions and its hedge delay.
     fn repeats(
         &self,
         raw: &RawLink,

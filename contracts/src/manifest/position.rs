@@ -1,11 +1,11 @@
-//! Where in a manifest something is wrong.
+//! Errors with a position in a manifest.
 
 use std::fmt;
 use std::ops::Range;
 
 use crate::redact::{REDACTED, find_secret_name, redact};
 
-/// What is wrong with a manifest, and where.
+/// An error in a manifest, with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestError {
     /// The file, as it was named.
@@ -16,7 +16,7 @@ pub struct ManifestError {
     pub column: usize,
     /// The text of that line, without values that may be secret.
     pub excerpt: String,
-    /// What was found and what was expected.
+    /// A description of the error, including what was expected.
     pub message: String,
 }
 
@@ -35,13 +35,12 @@ impl fmt::Display for ManifestError {
 
 impl std::error::Error for ManifestError {}
 
-/// A text that a user wrote, with its name, to turn byte offsets into places: of a manifest, or
-/// of another file that is read alike.
+/// The source text and name of a manifest or similar file, for converting byte offsets to positions.
 #[derive(Debug, Clone, Copy)]
 pub struct Text<'a> {
     /// The name of its file, in errors.
     pub file: &'a str,
-    /// All of it.
+    /// The contents of the file.
     pub text: &'a str,
 }
 

@@ -1,5 +1,5 @@
-//! A provider that is a process of its own: the back end `process`. Some of its settings are the node's, all others its
-//! program's.
+//! A provider that runs as a separate process: the `process` backend. The node reads some of its
+//! settings; the rest are for the program.
 
 use std::time::Duration;
 
@@ -8,18 +8,18 @@ use crate::id::Digest;
 use crate::quantity::{format_millis, format_size};
 use crate::record::{Backend, LimitSpec};
 
-/// What a node has to know of such a provider.
+/// The settings that a node needs to run such a provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
-    /// What it serves.
+    /// The contract that it serves.
     pub contract: ProcessContract,
-    /// The program: a file relative to the manifest's folder, or the digest of the signed file once that was sent.
+    /// The program: a file relative to the manifest's folder, or the digest of the signed file after its upload.
     pub program: String,
-    /// What it is called with.
+    /// The program's arguments.
     pub arguments: Vec<String>,
-    /// How much memory it may have, in bytes.
+    /// The memory limit, in bytes.
     pub memory_bytes: u64,
-    /// How long one request may take.
+    /// The timeout of one request.
     pub time: Duration,
 }
 
@@ -42,7 +42,7 @@ impl ProcessContract {
     const ALL: [Self; 5] =
         [Self::KeyValue, Self::Sql, Self::Blobs, Self::Inference, Self::Messaging];
 
-    /// As a manifest names it.
+    /// The contract's name in a manifest.
     pub fn name(self) -> &'static str {
         match self {
             Self::KeyValue => "wasi:keyvalue",
@@ -53,7 +53,7 @@ impl ProcessContract {
         }
     }
 
-    /// The one that a manifest names so.
+    /// Looks up a contract by its name in a manifest.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|contract| contract.name() == name)
     }
@@ -77,17 +77,18 @@ pub enum ProcessError {
 }
 
 impl Process {
-    /// The name of the back end.
+    /// The name of the backend.
     pub const BACKEND: &str = "process";
     /// The setting with the program.
     pub const PROGRAM: &str = "program";
-    /// The settings that are the node's.
+    /// The settings that the node reads.
     pub const SETTINGS: [&str; 4] = [Self::PROGRAM, "arguments", "memory", "time"];
 
     const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
     const DEFAULT_TIME: Duration = Duration::from_secs(10);
 
-    /// What `backend` says of a process; `None` for any other back end, and an error for what makes no sense.
+    /// Parses the process settings of `backend`. Returns `None` for any other backend, and an error
+    /// for invalid settings.
     pub fn of(backend: &Backend) -> Option<Result<Self, ProcessError>> {
         (backend.name == Self::BACKEND).then(|| Self::read(backend))
     }
@@ -133,7 +134,7 @@ impl Process {
         }
     }
 
-    /// The signed file with its program, once that was sent.
+    /// The digest of the signed program, after its upload.
     pub fn digest(&self) -> Option<Digest> {
         self.program.parse().ok()
     }
@@ -170,7 +171,7 @@ mod tests {
         let limited = process(&manifest);
         assert_eq!(limited.arguments, ["--fast", "1"]);
         assert_eq!((limited.memory_bytes, limited.time), (1 << 30, Duration::from_secs(2)));
-        // Written out, it is the back end that it stands for.
+        // `process` is written out as the equivalent backend.
         let text = manifest.to_string();
         assert!(text.contains("backend = \"process\""), "{text}");
         assert_eq!(process(&Manifest::parse("app.toml", &text).unwrap()), limited);

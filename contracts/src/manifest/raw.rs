@@ -1,5 +1,4 @@
-//! The manifest's text as serde reads it: shapes only, with the place of every value that is
-//! checked afterwards.
+//! The manifest as serde deserializes it: structure only, with the position of every value that is validated later.
 
 use std::collections::BTreeMap;
 

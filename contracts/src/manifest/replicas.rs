@@ -1,4 +1,4 @@
-//! On how many nodes a component runs: a number, or a range in which the number follows the load.
+//! Parses a component's replicas: a fixed number, or an autoscaling range.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -13,10 +13,10 @@ use super::{ManifestComponent, quoted, with_hint};
 use crate::id::LocalName;
 use crate::record::ReplicaRange;
 
-/// The most replicas of one component.
+/// The maximum number of replicas of one component.
 const MAX_REPLICAS: u32 = 10_000;
 
-/// The number of replicas, and the range in which it follows the load, if it does.
+/// Parses the number of replicas and the autoscaling range, if any.
 pub(super) fn replicas(
     at: Text<'_>,
     raw: &RawComponent,
@@ -38,7 +38,7 @@ pub(super) fn replicas(
     }
 }
 
-/// The fewest and the most.
+/// Parses the minimum and the maximum.
 fn bounds(at: Text<'_>, value: &Spanned<Value>) -> Result<(u32, u32), ManifestError> {
     match value.get_ref() {
         Value::Integer(number) => {
@@ -86,7 +86,7 @@ fn adjust(at: Text<'_>, raw: &RawScaling, range: &mut ReplicaRange) -> Result<()
     Ok(())
 }
 
-/// Refuses what calls only components that run, where none may run: a timer, or a message.
+/// Rejects timers and subscriptions for components that can scale to zero, because both call only running components.
 pub(super) fn check_callers(
     at: Text<'_>,
     raw: &RawManifest,
@@ -110,7 +110,7 @@ pub(super) fn check_callers(
     Ok(())
 }
 
-/// Writes what a manifest says of it.
+/// Writes the component's replica settings.
 pub(super) fn write(out: &mut String, component: &ManifestComponent) -> fmt::Result {
     match &component.range {
         None if component.replicas == 1 => {}
@@ -159,7 +159,7 @@ mod tests {
         let range = till.range.unwrap();
         assert_eq!((till.replicas, range.min, range.max), (2, 2, 8));
         assert_eq!((range.target_percent, range.cooldown()), (50, Duration::from_secs(120)));
-        // One number is no range.
+        // Equal bounds are a fixed number.
         let till = parse("replicas = \"3..3\"").unwrap();
         assert_eq!((till.replicas, till.range), (3, None));
     }

@@ -1,4 +1,4 @@
-//! What a manifest says of the requests that a component answers, as users write it.
+//! Parses and normalizes HTTP routes.
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use toml::Spanned;
@@ -7,11 +7,11 @@ use super::position::{ManifestError, Text};
 use super::raw::RawRoute;
 use crate::record::HttpRoute;
 
-/// What browsers encode in a path (the path percent-encode set of the URL standard).
+/// The characters that browsers encode in a path (the path percent-encode set of the URL standard).
 const ENCODED: &AsciiSet =
     &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'^').add(b'`').add(b'{').add(b'}');
 
-/// The path of a route, up to which any may follow: `/x/*` and `/x/...` are `/x`.
+/// Normalizes the path prefix of a route: `/x/*` and `/x/...` become `/x`.
 pub(super) fn path(at: Text<'_>, raw: &Spanned<String>) -> Result<String, ManifestError> {
     let text = raw.get_ref().as_str();
     if !text.starts_with('/') {
@@ -27,7 +27,7 @@ pub(super) fn path(at: Text<'_>, raw: &Spanned<String>) -> Result<String, Manife
     Ok(utf8_percent_encode(text, ENCODED).to_string())
 }
 
-/// The host of a route, as requests name it; nothing for any.
+/// Normalizes the host of a route to the form in requests. Returns `None` for any host.
 pub(super) fn host(at: Text<'_>, raw: &Spanned<String>) -> Result<Option<String>, ManifestError> {
     let text = raw.get_ref().as_str();
     if text == "*" {
@@ -47,7 +47,7 @@ pub(super) fn host(at: Text<'_>, raw: &Spanned<String>) -> Result<Option<String>
     Ok(Some(format!("{any}{ascii}")))
 }
 
-/// Refuses a route that would get no request, because an earlier one takes them all to another component.
+/// Rejects a route that is shadowed by an earlier route to another component.
 pub(super) fn check_reachable(
     at: Text<'_>,
     raw: &[RawRoute],
@@ -73,7 +73,7 @@ pub(super) fn check_reachable(
 mod tests {
     use crate::manifest::Manifest;
 
-    /// Host and path of a route that is written so, or why it is none.
+    /// Parses a route into its host and path, or returns the error message.
     fn route(line: &str) -> Result<(Option<String>, String), String> {
         let text = format!(
             "app = \"a\"\n[component.a]\nwasm = \"a\"\n[[http]]\ncomponent = \"a\"\n{line}\n"

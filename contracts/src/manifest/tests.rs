@@ -30,7 +30,7 @@ fn parse(text: &str) -> Result<Manifest, ManifestError> {
     Manifest::parse("app.toml", text)
 }
 
-/// The error of `COUNTER` with one line changed: where, and what it says.
+/// The position and message of the error for `COUNTER` with one line changed.
 fn error(from: &str, to: &str) -> (usize, usize, String) {
     assert!(COUNTER.contains(from), "{from}");
     let error = parse(&COUNTER.replacen(from, to, 1)).unwrap_err();

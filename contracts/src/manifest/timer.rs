@@ -1,4 +1,4 @@
-//! What a manifest says of timers: which component is called when.
+//! Parses the timers of a manifest.
 
 use std::fmt::{self, Write as _};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::record::{CatchUp, DuringPartition, TimerSpec};
 use crate::schedule::{Schedule, crontab};
 use crate::trust::UnixMillis;
 
-/// The beginning of 2025: a pattern that has no time after it never has one.
+/// The start of 2025. A pattern that never fires after this time never fires at all.
 const SOME_TIME: UnixMillis = UnixMillis(1_735_689_600_000);
 
 /// The app's timers.
@@ -111,7 +111,7 @@ fn check_pattern(
     pattern: &Spanned<String>,
     zone: Option<&Spanned<String>>,
 ) -> Result<(), ManifestError> {
-    // Each is checked beside one that is right, so that the error points at the one that is wrong.
+    // Check each together with a valid counterpart, so that the error points to the invalid one.
     if let Some(zone) = zone {
         Schedule::cron("0 0 * * *", zone.get_ref()).map_err(|why| at.error(zone.span(), why))?;
     }
@@ -123,7 +123,7 @@ fn check_pattern(
     }
 }
 
-/// A timer as a user would have written it.
+/// Writes a timer in manifest syntax.
 pub(super) fn write(out: &mut String, spec: &TimerSpec) -> fmt::Result {
     writeln!(out, "\n[[timer]]\ncomponent = {}", quoted(spec.component.as_str()))?;
     if spec.name != spec.component {

@@ -1,4 +1,4 @@
-//! What a manifest says of updates: what a new version has to prove, and in which order nodes take it.
+//! Parses the update policy: the health checks for a new version, and the rollout order.
 
 use std::fmt::{self, Write as _};
 
@@ -11,7 +11,7 @@ use super::raw::RawUpdate;
 use crate::quantity::format_millis;
 use crate::record::{HttpRoute, UpdatePolicy};
 
-/// What becomes of an update whose new version fails.
+/// The values of `revert`, each with whether the rollback of a failed update is manual.
 const REVERT: [(&str, bool); 2] = [("auto", false), ("manual", true)];
 
 pub(super) fn policy(
@@ -84,7 +84,7 @@ fn percent(at: Text<'_>, text: &Spanned<String>) -> Result<u8, ManifestError> {
     parse_percent(text.get_ref()).ok_or_else(|| at.error(text.span(), message))
 }
 
-/// The table as a user would have written it; nothing, where all is as usual.
+/// Writes the `[update]` table, unless all its values are the defaults.
 pub(super) fn write(out: &mut String, policy: &UpdatePolicy) -> fmt::Result {
     let usual = UpdatePolicy::default();
     if *policy == usual {

@@ -1,5 +1,4 @@
-//! What a component is given to read: configuration values that stand in the manifest, and those, and secrets, that the
-//! node has on which it runs.
+//! Parses a component's configuration values and secrets, both literal ones and those that come from its node.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +12,10 @@ use super::write::quoted;
 use crate::id::{ConfigName, NodeValueName};
 use crate::record::{Config, FromNode};
 
-/// The key of a value that is the node's.
+/// The key that refers to a node value.
 const FROM_NODE: &str = "from_node";
 
-/// The configuration of a component as the manifest has it, and what nodes add to it.
+/// Parses a component's literal configuration and its references to node values.
 pub(super) fn values(
     at: Text<'_>,
     raw: &RawComponent,
@@ -43,7 +42,7 @@ pub(super) fn values(
     Ok((config, from_node))
 }
 
-/// Secrets by name, and which values of the node they are.
+/// Parses secrets, mapping each name to a node value.
 pub(super) fn secrets(
     at: Text<'_>,
     raw: &BTreeMap<Spanned<String>, Spanned<Value>>,
@@ -99,7 +98,7 @@ fn node_value(at: Text<'_>, value: &Spanned<Value>) -> Result<NodeValueName, Man
     name.parse().map_err(|error: crate::id::IdError| at.error(value.span(), error.to_string()))
 }
 
-/// Both as they stand in a manifest: `config = { … }` and `secrets = { … }`, each where there is something in it.
+/// Formats the lines `config = { … }` and `secrets = { … }`, omitting empty ones.
 pub(super) fn lines(
     config: &BTreeMap<String, String>,
     from_node: &FromNode,
@@ -109,7 +108,7 @@ pub(super) fn lines(
     config.into_iter().chain(secrets_line(&from_node.secrets))
 }
 
-/// The secrets alone.
+/// Formats only the `secrets` line.
 pub(super) fn secrets_line(secrets: &BTreeMap<ConfigName, NodeValueName>) -> Option<String> {
     table("secrets", secrets.iter().map(of_node))
 }
@@ -130,7 +129,7 @@ mod tests {
     fn parse(values: &str) -> Result<ManifestComponent, String> {
         let text = format!("app = \"shop\"\n[component.till]\nwasm = \"till.wasm\"\n{values}\n");
         let manifest = Manifest::parse("app.toml", &text).map_err(|error| error.to_string())?;
-        // What is written is the same again.
+        // The manifest survives a round trip.
         assert_eq!(
             Manifest::parse("app.toml", &manifest.to_string()).unwrap().to_string(),
             manifest.to_string()

@@ -1,4 +1,4 @@
-//! A manifest as the text that a user would have written.
+//! Formats a manifest as TOML.
 
 use std::fmt::{self, Display, Write as _};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::{Manifest, replicas, timer, update, values};
 use crate::id::{Labels, LinkName};
 use crate::record::{BridgeDirection, BridgeSpec, Grant, LimitSpec, LinkOptions, ProviderKind};
 
-/// A text as TOML has it between quotes (TOML 1.0, "basic strings").
+/// Quotes a string for TOML (TOML 1.0, "basic strings").
 pub fn quoted(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
@@ -24,7 +24,7 @@ pub fn quoted(text: &str) -> String {
     out
 }
 
-/// Pairs as TOML has them on one line: `{ "zone" = "a" }`.
+/// Formats pairs as an inline TOML table: `{ "zone" = "a" }`.
 pub fn quoted_pairs<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
     let pairs =
         pairs.into_iter().map(|(key, value)| format!("{} = {}", quoted(key), quoted(value)));
@@ -40,8 +40,7 @@ fn list(texts: impl IntoIterator<Item: Display>) -> String {
     format!("[{}]", texts.join(", "))
 }
 
-/// The manifest in TOML. What is as usual is left out. Read again, it is the same, but for the
-/// places where things stand.
+/// Formats the manifest as TOML, omitting defaults. Parsing the output gives the same manifest, except for positions.
 impl Display for Manifest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = String::new();
@@ -151,7 +150,7 @@ fn labels(out: &mut String, key: &str, labels: &Labels) -> fmt::Result {
 fn limits(out: &mut String, limits: &LimitSpec) -> fmt::Result {
     let mut parts = Vec::new();
     parts.extend(limits.memory_bytes.map(|bytes| format!("memory = \"{}\"", size(bytes))));
-    // A manifest has no finer unit; rather a little more than what was granted than less.
+    // Manifests have no unit below a millisecond, so write at least 1ms.
     let millis = |time: Duration| time.as_millis().max(1);
     parts.extend(limits.time.map(|time| format!("time = \"{}ms\"", millis(time))));
     parts.extend(limits.concurrency.map(|count| format!("concurrency = {count}")));
@@ -162,7 +161,7 @@ fn limits(out: &mut String, limits: &LimitSpec) -> fmt::Result {
     }
 }
 
-/// A size, in the unit in which users count memory where that is exact.
+/// Formats a size in KiB if that is exact, and otherwise in bytes.
 fn size(bytes: u64) -> String {
     match bytes {
         0 => "1B".into(),
@@ -230,7 +229,7 @@ mod tests {
         SubscriptionSpec, TimerSpec, UpdatePolicy,
     };
 
-    /// Read again, without the places where things stand.
+    /// Formats and parses the manifest, and clears its positions.
     fn read(manifest: &Manifest) -> Manifest {
         let text = manifest.to_string();
         let mut read =
@@ -244,7 +243,7 @@ mod tests {
         btree_map("(?s:.){1,9}", "(?s:.){1,9}", 0..3)
     }
 
-    /// A number, or the range in which it is.
+    /// A fixed number of replicas, or a range.
     fn replicas() -> impl Strategy<Value = (u32, Option<ReplicaRange>)> {
         let range = (0u32..9, 1u32..9, 1u32..=100, 1u64..600_000);
         let range = range.prop_map(|(min, more, target_percent, cooldown_millis)| {
@@ -262,7 +261,7 @@ mod tests {
             option::of(1u32..99),
         );
         let config = btree_map("[a-z][a-z0-9]{0,5}", "(?s:.){0,12}", 0..3);
-        // Another name than those: each has one value.
+        // These names differ from the ones above, because each name has one value.
         let of_node = btree_map("[A-Z][a-z ./]{0,5}[a-z]", "[a-zA-Z0-9][a-z0-9._-]{0,9}", 0..3);
         let of_node = of_node.prop_map(|values| {
             let values =
@@ -334,7 +333,7 @@ mod tests {
             millis in 1_000u64..100_000_000,
         ) {
             let name = |text: &str| text.parse().unwrap();
-            // A timer and messages are for what runs.
+            // Timers and subscriptions need at least one replica.
             let mut back = back;
             if let Some(range) = &mut back.range {
                 range.min = range.min.max(1);

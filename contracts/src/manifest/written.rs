@@ -1,5 +1,5 @@
-//! Texts as users write and save them: in the encodings of their editors, with the quotes and blanks of their word
-//! processors and chats, or copied with the fence of a Markdown page. What has one meaning only is read.
+//! Tolerant reading of text files: editors' encodings, typographic quotes and spaces from word
+//! processors and chats, and Markdown code fences. Only unambiguous input is repaired.
 
 use std::borrow::Cow;
 use std::io::{self, ErrorKind, Read};
@@ -11,11 +11,11 @@ use crate::quantity::format_size;
 /// The largest manifest, scenario or settings file, in bytes.
 pub const MAX_TEXT_FILE: usize = 8 << 20;
 
-/// Blanks that look like one, and are none in TOML.
+/// Space characters that TOML does not accept as whitespace.
 const BLANKS: [char; 7] =
     ['\u{a0}', '\u{2007}', '\u{202f}', '\u{3000}', '\u{feff}', '\u{200b}', '\u{2003}'];
 
-/// Quotes that stand in pairs of some kind.
+/// Typographic quotation marks.
 const QUOTES: [char; 10] = ['“', '”', '„', '‟', '«', '»', '‘', '’', '‚', '‛'];
 
 /// Reads `reader` to its end, or fails once it has more than `max` bytes.
@@ -32,7 +32,7 @@ pub fn too_large(max: usize) -> io::Error {
     io::Error::new(ErrorKind::FileTooLarge, message)
 }
 
-/// The text of a file: UTF-8, or UTF-16 as some editors save it. Lines may end with a carriage return alone.
+/// Decodes a file from UTF-8, or from UTF-16 as some editors save it. Lines may end with a bare carriage return.
 pub fn decode(file: &str, bytes: &[u8]) -> Result<String, ManifestError> {
     let text = match bytes {
         [0xEF, 0xBB, 0xBF, text @ ..] => utf8(file, text),
@@ -42,7 +42,7 @@ pub fn decode(file: &str, bytes: &[u8]) -> Result<String, ManifestError> {
         [0, second, ..] if *second != 0 => utf16(file, bytes, u16::from_be_bytes),
         _ => utf8(file, bytes),
     }?;
-    // TOML knows it before a line feed only.
+    // TOML allows a carriage return only before a line feed.
     let has_alone = text.matches('\r').count() > text.matches("\r\n").count();
     Ok(match has_alone {
         true => text.replace("\r\n", "\n").replace('\r', "\n"),
@@ -66,7 +66,7 @@ fn utf16(file: &str, bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, M
     })
 }
 
-/// The same as TOML, line by line.
+/// Normalizes the text to TOML, preserving line numbers.
 pub fn as_toml(text: &str) -> Cow<'_, str> {
     let text = unfenced(text);
     match text.contains(|c| BLANKS.contains(&c) || QUOTES.contains(&c)) {
@@ -75,7 +75,7 @@ pub fn as_toml(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Without the fence of a Markdown page around it; its lines stay empty, so that places are the same.
+/// Removes a surrounding Markdown code fence. Its lines become empty, so positions don't change.
 fn unfenced(text: &str) -> Cow<'_, str> {
     let is_fence = |line: &&str| line.trim_start().starts_with("```");
     if !text.lines().find(|line| !line.trim().is_empty()).is_some_and(|line| is_fence(&line)) {
@@ -89,12 +89,12 @@ fn unfenced(text: &str) -> Cow<'_, str> {
     Cow::Owned(lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Where in TOML a character stands.
+/// The TOML context of a character.
 #[derive(Clone, Copy, PartialEq)]
 enum At {
     HostServices,
     Comment,
-    /// A string that ends with this.
+    /// A string with this closing delimiter.
     String(&'static str),
 }
 
@@ -124,7 +124,7 @@ fn straightened(text: &str) -> String {
             At::Comment if next == '\n' => at = At::HostServices,
             At::Comment => {}
             At::String(end) if rest.starts_with(end) => (at, taken) = (At::HostServices, end.len()),
-            // One line is all that a string in single quotes has.
+            // A string that is not triple-quoted ends with its line.
             At::String("\"" | "'") if next == '\n' => at = At::HostServices,
             At::String("\"" | "\"\"\"") if next == '\\' => {
                 taken += rest.chars().nth(1).map_or(0, char::len_utf8);
@@ -137,14 +137,14 @@ fn straightened(text: &str) -> String {
     out
 }
 
-/// What stands between two typographic quotes, the first of which begins the text.
+/// The text between two typographic quotes, if `text` starts with one.
 fn quoted(text: &str) -> Option<&str> {
     let inner = text.strip_prefix(QUOTES)?;
     let inner = inner.get(..inner.find(QUOTES)?)?;
     (!inner.contains(['"', '\\', '\n'])).then_some(inner)
 }
 
-/// What is wrong in the words of the library, and what to write instead where that is known.
+/// Appends a suggested fix, if one is known, to an error message of the TOML library.
 pub fn with_hint(message: &str) -> String {
     let message = message.trim();
     let found = |before: &str, after: char| {
@@ -214,7 +214,7 @@ mod tests {
             "```toml\na\u{a0}= “x y” # “note”\nb = \"“kept”\u{a0}\"\nc = ‘z’\n```\nand so on\n";
         let toml = "\na = \"x y\" # “note”\nb = \"“kept”\u{a0}\"\nc = \"z\"\n\n";
         assert_eq!(as_toml(text), toml);
-        // What could mean several things is left as it is, for an error.
+        // Ambiguous input is left unchanged, so that it causes an error.
         for text in ["a = “x\ny”", "a = “x", "a = “x\"y”"] {
             assert_eq!(as_toml(text), text);
         }

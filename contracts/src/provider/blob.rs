@@ -1,7 +1,7 @@
 //! The messages of `wasi:blobstore`, between the node of a component and the one that serves its containers.
 //!
-//! The bytes of an object are not in them: they are the body of the call that writes it, or of the reply to the one
-//! that reads it.
+//! An object's data is not part of these messages. It is the body of the call that writes it, or of
+//! the reply to the call that reads it.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,11 +12,11 @@ use super::RequestError;
 pub struct BlobRequest {
     /// The container, as the component names it.
     pub container: String,
-    /// What to do.
+    /// The operation.
     pub operation: BlobOperation,
 }
 
-/// What to do with a container, or with an object in it. The semantics are those of the WIT documentation.
+/// An operation on a container or on one of its objects. The semantics are those of the WIT documentation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobOperation {
     /// `create-container`.
@@ -31,7 +31,7 @@ pub enum BlobOperation {
     ContainerInfo,
     /// `container.clear`.
     Clear,
-    /// `container.list-objects`: the first ones, or those from where an earlier page ended.
+    /// `container.list-objects`, from the start or from the cursor of the previous page.
     ListObjects(Option<String>),
     /// `container.has-object`.
     HasObject(String),
@@ -43,27 +43,27 @@ pub enum BlobOperation {
         object: String,
         /// The first byte.
         start: u64,
-        /// The last one. The object may end before.
+        /// The last byte. The object may be shorter.
         end: u64,
     },
     /// `container.write-data`.
     WriteData(String),
     /// `container.delete-object`.
     DeleteObject(String),
-    /// `container.delete-objects`, some of them.
+    /// `container.delete-objects`, for one batch of the objects.
     DeleteObjects(Vec<String>),
     /// `copy-object`.
     CopyObject {
         /// The object.
         object: String,
-        /// Where its copy is to be.
+        /// The destination of the copy.
         to: ObjectId,
     },
     /// `move-object`.
     MoveObject {
         /// The object.
         object: String,
-        /// Where it is to be.
+        /// The destination.
         to: ObjectId,
     },
 }
@@ -77,45 +77,45 @@ pub struct ObjectId {
     pub object: String,
 }
 
-/// What an operation gave.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobReply {
-    /// Done; nothing to say.
+    /// Success, without a value.
     Done,
-    /// Whether there is one.
+    /// Whether the container or object exists.
     Exists(bool),
-    /// When a container was made, in seconds since the Unix epoch; 0 where nobody knows.
+    /// A container's creation time, in seconds since the Unix epoch; 0 if unknown.
     Container(u64),
-    /// About an object.
+    /// An object's metadata.
     Object(ObjectInfo),
-    /// Some objects of a container, and where the next page begins, in words of the back end's own; `None` after the
-    /// last. A component has no pages: its names are the body of the reply, a line each.
+    /// A page of object names, and the backend's opaque cursor for the next page (`None` after the
+    /// last). A component does not paginate: it returns the names in the reply body, one per line.
     Objects(Vec<String>, Option<String>),
-    /// So many bytes of an object follow.
+    /// This many bytes of an object follow.
     Data(u64),
-    /// The operation failed; the reason in words.
+    /// The operation failed, with this message.
     Failed(String),
 }
 
-/// What is known of an object without reading it.
+/// The metadata of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectInfo {
-    /// When it was written, in seconds since the Unix epoch.
+    /// The time of writing, in seconds since the Unix epoch.
     pub created_at: u64,
     /// Its size, in bytes.
     pub size: u64,
 }
 
 impl BlobRequest {
-    /// The longest name of a container, in bytes. It is that of a bucket in S3.
+    /// The longest name of a container, in bytes. It matches the limit for an S3 bucket.
     pub const MAX_CONTAINER: usize = 63;
     /// The longest name of an object, in bytes. A key in S3 has 1,024, and may begin with the container's name.
     pub const MAX_OBJECT: usize = 960;
-    /// How many objects one request may delete.
+    /// The maximum number of objects that one request deletes.
     pub const MAX_OBJECTS: usize = 100;
 
-    /// Whether it keeps the bounds that every back end has. Asked on both sides: before it is sent, and by the node
-    /// that serves the container, which trusts no caller.
+    /// Checks the limits common to all backends. Both the sender and the serving node check, since
+    /// the latter trusts no caller.
     pub fn check(&self) -> Result<(), RequestError> {
         self.containers().into_iter().try_for_each(check_container)?;
         match &self.operation {
@@ -152,12 +152,12 @@ impl BlobRequest {
         }
     }
 
-    /// Whether an object can have this name.
+    /// Checks that `name` is a valid object name.
     pub fn check_object(name: &str) -> Result<(), RequestError> {
         check_object(name)
     }
 
-    /// The containers that it is about.
+    /// The containers that the request accesses.
     pub fn containers(&self) -> Vec<&str> {
         let other = match &self.operation {
             BlobOperation::CopyObject { to, .. } | BlobOperation::MoveObject { to, .. } => {
@@ -168,7 +168,7 @@ impl BlobRequest {
         [Some(self.container.as_str()), other].into_iter().flatten().collect()
     }
 
-    /// The interface of the contract that its function is in.
+    /// The interface that contains the request's function.
     pub fn interface(&self) -> &'static str {
         match &self.operation {
             BlobOperation::CreateContainer
@@ -203,7 +203,7 @@ impl BlobRequest {
     }
 }
 
-/// A container's name may be a part of a host's name or of a key. So no two containers overlap there.
+/// A container's name may become part of a host name or a key. The rules keep containers from overlapping there.
 fn check_container(name: &str) -> Result<(), RequestError> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let most = BlobRequest::MAX_CONTAINER;
@@ -225,7 +225,7 @@ fn check_object(name: &str) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// A name as an error has it.
+/// Sanitizes and truncates a name for an error message.
 fn shown(name: &str) -> String {
     name.chars().filter(|character| !character.is_control()).take(80).collect()
 }

@@ -1,5 +1,5 @@
-//! The messages of `wattle:messaging/producer`, between the node of a publisher and that of a component in the place of
-//! a provider.
+//! The messages of `wattle:messaging/producer`, between a publisher's node and the node of a
+//! component that acts as the provider.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,22 +9,22 @@ use crate::message::{MAX_BODY, MessageId};
 /// A message to be published.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishRequest {
-    /// What it is about.
+    /// The subject.
     pub subject: Subject,
-    /// What it says.
+    /// The body.
     pub body: Vec<u8>,
     /// Whether it is to be kept until it is handled.
     pub durable: bool,
 }
 
-/// The name of a durable message; none for a live one.
+/// The id of a durable message, or `None` for a live one.
 pub type PublishReply = Result<Option<MessageId>, PublishError>;
 
-/// Why a message was not published; the component sees the `wattle:messaging/types.error` of the
-/// same name. With the reason in words.
+/// An error from publishing a message, with a description. The component sees the
+/// `wattle:messaging/types.error` of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PublishError {
-    /// What it was to be about is no subject.
+    /// The subject is invalid.
     #[error("{0}")]
     BadSubject(String),
     /// A rule refuses it.
@@ -33,7 +33,7 @@ pub enum PublishError {
     /// It is too large.
     #[error("{0}")]
     TooLarge(String),
-    /// Too much waits already.
+    /// The queue is full.
     #[error("{0}")]
     Full(String),
     /// Anything else.
@@ -42,7 +42,7 @@ pub enum PublishError {
 }
 
 impl PublishRequest {
-    /// Whether it keeps the bounds of every message. Asked on both sides.
+    /// Checks the size limit of a message. Both sides check.
     pub fn check(&self) -> Result<(), PublishError> {
         match self.body.len() {
             size if size > MAX_BODY => Err(PublishError::TooLarge(format!(
@@ -52,7 +52,7 @@ impl PublishRequest {
         }
     }
 
-    /// The function of the contract that it is for.
+    /// The contract function that the request corresponds to.
     pub fn function(&self) -> &'static str {
         if self.durable { "publish-durable" } else { "publish" }
     }

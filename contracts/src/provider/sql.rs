@@ -11,22 +11,22 @@ use crate::id::NodeId;
 pub struct SqlRequest {
     /// The database, as the component opened it.
     pub database: String,
-    /// What to do.
+    /// The operation.
     pub operation: SqlOperation,
 }
 
-/// What to do with a database. The semantics are those of the WIT documentation.
+/// An operation on a database. The semantics are those of the WIT documentation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SqlOperation {
-    /// A statement by itself.
+    /// Runs a statement outside a transaction.
     Run(SqlStatement),
     /// Begins a transaction.
     Begin,
-    /// A statement in the transaction of this number.
+    /// Runs a statement in the transaction with this number.
     RunIn(u64, SqlStatement),
-    /// Has all of that transaction done.
+    /// Commits the transaction.
     Commit(u64),
-    /// Has nothing of it done.
+    /// Rolls back the transaction.
     RollBack(u64),
 }
 
@@ -35,53 +35,53 @@ pub enum SqlOperation {
 pub struct SqlStatement {
     /// Its text, with `$1`, `$2` and so on for the parameters.
     pub text: String,
-    /// In their order.
+    /// The parameters, in order.
     pub parameters: Vec<SqlValue>,
-    /// Whether its rows are wanted, or only how many it has changed.
+    /// Whether to return the rows, or only the number of changed rows.
     pub returns_rows: bool,
 }
 
 /// A value of a parameter or a column.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SqlValue {
-    /// None.
+    /// SQL `NULL`.
     Null,
     /// True or false.
     Boolean(bool),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
-    /// A number with a fraction.
+    /// A floating-point number.
     Real(f64),
-    /// A text, and whatever has no kind of its own here.
+    /// Text, also used for every type that has no variant here.
     Text(String),
     /// Bytes.
     Blob(Vec<u8>),
 }
 
-/// What an operation gave.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SqlReply {
-    /// Done; nothing to say.
+    /// Success, without a value.
     Done,
-    /// What a query has found.
+    /// The result of a query.
     Rows(SqlRows),
-    /// How many rows were changed.
+    /// The number of changed rows.
     Changed(u64),
-    /// A transaction was begun.
+    /// A transaction was started.
     Begun {
-        /// The node that has it open, and is to be asked for all that is done in it.
+        /// The node that holds the transaction. All its statements must be sent there.
         node: NodeId,
-        /// Its number there.
+        /// The transaction's number on that node.
         transaction: u64,
     },
     /// The operation failed.
     Failed(SqlError),
 }
 
-/// What a query has found.
+/// The result of a query.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct SqlRows {
-    /// The names of the columns. Where there is no row, some databases name none.
+    /// The column names. Some databases return none if there are no rows.
     pub columns: Vec<String>,
     /// The type of each column, as the database calls it; empty where it has none.
     pub types: Vec<String>,
@@ -89,40 +89,40 @@ pub struct SqlRows {
     pub rows: Vec<Vec<SqlValue>>,
 }
 
-/// Why an operation failed.
+/// An error from an SQL operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SqlError {
-    /// What kind of reason that is.
+    /// The kind of error.
     pub kind: SqlErrorKind,
-    /// In words: what failed, and what to do.
+    /// A message that says what failed and what to do.
     pub why: String,
 }
 
-/// The kinds of reasons, as the WIT documentation has them.
+/// The kinds of SQL errors, as in the WIT documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SqlErrorKind {
-    /// A constraint refuses it.
+    /// A constraint is violated.
     Constraint,
-    /// The statement can't be read, or the parameters do not fit it.
+    /// The statement can't be parsed, or the parameters don't match it.
     Syntax,
     /// There is no such table.
     NoSuchTable,
-    /// Others have used the same for too long.
+    /// Concurrent users have held the same data for too long.
     Busy,
-    /// There is more than there may be.
+    /// A size limit is exceeded.
     TooLarge,
-    /// The database can't be reached, or did not answer in time.
+    /// The database is unreachable or timed out.
     Unavailable,
-    /// It is not granted.
+    /// Access is denied.
     Refused,
-    /// The transaction is over.
+    /// The transaction was rolled back.
     RolledBack,
     /// Anything else.
     Other,
 }
 
 impl SqlError {
-    /// One of this kind.
+    /// Creates an error of this kind.
     pub fn new(kind: SqlErrorKind, why: impl Into<String>) -> Self {
         Self { kind, why: crate::call::CallError::truncate(why.into()) }
     }
@@ -141,10 +141,10 @@ impl fmt::Display for SqlError {
 impl std::error::Error for SqlError {}
 
 impl SqlValue {
-    /// What a value counts beside its text or bytes: about as much as it has in memory, in bytes.
+    /// The size counted for a value in addition to its text or bytes: roughly its size in memory, in bytes.
     const OVERHEAD: usize = 16;
 
-    /// How much it counts, in bytes.
+    /// The size that counts towards limits, in bytes.
     pub fn size(&self) -> usize {
         Self::OVERHEAD
             + match self {
@@ -158,10 +158,10 @@ impl SqlValue {
 impl SqlStatement {
     /// The longest text, in bytes.
     pub const MAX_TEXT: usize = 1024 * 1024;
-    /// How many parameters there may be. SQLite has no higher number for one.
+    /// The maximum number of parameters, which is SQLite's highest parameter number.
     pub const MAX_PARAMETERS: usize = 32_766;
 
-    /// How much its text and its parameters count, in bytes.
+    /// The size of the text and the parameters, in bytes.
     pub fn size(&self) -> usize {
         self.text.len() + self.parameters.iter().map(SqlValue::size).sum::<usize>()
     }
@@ -193,9 +193,9 @@ impl SqlStatement {
 }
 
 impl SqlRows {
-    /// How many rows an answer may have.
+    /// The maximum number of rows in a result.
     pub const MAX_ROWS: usize = 100_000;
-    /// How much the values of an answer, or of all parameters, may count together, in bytes.
+    /// The maximum total size of the values in a result, or of all parameters, in bytes.
     pub const MAX_BYTES: usize = 16 * 1024 * 1024;
 }
 
@@ -206,8 +206,8 @@ impl SqlRequest {
     /// The database that every provider has.
     pub const DEFAULT: &str = "default";
 
-    /// Whether it keeps the bounds that every database has. Asked on both sides: before it is sent, and by the node that
-    /// serves the database, which trusts no caller.
+    /// Checks the limits common to all databases. Both the sender and the serving node check, since
+    /// the latter trusts no caller.
     pub fn check(&self) -> Result<(), SqlError> {
         Self::check_name(&self.database)?;
         match &self.operation {
@@ -216,7 +216,7 @@ impl SqlRequest {
         }
     }
 
-    /// Whether a database can have this name.
+    /// Checks that `name` is a valid database name.
     pub fn check_name(name: &str) -> Result<(), SqlError> {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
         match (1..=Self::MAX_NAME).contains(&name.len()) && name.bytes().all(fits) {
@@ -231,7 +231,7 @@ impl SqlRequest {
         }
     }
 
-    /// The function of the contract that it is for.
+    /// The contract function that the request corresponds to.
     pub fn function(&self) -> &'static str {
         match &self.operation {
             SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement) => {
@@ -246,7 +246,7 @@ impl SqlRequest {
         }
     }
 
-    /// How much its text and its values count, in bytes.
+    /// The size of the text and the parameters, in bytes.
     pub fn size(&self) -> usize {
         match &self.operation {
             SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement) => statement.size(),

@@ -1,4 +1,4 @@
-//! What an operation of `wasi:keyvalue` asks for, in the words of the links that grant it.
+//! Maps `wasi:keyvalue` operations to the access that a link must grant.
 
 use std::sync::LazyLock;
 
@@ -9,7 +9,7 @@ use crate::record::AccessRequest;
 /// The contract of operations on one key, and of buckets.
 static STORE: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "store"));
-/// The contract of operations in one step.
+/// The contract of atomic operations.
 static ATOMICS: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "atomics"));
 /// The contract of operations on several keys.
@@ -17,7 +17,7 @@ static BATCH: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "batch"));
 
 impl KeyValueRequest {
-    /// What it asks for: of which contract, which function, about what, and with how many bytes.
+    /// The access that the request needs: the contract, the function, the resources and the number of bytes.
     pub fn access(&self) -> (&'static ContractId, &'static str, AccessRequest<'_>, u64) {
         let (contract, function) = match &self.operation {
             Op::Open => (&*STORE, "open"),

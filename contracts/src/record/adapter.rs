@@ -1,4 +1,5 @@
-//! A component through which another one gets what it imports, where nodes serve that in another spelling only.
+//! Adapters: components that supply another component's imports when nodes serve them only under a
+//! different interface.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,7 @@ use crate::id::{Digest, PublisherKey};
 pub struct AdapterSpec {
     /// The SHA-256 of its file.
     pub digest: Digest,
-    /// Who signed it; `None` for one that nodes have built in, of which a node takes only those that it knows.
+    /// The publisher that signed it. `None` for a built-in adapter, which a node accepts only if it knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publisher: Option<PublisherKey>,
 }

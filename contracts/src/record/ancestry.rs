@@ -1,17 +1,16 @@
-//! What the writer of a record knew of its key: enough to tell an edit that was replaced on
-//! purpose from one that was made at the same time and lost.
+//! The causal history of a record. It distinguishes an edit that was deliberately replaced from one
+//! that was superseded by a concurrent edit.
 //!
-//! A version vector per key (Parker et al., "Detection of mutual inconsistency in distributed
-//! systems", 1983), with the record's own version apart from it, as in dotted version vectors
-//! (Preguiça et al., 2010). Writers are nodes, and a node's readings of its clock only grow, so
-//! one reading for each writer says all.
+//! It is a version vector per key (Parker et al., "Detection of mutual inconsistency in distributed systems", 1983),
+//! with the record's own version kept separately, as in dotted version vectors (Preguiça et al., 2010). Writers are
+//! nodes, and a node's clock readings only increase, so one reading per writer is enough.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Hlc, Version};
 use crate::id::NodeId;
 
-/// What a writer knew of a key when it wrote.
+/// The versions of a key that a writer had seen when it wrote.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Ancestry {
     /// The latest record of each other writer that led to this one, in the order of the writers.
@@ -19,11 +18,11 @@ pub struct Ancestry {
 }
 
 impl Ancestry {
-    /// How many other writers are named; the earliest are left out. What they wrote may then be
-    /// shown as lost although it was replaced: a trace too many, never one too few.
+    /// The maximum number of other writers listed; the earliest are dropped. Their writes may then be reported as
+    /// superseded although they were replaced: a false conflict is possible, a missed one is not.
     pub const MAX_SEEN: usize = 16;
 
-    /// The ancestry of a record of this `version` that takes the place of `previous`.
+    /// The ancestry of a record with this `version` that replaces `previous`.
     pub(super) fn after(previous: Option<(Version, &Self)>, version: Version) -> Self {
         let Some((before, ancestry)) = previous else {
             return Self::default();

@@ -1,5 +1,4 @@
-//! An app as it is replicated: what a manifest becomes once every file it names is read and
-//! every choice that must not be made twice is made.
+//! An app as it is replicated: a manifest with its files resolved and its one-time choices made.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,31 +22,29 @@ pub struct App {
     pub components: BTreeMap<LocalName, ComponentSpec>,
     /// Its providers, by name.
     pub providers: BTreeMap<LocalName, ProviderSpec>,
-    /// Where its components' imports go.
+    /// The links that resolve its components' imports.
     pub links: Vec<LinkSpec>,
-    /// What its HTTP gateway serves.
+    /// The HTTP routes that gateways serve for it.
     pub http: Vec<HttpRoute>,
-    /// Which messages its components handle.
+    /// Its components' message subscriptions.
     pub subscriptions: Vec<SubscriptionSpec>,
-    /// Which messages go to brokers, or come from them. They stand in no record that the first version of Wattle reads.
+    /// The bridges that carry messages to and from brokers. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::in_text")]
     pub bridges: Vec<BridgeSpec>,
-    /// When its components are called without anybody asking. They stand in no record that the first version of
-    /// Wattle reads.
+    /// The timers that call its components. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::in_text")]
     pub timers: Vec<TimerSpec>,
-    /// How it gets here from the version before, if that is not to happen at once. It stands in no record that the first
-    /// version of Wattle reads.
+    /// The rollout from the previous version, unless the change applies at once. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub update: Option<Box<Update>>,
 }
 
-/// A component that shall run.
+/// The specification of a component to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentSpec {
     /// The artifact: the SHA-256 of the signed file.
     pub digest: Digest,
-    /// Who signed it.
+    /// The publisher that signed it.
     pub publisher: PublisherKey,
     /// Its size in bytes, so that a node knows what it fetches.
     pub size: u64,
@@ -56,27 +53,27 @@ pub struct ComponentSpec {
     /// The interfaces it imports for which there must be links, so that a link can be checked on
     /// a node without it.
     pub imports: Vec<ImportSpec>,
-    /// On how many nodes.
+    /// The number of replicas.
     pub replicas: u32,
     /// The labels that such a node must carry.
     pub on: Labels,
-    /// What its `wasi:config` says.
+    /// Its `wasi:config` values.
     pub config: BTreeMap<String, String>,
-    /// What one call of it may use.
+    /// The resource limits of one call.
     pub limits: LimitSpec,
-    /// What it is composed with before it is compiled. Its imports and exports are those of all of it. It stands in no
-    /// record that the first version of Wattle reads.
+    /// The adapters that it is composed with before compilation. `imports` and `exports` describe
+    /// the composed component. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::in_text")]
     pub adapters: Vec<AdapterSpec>,
-    /// What it reads of the node that it runs on. It stands in no record that the first version of Wattle reads.
+    /// The values that it reads from the node that it runs on. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "FromNode::is_empty", with = "super::in_text")]
     pub from_node: FromNode,
-    /// Between which numbers the replicas follow the load; `replicas` is then for versions that know no ranges. It stands in
-    /// no record that the first version of Wattle reads.
+    /// The autoscaling range. If it is set, `replicas` is only for versions that don't support
+    /// ranges. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub range: Option<ReplicaRange>,
-    /// The label of which the replicas' nodes are to have different values, as far as there are any. It stands in no record
-    /// that the first version of Wattle reads.
+    /// The label whose value should differ between the replicas' nodes, where possible. Not part of
+    /// the 0.1 record format.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub spread: Option<String>,
 }
@@ -86,38 +83,38 @@ pub struct ComponentSpec {
 pub struct ImportSpec {
     /// Its contract.
     pub contract: ContractId,
-    /// The names of the functions that the component knows of it.
+    /// The names of the functions that the component imports from it.
     pub functions: Vec<String>,
 }
 
-/// What one call may use. What is left out has the node's default.
+/// The resource limits of one call. Unset limits use the node's defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LimitSpec {
     /// Linear memory, in bytes.
     pub memory_bytes: Option<u64>,
-    /// Time.
+    /// The timeout.
     pub time: Option<Duration>,
-    /// How many calls at once, on one node.
+    /// The maximum number of concurrent calls on one node.
     pub concurrency: Option<u32>,
-    /// How many calls one instance may serve, one after the other.
+    /// The maximum number of consecutive calls that one instance serves.
     pub reuse: Option<u32>,
 }
 
 impl LimitSpec {
-    /// The longest that one call may take, whatever is declared: it holds a place on its node,
-    /// and its memory, all that time.
+    /// The upper bound on any call's timeout. A call occupies a slot and its memory on the node for
+    /// its whole duration.
     pub const MAX_TIME: Duration = Duration::from_secs(3600);
 }
 
 /// A capability provider that an app declares.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderSpec {
-    /// What it provides.
+    /// The kind of a provider.
     pub kind: ProviderKind,
-    /// The node that holds its state. Chosen once, when the app is declared, and never by
-    /// silence: a store that moved because a cable was out would be two stores.
+    /// The node that holds its state. It is chosen once, when the app is declared, and does not
+    /// fail over: a store that moved during a partition would become two stores.
     pub node: Option<NodeId>,
-    /// The labels that a node must carry to serve it, where it has no state.
+    /// The labels that a node must carry to serve it, if it is stateless.
     pub on: Labels,
 }
 
@@ -132,7 +129,7 @@ const INFERENCE: &str = "wattle:inference";
 /// The contract of messages.
 const MESSAGING: &str = "wattle:messaging";
 
-/// What a provider provides.
+/// The kind of a provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ProviderKind {
@@ -140,9 +137,8 @@ pub enum ProviderKind {
     KeyValue,
     /// `wasi:http/outgoing-handler`: requests to hosts outside the mesh.
     HttpClient {
-        /// The hosts that may be asked, as `name` or `name:port`; `*.name` for all below a name. `*` is
-        /// everything but the serving node's own machine, which has to be named, as an address or
-        /// as `localhost`.
+        /// The allowed hosts, as `name`, `name:port`, or `*.name` for all subdomains. `*` is everything except the
+        /// serving node's own machine, which must be listed by address or as `localhost`.
         hosts: Vec<String>,
     },
     /// `wattle:messaging/producer` on the outbox of the node where the publisher runs.
@@ -150,13 +146,13 @@ pub enum ProviderKind {
         /// The subjects that may be published to.
         subjects: Vec<SubjectPattern>,
     },
-    /// A contract on a back end that is named, or one that a node has in itself for a contract which the first version of
-    /// Wattle does not know. It stands in no record that that version reads.
+    /// A contract on a named backend, or on the embedded backend of a contract that version 0.1
+    /// does not know. Not part of the 0.1 record format.
     Backend(Box<Backend>),
 }
 
 impl ProviderKind {
-    /// What a node has in itself for a contract.
+    /// The embedded provider for a contract, if there is one.
     pub fn embedded(contract: &str) -> Option<Self> {
         let all = [
             ProviderKind::KeyValue,
@@ -168,9 +164,9 @@ impl ProviderKind {
         all.into_iter().find(|kind| kind.contract() == contract)
     }
 
-    /// The kind of provider in whose place a component serves `contract`, where that is one of resources: links to it
-    /// grant what links to such a provider do. So does a link of `wattle:messaging` that names subjects: any other may be
-    /// one for a handler, which is called as any component is.
+    /// The kind of provider that a component stands in for when it serves the resource-based `contract`. Links to
+    /// that component take the same grants as links to such a provider. A `wattle:messaging` link counts only if it
+    /// lists subjects; otherwise it may lead to a handler, which is called like any component.
     pub fn in_whose_place(contract: &ContractId, names_subjects: bool) -> Option<Self> {
         let package = format!("{}:{}", contract.namespace(), contract.package());
         match package.as_str() {
@@ -210,7 +206,7 @@ impl ProviderKind {
         matches!(self, Self::Backend(backend) if !backend.is_embedded()) && self.is_messaging()
     }
 
-    /// Whether it keeps something that must stay where it is.
+    /// Whether it holds state that ties it to one node.
     pub fn is_stateful(&self) -> bool {
         match self {
             ProviderKind::KeyValue => true,
@@ -230,56 +226,56 @@ impl ProviderKind {
     }
 }
 
-/// Where an import goes.
+/// A link, which resolves an import to a component or provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkSpec {
     /// The component that imports.
     pub from: LocalName,
     /// The contract imported.
     pub contract: ContractId,
-    /// Tells apart several links of one import.
+    /// Distinguishes several links of one import.
     pub name: LinkName,
     /// The component or provider, of the same app, that serves it.
     pub to: LocalName,
-    /// How calls along it are made.
+    /// The options for calls over a link.
     pub options: LinkOptions,
 }
 
-/// What an HTTP gateway does with a request.
+/// A route of the HTTP gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpRoute {
-    /// The host asked for, without port; `None` for any.
+    /// The host to match, without a port; `None` for any.
     pub host: Option<String>,
-    /// The path, or the start of it up to a `/`.
+    /// The path prefix, matched by whole segments.
     pub path: String,
-    /// The component that answers.
+    /// The component that handles the requests.
     pub component: LocalName,
 }
 
-/// Which messages a component handles.
+/// A component's subscription to messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionSpec {
     /// The component.
     pub component: LocalName,
     /// The subjects.
     pub subjects: Vec<SubjectPattern>,
-    /// Who shares the messages. A group has one component, on as many nodes as that runs on.
+    /// The consumer group. A group has one component, whose replicas share the messages.
     pub group: LocalName,
-    /// The provider whose broker brings them; none for the mesh's own subjects. It stands in no record that the first
-    /// version of Wattle reads.
+    /// The provider whose broker delivers the messages; `None` for the mesh's own subjects. Not
+    /// part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub provider: Option<LocalName>,
 }
 
 impl SubscriptionSpec {
-    /// Whether messages about `subject` are meant.
+    /// Whether the subscription covers `subject`.
     pub fn matches(&self, subject: &Subject) -> bool {
         self.subjects.iter().any(|pattern| pattern.matches(subject))
     }
 }
 
 impl App {
-    /// An app with nothing in it.
+    /// An empty app.
     pub fn new(name: AppName) -> Self {
         Self {
             name,
@@ -294,7 +290,7 @@ impl App {
         }
     }
 
-    /// The same app without the version before.
+    /// A copy of the app without its update, and so without the previous version.
     #[must_use]
     pub fn alone(&self) -> Self {
         Self { update: None, ..self.clone() }
@@ -310,8 +306,8 @@ impl HttpRoute {
             && below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
-    /// Of two routes that match, the one that is more exact is taken: one with a host before one for all
-    /// names below another, of those the longer, both before one without; then the longer path.
+    /// The precedence among matching routes: an exact host first, then the longer wildcard host,
+    /// then no host. Ties go to the longer path.
     pub fn exactness(&self) -> impl Ord + use<> {
         let host = match self.host.as_deref() {
             None => 0,
@@ -321,7 +317,7 @@ impl HttpRoute {
         (host, self.path.trim_end_matches('/').len())
     }
 
-    /// The route among an app's `routes` that takes all requests of this one to another component.
+    /// The route in `routes` that shadows this one by sending all its requests to another component.
     pub fn shadowed_by<'a>(&self, routes: &'a [Self]) -> Option<&'a Self> {
         let first = routes.iter().find(|other| other.is_same_as(self));
         first.filter(|first| first.component != self.component)
@@ -335,7 +331,7 @@ impl HttpRoute {
     }
 }
 
-/// Whether `host` is `wanted`, or below it where that is `*.name`.
+/// Whether `host` equals `wanted`, or is a subdomain if `wanted` is `*.name`.
 fn is_host(wanted: &str, host: &str) -> bool {
     let Some(parent) = wanted.strip_prefix('*') else { return wanted.eq_ignore_ascii_case(host) };
     let at = host.len().checked_sub(parent.len()).filter(|at| *at > 0);

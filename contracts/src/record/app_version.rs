@@ -1,8 +1,9 @@
-//! What an app said before: each declaration that another one has replaced, in a record beside that of the app.
+//! The version history of an app. Each replaced declaration is kept in a separate record.
 //!
-//! It holds the replaced record as its writer signed it, so that nobody else can say what an app was declared as. The
-//! records of an app are a ring: each replaces the one that is [`AppVersion::EARLIER`] versions older, and none is deleted,
-//! which would leave a tombstone each time. One more record pins a healthy version that the ring would overwrite.
+//! That record contains the replaced one with its original signature, so nobody else can forge the
+//! history. An app's history records form a ring: each replaces the one that is
+//! [`AppVersion::EARLIER`] versions older. None is deleted, since each deletion would leave a
+//! tombstone. One more record pins a healthy version that the ring would overwrite.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -34,22 +35,22 @@ pub enum VersionHealth {
 /// A declaration of an app that was replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppVersion {
-    /// Counts the declarations of the app that differ, from 1.
+    /// The version number, which counts the app's distinct declarations from 1.
     pub number: u64,
-    /// When it was declared, and who signed it.
+    /// The time and the signer of the declaration.
     pub declared: Version,
-    /// What it was declared by; `None` where that was too large to be kept.
+    /// The record that declared it; `None` if it was too large to keep.
     pub record: Option<Box<Record>>,
     /// Its health; `None` if version 0.2 recorded it.
     pub health: Option<VersionHealth>,
 }
 
-/// The same as it is written.
+/// The serialized form of an [`AppVersion`].
 #[derive(Serialize, Deserialize)]
 struct Written {
     number: u64,
     declared: Version,
-    /// In the form of the wire, in base64.
+    /// The wire-encoded record, in Base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     record: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,13 +58,14 @@ struct Written {
 }
 
 impl AppVersion {
-    /// How many earlier versions of an app are kept beside the one that holds.
+    /// The number of earlier versions kept in addition to the current one.
     pub const EARLIER: u64 = 9;
 
-    /// The longest text of a record that is kept, in bytes: the rest of [`Record::MAX_SIZE`] is for what is around it.
+    /// The maximum length of the stored record's text, in bytes. The rest of [`Record::MAX_SIZE`]
+    /// is for the enclosing record.
     const MAX_TEXT: usize = Record::MAX_SIZE - 16 * 1024;
 
-    /// `record`, which something else is to replace, as the version `number` of its app.
+    /// Archives `record`, which is about to be replaced, as version `number` of its app.
     pub fn new(number: u64, record: &Record) -> Self {
         Self {
             number,
@@ -73,7 +75,7 @@ impl AppVersion {
         }
     }
 
-    /// The key under which the version `number` of `app` is kept, and others before and after it.
+    /// The key of the ring slot that holds version `number` of `app`.
     pub fn key(app: &AppName, number: u64) -> RecordKey {
         Self::named_key(app, (number % Self::EARLIER).to_string())
     }
@@ -92,7 +94,7 @@ impl AppVersion {
         }))
     }
 
-    /// As it is written into the records, by those who may declare `app`.
+    /// Converts the version to a record, which anyone who may declare `app` can write.
     pub fn to_record(&self, app: &AppName) -> (RecordKey, RecordBody) {
         let text = self.record.as_ref().and_then(|record| wire::encode(&**record).ok());
         let text = text.map(|bytes| STANDARD.encode(bytes));
@@ -106,7 +108,8 @@ impl AppVersion {
         (Self::key(app, self.number), RecordBody::Open(Box::new(body)))
     }
 
-    /// The app and its version, if a record of this key and body keeps one, and what it keeps is genuine.
+    /// Parses the app and its version from a record. Returns `None` if the record is of another
+    /// kind or fails verification.
     pub fn read(key: &RecordKey, body: &RecordBody) -> Option<(AppName, Self)> {
         let (RecordKey::Other(about), RecordBody::Open(open)) = (key, body) else { return None };
         let Right::App(app) = &about.right else { return None };
@@ -158,7 +161,7 @@ mod tests {
         assert_eq!(about.to_string(), "other/app-version/app:shop/latest/3");
         let kept = Record::sign(&key(2), about.clone(), AT, body.clone()).unwrap();
         assert_eq!(AppVersion::read(&kept.key, &kept.body), Some((app.clone(), version.clone())));
-        // Beside another number, as another app's, or changed.
+        // Rejected under another number, under another app, or when modified.
         assert_eq!(AppVersion::read(&AppVersion::key(&app, 13), &body), None);
         assert_eq!(AppVersion::read(&AppVersion::key(&"bank".parse().unwrap(), 12), &body), None);
         let mut forged = record;

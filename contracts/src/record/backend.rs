@@ -1,4 +1,4 @@
-//! A provider on a back end that is named. Which back ends there are, and what can be set of them, is up to the nodes.
+//! Providers on a named backend. The nodes determine which backends and settings exist.
 
 use std::collections::BTreeMap;
 
@@ -7,41 +7,41 @@ use serde::{Deserialize, Serialize};
 use super::BoundsError;
 use crate::id::{ConfigName, NodeValueName};
 
-/// What serves a contract.
+/// The backend that serves a contract.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
     /// The contract, without a version.
     pub contract: String,
-    /// The name of the back end: `redis`.
+    /// The name of the backend: `redis`.
     pub name: String,
-    /// How it is used: where it is, and the like. What must stay secret is not here.
+    /// The settings, such as the server's address. They contain no secrets.
     pub settings: BTreeMap<String, String>,
-    /// Settings that are secrets, and which values of its node they are.
+    /// The secret settings, each mapped to a node value.
     pub secrets: BTreeMap<ConfigName, NodeValueName>,
 }
 
 impl Backend {
-    /// The name of what a node has in itself.
+    /// The name of the backend that is built into every node.
     pub const EMBEDDED: &str = "embedded";
 
-    /// How many settings there may be.
+    /// The maximum number of settings.
     pub(super) const MAX_SETTINGS: usize = 64;
-    /// The longest name, its own or that of a setting, and the longest value, in bytes.
+    /// The maximum lengths of a backend's or setting's name and of a value, in bytes.
     pub(super) const MAX_NAME: usize = 64;
     pub(super) const MAX_VALUE: usize = 4096;
 
-    /// What a node has in itself for `contract`.
+    /// The embedded backend for `contract`.
     pub(super) fn embedded(contract: &str) -> Self {
         let (contract, name) = (contract.to_owned(), Self::EMBEDDED.to_owned());
         Self { contract, name, settings: BTreeMap::new(), secrets: BTreeMap::new() }
     }
 
-    /// Whether a node has it in itself, and keeps its data.
+    /// Whether the backend is built into the node, which then stores its data.
     pub fn is_embedded(&self) -> bool {
         self.name == Self::EMBEDDED
     }
 
-    /// Checks the bounds of its settings; says what is wrong.
+    /// Checks the limits on its name and settings.
     pub fn check(&self) -> Result<(), BoundsError> {
         if !(1..=Self::MAX_NAME).contains(&self.name.len()) {
             return Err(BoundsError::BackendName);

@@ -10,13 +10,13 @@ use crate::id::{IdError, LocalName, SubjectPattern};
 pub struct BridgeSpec {
     /// The provider on the broker, of the same app.
     pub provider: LocalName,
-    /// Which way.
+    /// The direction in which a bridge carries messages.
     pub direction: BridgeDirection,
     /// The subjects.
     pub subjects: Vec<SubjectPattern>,
 }
 
-/// Which way a bridge carries messages.
+/// The direction in which a bridge carries messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BridgeDirection {
@@ -26,20 +26,20 @@ pub enum BridgeDirection {
     In,
 }
 
-/// Where messages leave the mesh for a broker.
+/// An outlet, through which messages leave the mesh for a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outlet<'a> {
     /// The provider on the broker.
     pub provider: &'a LocalName,
-    /// Whether bridges bring them, and not components that publish through the provider.
+    /// Whether the messages come from bridges, rather than from components that publish through the provider.
     pub is_bridge: bool,
 }
 
-/// What follows the provider's name in that of the outlet for bridges.
+/// The suffix added to the provider's name for the outlet of its bridges.
 const BRIDGE: &str = "-bridge";
 
 impl Outlet<'_> {
-    /// The name by which an outbox and the nodes know it. It must not be that of anything else in the app.
+    /// The name by which outboxes and nodes refer to the outlet. Nothing else in the app may have this name.
     pub fn name(&self) -> Result<LocalName, IdError> {
         match self.is_bridge {
             true => format!("{}{BRIDGE}", self.provider).parse(),
@@ -49,7 +49,7 @@ impl Outlet<'_> {
 }
 
 impl App {
-    /// Where messages of this app leave the mesh, each with its name.
+    /// The app's outlets, each with its name.
     pub fn outlets(&self) -> impl Iterator<Item = (LocalName, Outlet<'_>)> {
         let brokers = self.providers.iter().filter(|(_, spec)| spec.kind.is_broker());
         let outlets = brokers.flat_map(move |(provider, _)| {

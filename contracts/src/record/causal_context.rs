@@ -1,21 +1,21 @@
-//! What a signer without records needs to sign one: an operator with a key, beside a node.
+//! The context needed to sign a record without a copy of the records, as an operator does with their own key.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Ancestry, Hlc, Record, RecordBody, RecordError, RecordKey, Version};
 use crate::key::SigningKey;
 
-/// Where the next record of a key stands in the order of all, by the node that was asked.
+/// The position of a key's next record in the causal order, as reported by a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CausalContext {
     /// A reading of the node's clock.
     pub at: Hlc,
-    /// The record that it takes the place of.
+    /// The version and ancestry of the record to replace.
     pub previous: Option<(Version, Ancestry)>,
 }
 
 impl CausalContext {
-    /// Signs a record that stands there.
+    /// Signs a record at this position.
     pub fn sign(
         &self,
         key: &SigningKey,

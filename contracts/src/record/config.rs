@@ -1,9 +1,8 @@
-//! A configuration value as a record of its own: what one component reads under one name through
-//! `wasi:config`, whatever the app that declares the component says.
+//! A configuration override: a separate record for one `wasi:config` value of one component.
 //!
-//! A record of its own wins over the app's value of the same name, or adds one to those of the app.
-//! Once it is deleted, the app's value counts again. Each value is a record by itself, so that two
-//! operators who change two values on two sides of a network partition both get what they wanted.
+//! An override takes precedence over the app's value of the same name, or adds a new value. When it
+//! is deleted, the app's value applies again. Each value is its own record, so changes to different
+//! values on two sides of a network partition both survive.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::BoundsError;
 use crate::id::{ComponentId, ConfigName, IdError};
 
-/// Which value a record is about. Written `app/component/name`.
+/// The key of a configuration value. Written `app/component/name`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConfigKey {
     /// The component that reads it.
     pub component: ComponentId,
-    /// The name under which it does.
+    /// The name of the value.
     pub name: ConfigName,
 }
 
@@ -54,7 +53,7 @@ impl Config {
     /// The longest value, in bytes.
     pub const MAX_VALUE: usize = 64 * 1024;
 
-    /// Checks the bounds; says what is wrong.
+    /// Checks the length of a value.
     pub fn check(value: &str) -> Result<(), BoundsError> {
         if value.len() > Self::MAX_VALUE {
             return Err(BoundsError::ConfigTooLong(value.len()));

@@ -1,4 +1,4 @@
-//! What a component reads of the node that it runs on, instead of the manifest or a record.
+//! The values that a component reads from the node that it runs on, instead of from the manifest or a record.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{ConfigName, NodeValueName};
 
-/// Values of nodes: by the names under which the component asks for them, those that the nodes have for them.
+/// Maps the names that the component uses to the names of node values.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FromNode {
-    /// What `wasi:config` gives it.
+    /// The values served through `wasi:config`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub config: BTreeMap<ConfigName, NodeValueName>,
-    /// What `wattle:secrets` gives it.
+    /// The values served through `wattle:secrets`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<ConfigName, NodeValueName>,
 }
 
 impl FromNode {
-    /// Whether it needs nothing of a node.
+    /// Whether the component needs no node values.
     pub fn is_empty(&self) -> bool {
         self.config.is_empty() && self.secrets.is_empty()
     }
@@ -52,7 +52,7 @@ mod tests {
         app.components.insert("till".parse().unwrap(), component.clone());
         let plain = RecordBody::of_app(app.clone());
         assert!(matches!(plain, RecordBody::App(_)));
-        // It takes no byte of the encoding that the first version reads.
+        // The field takes no bytes in the 0.1 encoding.
         let read: RecordBody = wire::decode(&wire::encode(&plain).unwrap()).unwrap();
         assert_eq!(read, plain);
 

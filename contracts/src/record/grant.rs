@@ -1,11 +1,10 @@
-//! What a link grants: a contract, or named functions of it, narrowed and limited.
+//! The grant of a link: a contract or some of its functions, with restrictions and limits.
 //!
-//! A component starts with nothing. A link grants its source the contract that it names, and a
-//! [`Grant`] takes away from that: what is left empty takes nothing away. Both ends of a call ask
-//! the same questions, of the same records.
+//! A component starts with no access. A link grants its source the whole contract, and a [`Grant`] restricts that; an
+//! empty field restricts nothing. Both ends of a call run the same checks against the same records.
 //!
-//! How often and how much is counted where calls are made or taken
-//! (`wattle_mesh_core::grants`); all else is decided here, of one call at a time.
+//! Rate limits are enforced where calls are made or received (`wattle_mesh_core::grants`).
+//! Everything else is decided here, per call.
 
 mod check;
 mod host;
@@ -22,45 +21,44 @@ pub use ssrf_guard::{hosts_allow, is_local_address, is_loopback_target};
 
 use crate::id::{Subject, SubjectPattern};
 
-/// What a link lets its source do with the contract that it names. What is empty or `None` is not
-/// narrowed or limited.
+/// The operations that a link allows on its contract. Empty and `None` fields impose no restriction.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Grant {
     /// The functions, by their names in the contract. A method of a resource is named without the
     /// resource: `get`.
     #[serde(default)]
     pub functions: Vec<String>,
-    /// Of a key-value store: the buckets.
+    /// The allowed buckets of a key-value store.
     #[serde(default)]
     pub buckets: Vec<String>,
-    /// Of a key-value store: what keys begin with.
+    /// The allowed key prefixes of a key-value store.
     #[serde(default)]
     pub keys: Vec<String>,
-    /// Of outgoing HTTP: the hosts, as [`host_matches`] reads them.
+    /// The allowed hosts for outgoing HTTP, as patterns for [`host_matches`].
     #[serde(default)]
     pub hosts: Vec<String>,
-    /// Of outgoing HTTP: the methods, in capitals.
+    /// The allowed methods for outgoing HTTP, in upper case.
     #[serde(default)]
     pub methods: Vec<String>,
-    /// Of messaging: the subjects.
+    /// The allowed subjects for messaging.
     #[serde(default)]
     pub subjects: Vec<SubjectPattern>,
-    /// How many calls in a second, of each node on which the source runs.
+    /// The maximum calls per second, for each node on which the source runs.
     #[serde(default)]
     pub calls_per_second: Option<u32>,
-    /// How many bytes in a second, of each node on which the source runs.
+    /// The maximum bytes per second, for each node on which the source runs.
     #[serde(default)]
     pub bytes_per_second: Option<u64>,
-    /// How many bytes in one call.
+    /// The maximum bytes per call.
     #[serde(default)]
     pub bytes_per_call: Option<u64>,
-    /// Of SQL: the databases.
+    /// The allowed SQL databases.
     #[serde(default, with = "named_only", skip_serializing_if = "Vec::is_empty")]
     pub databases: Vec<String>,
-    /// Of a blob store: the containers.
+    /// The allowed containers of a blob store.
     #[serde(default, with = "named_only", skip_serializing_if = "Vec::is_empty")]
     pub containers: Vec<String>,
-    /// Kinds of resources that a later version names. Which ones is not known here, and so nothing is granted.
+    /// Resource kinds added by a later version. This version can't evaluate them, so it grants nothing.
     #[serde(skip)]
     pub unknown: Vec<String>,
 }
@@ -75,7 +73,7 @@ pub enum Rule {
     Function,
     /// The bucket.
     Bucket,
-    /// What the key begins with.
+    /// The key prefix.
     KeyPrefix,
     /// The host.
     Host,
@@ -93,9 +91,9 @@ pub enum Rule {
     BytesPerSecond,
     /// Bytes per call.
     BytesPerCall,
-    /// The node may not speak for the component that it names.
+    /// The node may not make calls on behalf of the component that it names.
     CallerIdentity,
-    /// No HTTP route leads there, or not through that node.
+    /// No HTTP route leads to the target, or none through that node.
     Route,
     /// Operators may not call this through another node.
     Operator,
@@ -121,7 +119,7 @@ impl Rule {
         Rule::Operator,
     ];
 
-    /// Its name, as refusals and counters have it.
+    /// The rule's name in errors and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Rule::Contract => "contract",
@@ -149,18 +147,18 @@ impl fmt::Display for Rule {
     }
 }
 
-/// What is missing for a call to be granted.
+/// The reason that a call is denied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} (rule: {rule})")]
 pub struct Denial {
-    /// By which rule.
+    /// The violated rule.
     pub rule: Rule,
-    /// What was asked for, and what there is, for the operator.
+    /// A description for the operator of the requested and the granted access.
     pub what: String,
 }
 
 impl Denial {
-    /// Something missing.
+    /// Creates a denial.
     pub fn new(rule: Rule, what: impl Into<String>) -> Self {
         Self { rule, what: what.into() }
     }
@@ -173,7 +171,7 @@ impl Denial {
     }
 }
 
-/// What a call is about, beside its function.
+/// The resources that a call accesses.
 #[derive(Debug, Clone)]
 pub enum AccessRequest<'a> {
     /// A function of a component.
@@ -182,7 +180,7 @@ pub enum AccessRequest<'a> {
     Store {
         /// The bucket.
         bucket: &'a str,
-        /// The keys; none for what is about the whole bucket.
+        /// The keys; empty for an operation on the whole bucket.
         keys: Vec<&'a str>,
     },
     /// An HTTP request that leaves the mesh.
@@ -193,7 +191,7 @@ pub enum AccessRequest<'a> {
         host: &'a str,
         /// The port.
         port: u16,
-        /// The scheme's own port.
+        /// The default port of the scheme.
         usual: u16,
     },
     /// A message.
@@ -205,7 +203,7 @@ pub enum AccessRequest<'a> {
 }
 
 impl Grant {
-    /// Everything of the contract.
+    /// The unrestricted grant.
     pub const ALL: Self = Self {
         functions: Vec::new(),
         buckets: Vec::new(),
@@ -221,7 +219,7 @@ impl Grant {
         unknown: Vec::new(),
     };
 
-    /// Whether calls along it must be counted.
+    /// Whether calls over the link are rate-limited.
     pub fn is_metered(&self) -> bool {
         self.calls_per_second.is_some() || self.bytes_per_second.is_some()
     }
@@ -235,12 +233,12 @@ impl Grant {
         Err(Denial::among(Rule::Function, plain, "the function", &self.functions))
     }
 
-    /// Whether `key` begins as the grant wants it.
+    /// Whether `key` starts with a granted prefix.
     pub fn allows_key(&self, key: &str) -> bool {
         self.keys.is_empty() || self.keys.iter().any(|prefix| key.starts_with(prefix.as_str()))
     }
 
-    /// Whether a call of `function` with `bytes` of arguments is granted, as far as one call shows.
+    /// Checks a call of `function` with `bytes` of arguments against everything except rate limits.
     pub fn allows(
         &self,
         function: &str,
@@ -286,7 +284,7 @@ impl Grant {
         }
     }
 
-    /// A link that is narrowed to something of a store grants nothing else.
+    /// A link that is restricted to buckets or keys grants nothing outside a store.
     fn allows_store(&self, asked: &AccessRequest<'_>) -> Result<(), Denial> {
         let (bucket, keys) = match asked {
             AccessRequest::Store { bucket, keys } => (Some(*bucket), keys.as_slice()),

@@ -1,6 +1,5 @@
-//! How a field is written that the first version of Wattle does not know: under its name, where names are written
-//! (JSON). The encoding of that version has no place for it. There it takes no byte, and `App::check_plain` sees to it
-//! that no record in that encoding has it.
+//! Serde adapter for a field that version 0.1 does not know. It is a named field in JSON. In the 0.1 encoding it
+//! takes no bytes, and `App::check_plain` ensures that no record in that encoding sets it.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -1,4 +1,4 @@
-//! What records are about.
+//! The keys of records.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,50 +8,50 @@ use serde::{Deserialize, Serialize};
 use super::{ConfigKey, Kept, LinkKey, OtherKey, Revoked};
 use crate::id::{AppName, AuthorityKey, CellName, NodeId, OperatorKey, PublisherKey};
 
-/// What a record is about. One key has one current record.
+/// The key of a record. Each key has one current record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RecordKey {
     /// An app.
     App(AppName),
-    /// Where one import goes, whatever its app says.
+    /// A link override.
     Link(Box<LinkKey>),
-    /// One configuration value, whatever its app says.
+    /// A configuration override.
     Config(ConfigKey),
-    /// Who is in a cell.
+    /// The summary of a cell.
     Cell(CellName),
     /// One secret of a component.
     Secret(ConfigKey),
     /// Whether a publisher's components may run.
     Publisher(PublisherKey),
-    /// That a node is a member of the mesh.
+    /// A node's membership in the mesh.
     #[serde(rename = "Admitted")]
     Membership(NodeId),
-    /// That an operator may declare some apps.
+    /// An operator's right to declare some apps.
     Operator(OperatorKey),
-    /// That an operator may declare everything.
+    /// An admin's right to declare everything.
     Admin(OperatorKey),
-    /// That only operators declare.
+    /// The operators-only policy.
     #[serde(rename = "Charter")]
     OperatorsOnly,
-    /// That a key is no longer valid.
+    /// The revocation of a key.
     Revocation(Revoked),
-    /// That a node may renew certificates.
+    /// A node's right to renew certificates.
     Renewer(NodeId),
-    /// The certificate that a node was given in the place of the one with which it came.
+    /// The certificate that replaces the one with which a node joined.
     Renewed(NodeId),
-    /// That a node goes on with a new key; about the old one.
+    /// A rotation of a node's key, under the old key.
     #[serde(rename = "Succession")]
     NodeKeyRotation(NodeId),
-    /// That the mesh's authority has a new key; about the old one.
+    /// A rotation of the authority's key, under the old key.
     #[serde(rename = "Handover")]
     KeyRotation(AuthorityKey),
-    /// Something of a kind that a later version added. The last kind in this encoding.
+    /// A key of a kind that a later version added. This is the last variant of the encoding.
     Other(Box<OtherKey>),
 }
 
 impl RecordKey {
-    /// Whether what it says can't be deleted: it is undone by a revocation, and that never.
+    /// Whether the record is permanent. Only a revocation undoes it, and a revocation is never undone.
     pub fn is_for_good(&self) -> bool {
         if let Self::Other(key) = self {
             return key.kept == Kept::ForGood;
@@ -70,7 +70,7 @@ impl RecordKey {
         )
     }
 
-    /// Whether operators declare it, so that a later version may let them say more of it.
+    /// Whether operators declare this kind of record, in which case later versions may extend its body.
     pub(super) fn is_declared(&self) -> bool {
         use RecordKey::{App, Config, Link, Publisher, Secret};
         matches!(self, App(_) | Link(_) | Config(_) | Secret(_) | Publisher(_))
@@ -100,7 +100,7 @@ impl fmt::Display for RecordKey {
     }
 }
 
-/// Why a text is not the key of a record.
+/// An error from parsing a record key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not the key of a record: {why}")]
 pub struct RecordKeyError {

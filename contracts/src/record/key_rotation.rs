@@ -1,4 +1,4 @@
-//! That a mesh's authority has a new key, as a record.
+//! The record of a rotation of the authority's key.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,14 @@ use super::node_key_rotation::check_retained;
 use crate::id::{AuthorityKey, Fingerprint, NodeId};
 use crate::trust::KeyRotationChain;
 
-/// The authority's old key is no longer valid, and another one is the authority's. Written
-/// with the new key; both signed it.
+/// Replaces the authority's old key with a new one. The record is written with the new key; both
+/// keys signed the rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRotationRecord {
-    /// From the mesh's first key to the new one.
+    /// The chain from the mesh's first key to the new one.
     #[serde(rename = "handovers")]
     pub key_rotations: KeyRotationChain,
-    /// The records by the old key that stay, and those by keys that it invited: nothing can be
-    /// added to it with the old key.
+    /// The retained records of the old key and of the keys that it invited. The old key can't add to this list.
     #[serde(rename = "kept")]
     pub retained: BTreeSet<Fingerprint>,
 }

@@ -1,10 +1,8 @@
-//! A link as a record of its own: where one import of one component goes, whatever the app that
-//! declares the component says.
+//! A link override: a separate record that sets the target of one import of one component.
 //!
-//! **Which one counts.** Links are told apart by who imports, the contract as it is written, and
-//! the link's name. A record of its own wins over the app's link with the same three; where the
-//! app has none such, it is one more link. Once the record is deleted, the app's link counts
-//! again. Neither depends on which of the two was written first.
+//! **Precedence.** A link is identified by the importing component, the contract as written, and the link's name. An
+//! override takes precedence over the app's link with the same identity, or adds a link if the app has none. When the
+//! override is deleted, the app's link applies again. The order of the writes does not matter.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,14 +13,14 @@ use super::BoundsError;
 use super::Grant;
 use crate::id::{ComponentId, ContractId, IdError, Labels, LinkName};
 
-/// Which link a record is about. Written `app/component/contract/name`.
+/// The key of a link. Written `app/component/contract/name`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LinkKey {
     /// The component that imports.
     pub from: ComponentId,
     /// The contract imported.
     pub contract: ContractId,
-    /// Tells apart several links of one import.
+    /// Distinguishes several links of one import.
     pub name: LinkName,
 }
 
@@ -49,37 +47,36 @@ impl FromStr for LinkKey {
     }
 }
 
-/// What a link's record says.
+/// The body of a link override.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     /// The component or provider that serves the import, of any app.
     pub to: ComponentId,
-    /// How calls along it are made.
+    /// The options for calls over a link.
     pub options: LinkOptions,
 }
 
-/// How calls along a link are made.
+/// The options for calls over a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkOptions {
-    /// How many of the calls of an import with several links take this one, in proportion to the
-    /// others' weights. With 0 it is a spare: taken only where none of the others can be.
+    /// This link's share of the calls, relative to the weights of the import's other links. A link
+    /// with weight 0 is a standby, used only when no other link is available.
     #[serde(default = "LinkOptions::default_weight")]
     pub weight: u32,
-    /// Labels that a node must carry to be called along this link.
+    /// Labels that a node must carry to be called over this link.
     #[serde(default)]
     pub require: Labels,
-    /// Labels whose carriers are called as long as one of them can be.
+    /// Labels of the nodes that are preferred while any of them is available.
     #[serde(default)]
     pub prefer: Labels,
-    /// The functions that may run more than once for one call, and so are tried again when no
-    /// answer comes.
+    /// The functions that are safe to run more than once per call, and so are retried when no response arrives.
     #[serde(default)]
     pub idempotent: Vec<String>,
-    /// A call of such a function that takes longer, in milliseconds, is made a second time
-    /// elsewhere, and the first answer counts.
+    /// The hedge delay, in milliseconds. An idempotent call that takes longer is also sent to
+    /// another node, and the first response wins.
     #[serde(default)]
     pub hedge_millis: Option<u32>,
-    /// What of the contract it grants.
+    /// The access that the link grants.
     #[serde(default)]
     pub grant: Grant,
 }
@@ -91,13 +88,13 @@ impl Default for LinkOptions {
 }
 
 impl LinkOptions {
-    /// The heaviest weight.
+    /// The maximum weight.
     pub const MAX_WEIGHT: u32 = 1_000_000;
-    /// How many labels one link may require, and how many it may prefer.
+    /// The maximum number of labels in each of `require` and `prefer`.
     pub const MAX_LABELS: usize = 16;
-    /// How many functions one link may name.
+    /// The maximum number of idempotent functions.
     pub const MAX_FUNCTIONS: usize = 64;
-    /// Those of a link of which nothing is said: calls are made once, on any node.
+    /// The default options: each call is made once, on any node.
     pub const ONCE: Self = Self {
         weight: Self::default_weight(),
         require: Labels::new(),
@@ -109,17 +106,17 @@ impl LinkOptions {
     /// The longest key or value of a label, in bytes.
     pub const MAX_LABEL: usize = 128;
 
-    /// What a link weighs where nothing is said of it.
+    /// The default weight of a link.
     pub const fn default_weight() -> u32 {
         1
     }
 
-    /// Whether it names any node as better than others.
+    /// Whether the link requires or prefers any labels.
     pub fn chooses_nodes(&self) -> bool {
         !self.require.is_empty() || !self.prefer.is_empty()
     }
 
-    /// Checks the bounds; says what is wrong.
+    /// Checks the limits of the options.
     pub fn check(&self) -> Result<(), BoundsError> {
         if self.weight > Self::MAX_WEIGHT {
             return Err(BoundsError::Weight(self.weight));

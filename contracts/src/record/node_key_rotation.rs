@@ -1,4 +1,4 @@
-//! That a node goes on with a new key, as a record.
+//! The record of a rotation of a node's key.
 
 use std::collections::BTreeSet;
 
@@ -8,15 +8,13 @@ use super::BoundsError;
 use crate::id::{Digest, Fingerprint, NodeId};
 use crate::trust::{NodeKeyRotation, retained_digest};
 
-/// A node's old key is no longer valid, and another one is the node's. Written with the new
-/// key; both signed it.
+/// Replaces a node's old key with a new one. The record is written with the new key; both keys signed the rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeKeyRotationRecord {
-    /// By which key it is followed.
+    /// The signed rotation.
     #[serde(rename = "succession")]
     pub rotation: NodeKeyRotation,
-    /// What stays of that which the old key had signed, as in a revocation: nothing can be added to
-    /// it with the old key.
+    /// The retained items that the old key signed, as in a revocation. The old key can't add to this list.
     #[serde(rename = "kept")]
     pub retained: BTreeSet<Fingerprint>,
 }
@@ -32,7 +30,7 @@ impl NodeKeyRotationRecord {
     }
 }
 
-/// Whether a list of what stays is the one that was signed.
+/// Checks that the retained list matches the signed digest.
 pub(super) fn check_retained(
     retained: &BTreeSet<Fingerprint>,
     signed: Option<Digest>,

@@ -1,8 +1,8 @@
-//! Records of kinds that a later version of Wattle adds. A node that doesn't know a kind keeps its records, checks who
-//! may write them, and passes them on: all that it needs for that stands outside of what the kind itself says.
+//! Extensible records, for kinds that later versions of Wattle add. A node that doesn't know a kind still stores its
+//! records, authorizes their writers and replicates them, using only the fields outside the payload.
 //!
-//! What is signed are the bytes as they came. They describe themselves (JSON), so that a field more breaks nothing, and
-//! are never encoded again.
+//! The signature covers the payload as received. The payload is self-describing (JSON), so new
+//! fields break nothing, and it is never re-encoded.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,38 +12,38 @@ use serde::{Deserialize, Serialize};
 use super::BoundsError;
 use crate::id::{AppName, IdError, LocalName};
 
-/// The key of a record whose kind has none of its own. Written `KIND/RIGHT/KEPT/NAME`.
+/// The key of a record whose kind has no dedicated key type. Written `KIND/RIGHT/KEPT/NAME`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OtherKey {
-    /// What kind of record it is.
+    /// The kind of record.
     pub kind: LocalName,
-    /// Who may write it.
+    /// The right needed to write a record.
     pub right: Right,
-    /// What is kept of it.
+    /// The retention policy for the records of a key.
     pub kept: Kept,
-    /// What it is about, in the words of its kind.
+    /// A name whose meaning depends on the kind.
     pub name: String,
 }
 
-/// Who may write a record.
+/// The right needed to write a record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Right {
     /// The mesh's authority.
     Authority,
     /// Admins.
     Admin,
-    /// Those who may declare what belongs to no app.
+    /// Anyone who may declare mesh-wide records, which belong to no app.
     Mesh,
-    /// Those who may declare this app.
+    /// Anyone who may declare this app.
     App(AppName),
-    /// Any node that is a member. Of each, the last [`OtherKey::MAX_BY_MEMBER`] are kept.
+    /// Any member node. The last [`OtherKey::MAX_BY_MEMBER`] records of each are kept.
     Member,
 }
 
-/// What is kept of the records of a key.
+/// The retention policy for the records of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Kept {
-    /// It can be deleted, and changes that lost against one made at the same time stay in its history.
+    /// It can be deleted, and superseded writes stay in its history.
     History,
     /// It can be deleted, and only the latest is kept.
     Latest,
@@ -51,14 +51,14 @@ pub enum Kept {
     ForGood,
 }
 
-/// What a record says in a form that a later version added.
+/// A record body in the extensible format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Open {
-    /// Which form that is.
+    /// The kind of the payload.
     pub kind: LocalName,
-    /// The apps that its writer must be entitled to declare as well, beside that of its key.
+    /// The apps that the writer must also be allowed to declare, in addition to the key's app.
     pub also: Vec<AppName>,
-    /// What it says, as JSON.
+    /// The payload, as JSON.
     pub bytes: Vec<u8>,
 }
 
@@ -66,13 +66,13 @@ impl OtherKey {
     /// The longest name, in bytes.
     pub const MAX_NAME: usize = 256;
 
-    /// How many records with [`Right::Member`] are kept of one writer.
+    /// The number of records with [`Right::Member`] that are kept per writer.
     pub const MAX_BY_MEMBER: usize = 64;
 
-    /// How many bytes one of them may say: any member writes them, and all nodes keep them.
+    /// The maximum payload of such a record, in bytes. Any member can write them, and all nodes store them.
     pub const MAX_BYTES_BY_MEMBER: usize = 16 * 1024;
 
-    /// Whether the name can be one, and may say so much; or why not.
+    /// Checks the name and the size of the payload.
     pub fn check(&self, open: &Open) -> Result<(), BoundsError> {
         check_name(&self.name).map_err(BoundsError::OpenName)?;
         match self.right == Right::Member && open.bytes.len() > Self::MAX_BYTES_BY_MEMBER {
@@ -90,17 +90,17 @@ fn check_name(name: &str) -> Result<(), &'static str> {
 }
 
 impl Open {
-    /// What `says` says, in a form that is called `kind`.
+    /// Serializes `says` as a payload of this `kind`.
     pub(super) fn new(kind: LocalName, says: &impl Serialize) -> Self {
-        // What is written here has names for keys and plain numbers: there is nothing that JSON can't say.
+        // These payloads have only string keys and plain numbers, so serializing to JSON can't fail.
         let bytes = serde_json::to_vec(says).unwrap_or_default();
         Self { kind, also: Vec::new(), bytes }
     }
 
-    /// How many apps one may name beside that of its key.
+    /// The maximum number of apps in `also`.
     pub const MAX_ALSO: usize = 16;
 
-    /// Checks the bounds; says what is wrong.
+    /// Checks the number of apps in `also`.
     pub fn check(&self) -> Result<(), BoundsError> {
         match self.also.len() <= Self::MAX_ALSO {
             true => Ok(()),

@@ -1,5 +1,5 @@
-//! An app in the form that can grow ([`Open`]): a provider is a contract, a back end by name and settings, and a grant
-//! names resources by kind and pattern. An app that the first version of Wattle can read is written as that one reads it.
+//! An app in the extensible format ([`Open`]): a provider is a contract, a backend name and settings, and a grant
+//! lists resources by kind and pattern. An app that version 0.1 can read is written in the 0.1 format instead.
 
 mod grant;
 mod link;
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::id::{AppName, IdError, LocalName};
 
-/// The name of this form.
+/// The kind of this payload.
 const KIND: &str = "app";
 
 #[derive(Serialize, Deserialize)]
@@ -41,13 +41,12 @@ struct OpenApp {
     update: Option<Update<OpenApp>>,
 }
 
-/// The app of a record that declares one in this form, read when it is first asked for. All records are gone through with
-/// each change of one.
+/// A lazily parsed cache of the app in an extensible record. It matters because every change scans all records.
 #[derive(Default)]
 pub(super) struct ReadApp(OnceLock<Option<Box<App>>>);
 
 impl Record {
-    /// The app that it declares, in whatever form.
+    /// The declared app, in either format.
     pub fn app(&self) -> Option<&App> {
         let RecordKey::App(name) = &self.key else { return None };
         let read = || self.body.app().map(|app| Box::new(app.into_owned()));
@@ -60,14 +59,14 @@ impl Record {
     }
 }
 
-/// A copy may be changed, and reads for itself.
+/// A clone starts empty, because its record may be modified.
 impl Clone for ReadApp {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-/// Whether it was read makes no difference between two records.
+/// The cache does not affect the equality of records.
 impl PartialEq for ReadApp {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -83,7 +82,7 @@ impl fmt::Debug for ReadApp {
 }
 
 impl RecordBody {
-    /// An app, in the oldest form that can say all of it.
+    /// Encodes an app in the oldest format that can represent it.
     pub fn of_app(app: App) -> Self {
         match app.check_plain() {
             Ok(()) => Self::App(Box::new(app)),
@@ -91,7 +90,7 @@ impl RecordBody {
         }
     }
 
-    /// The app that it declares, in whatever form.
+    /// The declared app, in either format.
     pub fn app(&self) -> Option<Cow<'_, App>> {
         match self {
             Self::App(app) => Some(Cow::Borrowed(app)),
@@ -103,7 +102,7 @@ impl RecordBody {
         }
     }
 
-    /// `app` in the place of the one that this declares, with what a later version has said of it.
+    /// Replaces the declared app with `app`, preserving fields that a later version added.
     pub fn with_app(&self, app: App) -> Self {
         let (Self::Open(before), Some(read)) = (self, self.app()) else { return Self::of_app(app) };
         let value = |app| serde_json::to_value(OpenApp::from(app)).unwrap_or_default();
@@ -121,7 +120,7 @@ impl RecordBody {
     }
 }
 
-/// Puts into `next` what is in `all` and not in `known`, which is all that this version reads of it.
+/// Copies into `next` the fields of `all` that are missing from `known`, the part that this version understands.
 fn keep_unknown(all: &Value, known: &Value, next: &mut Value) {
     match (all, known, next) {
         (Value::Object(all), Value::Object(known), Value::Object(next)) => {
@@ -145,7 +144,7 @@ fn keep_unknown(all: &Value, known: &Value, next: &mut Value) {
 }
 
 impl App {
-    /// Whether the first version of Wattle can read all of it; if not, why.
+    /// Checks that version 0.1 can read the whole app.
     pub(super) fn check_plain(&self) -> Result<(), BoundsError> {
         let is_backend = |spec: &ProviderSpec| matches!(spec.kind, ProviderKind::Backend(_));
         let grants_other = |link: &LinkSpec| {
@@ -256,7 +255,7 @@ mod tests {
     /// A shop with a provider of each kind, and a link to each.
     fn shop(kinds: &[ProviderKind]) -> App {
         let mut app = App::new("shop".parse().unwrap());
-        // The first version of Wattle does not know of these.
+        // Version 0.1 does not know these.
         let has_databases = kinds.iter().any(ProviderKind::is_sql);
         let databases: Vec<String> = has_databases.then(|| "default".into()).into_iter().collect();
         for (at, kind) in kinds.iter().enumerate() {
@@ -333,7 +332,7 @@ mod tests {
         changed.body = RecordBody::of_app(shop(&[redis()]));
         assert_eq!(changed.app(), Some(&shop(&[redis()])));
         record.verify().unwrap();
-        // The first version of Wattle could not read it, and must never be sent it.
+        // Version 0.1 could not read this app, so it must never be sent in that format.
         sign(RecordBody::App(Box::new(app.clone()))).unwrap_err();
     }
 
@@ -404,7 +403,7 @@ mod tests {
             r#"{"name": "tide", "component": "till", "every_millis": 60000, "catch_up": "all"}"#,
         ));
         app.timers.push(timer(r#"{"name": "dawn", "component": "till", "sun": "rises"}"#));
-        // What this version does not know is kept, and not run.
+        // Unknown kinds are preserved, but not run.
         let body = RecordBody::of_app(app);
         let read = body.app().unwrap().into_owned();
         let known = read.timers.iter().map(|timer| timer.schedule().is_ok());

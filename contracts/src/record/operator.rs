@@ -11,11 +11,11 @@ use crate::key::{Purpose, Signature, SigningKey};
 use crate::trust::{Invitation, NodeCertificate};
 use crate::wire::{self, WireError};
 
-/// A node is a member. The record proves itself: the node that admits it may write it.
+/// A node's membership. The record is self-certifying, so the admitting node may write it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipRecord {
-    /// The certificate with which it came. Its invitation stays used. What it was given since is a
-    /// record of its own.
+    /// The certificate with which the node joined. Its invitation stays used. Later certificates
+    /// have their own record.
     #[serde(rename = "came")]
     pub first_certificate: NodeCertificate,
 }
@@ -28,10 +28,10 @@ impl MembershipRecord {
     }
 }
 
-/// An operator may declare some apps; or, where none is named, only look.
+/// An operator's right to declare some apps. With no apps, access is read-only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operator {
-    /// Which, each with its links and its configuration. None: a viewer, who declares nothing.
+    /// The apps, including their links and configuration. Empty for a viewer, who declares nothing.
     pub apps: BTreeSet<AppName>,
     /// The operator's name.
     pub name: String,
@@ -48,15 +48,14 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// Accepts an invitation with the key of the new operator, by a record of this time.
+    /// Accepts an invitation with the new operator's key, for a record with the timestamp `at`.
     pub fn sign(invitation: Invitation, key: &SigningKey, at: Hlc) -> Result<Self, WireError> {
         let signature = key.sign(Purpose::Acceptance, &Self::bytes(invitation.body.key, at)?);
         Ok(Self { invitation, signature })
     }
 
-    /// Whether the operator with this key has accepted it, by a record of this time. Else a holder
-    /// of the invitation's key could name anybody, now or again later, and so take away what they
-    /// are.
+    /// Whether this operator accepted the invitation for a record with the timestamp `at`. Without this check, a
+    /// holder of the invitation's key could name anybody, at any time, and so overwrite their role.
     pub fn is_by(&self, operator: OperatorKey, at: Hlc) -> bool {
         let bytes = Self::bytes(self.invitation.body.key, at);
         let verifies = |bytes: Vec<u8>| {
@@ -70,7 +69,7 @@ impl Accepted {
     }
 }
 
-/// An admin may declare every app, and say who else may. Written by the authority alone.
+/// An admin, who may declare every app and authorize others. Only the authority writes this record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admin {
     /// The admin's name.
@@ -103,22 +102,22 @@ impl Operator {
         }
     }
 
-    /// The invitation by which they came, if it was by one.
+    /// The invitation with which the operator joined, if any.
     pub fn invitation(&self) -> Option<&Invitation> {
         self.accepted.as_ref().map(|accepted| &accepted.invitation)
     }
 
-    /// Whether they only look.
+    /// Whether the operator has read-only access.
     pub fn is_viewer(&self) -> bool {
         self.apps.is_empty()
     }
 }
 
-/// From now on only operators declare: the word of a node alone is none. Written by the authority
-/// when it makes the first operator.
+/// The policy that only operators declare, so that a node's signature is no longer enough. The
+/// authority writes it when it creates the first operator.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OperatorsOnlyPolicy {
-    /// What nodes had declared before, and stays.
+    /// The earlier declarations by nodes that are retained.
     #[serde(rename = "kept")]
     pub retained: BTreeSet<Fingerprint>,
 }

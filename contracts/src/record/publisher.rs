@@ -1,8 +1,8 @@
-//! Whose components may run in a mesh, and which of them.
+//! The trusted publishers of a mesh, and the components that each may sign.
 //!
-//! A publisher is trusted by a record under its key. What is left empty in the record is not
-//! narrowed. Where it is `exclusive`, nobody else's components may run where its rules lead: "store
-//! apps may come from A only" is A's record with the app `store` and `exclusive`.
+//! A publisher is trusted through a record under its key. An empty list in the record imposes no
+//! restriction. With `exclusive`, no other publisher's components may run where its rules match:
+//! "store apps may come from A only" is A's record with the app `store` and `exclusive`.
 
 use std::fmt;
 
@@ -11,15 +11,15 @@ use serde::{Deserialize, Serialize};
 use super::BoundsError;
 use crate::id::{ComponentId, ContractId, Digest, LocalName};
 
-/// Whom a mesh trusts to sign components, and which.
+/// A trusted publisher, with the rules for the components that it may sign.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publisher {
     /// The publisher's name.
     pub name: LocalName,
-    /// The apps whose components it may sign: `store`, or `store-*` for all that begin so.
+    /// The apps whose components it may sign: `store`, or `store-*` for a prefix.
     #[serde(default)]
     pub apps: Vec<String>,
-    /// The components within those apps, written as the apps are.
+    /// The components within those apps, in the same syntax.
     #[serde(default)]
     pub components: Vec<String>,
     /// The artifacts.
@@ -28,7 +28,7 @@ pub struct Publisher {
     /// The contracts that its components may import by links, and export.
     #[serde(default)]
     pub contracts: Vec<ContractId>,
-    /// Whether components that its rules lead to are to be signed by it.
+    /// Whether components that match its rules must be signed by it.
     #[serde(default)]
     pub exclusive: bool,
 }
@@ -36,15 +36,15 @@ pub struct Publisher {
 /// A component with its signer.
 #[derive(Debug, Clone)]
 pub struct SignedComponent<'a> {
-    /// What it is in the mesh.
+    /// The component's id.
     pub id: &'a ComponentId,
     /// Its artifact.
     pub digest: Digest,
-    /// What it imports by links and exports; `None` where that is not known yet.
+    /// Its linked imports and its exports; `None` if they are not known yet.
     pub contracts: Option<Vec<&'a ContractId>>,
 }
 
-/// The rule of a publisher that a component does not keep.
+/// The publisher rule that a component violates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PublisherRule {
     /// The app.
@@ -69,10 +69,10 @@ impl fmt::Display for PublisherRule {
 }
 
 impl Publisher {
-    /// How many apps, components, digests or contracts one record may name, of each.
+    /// The maximum number of entries in each list of a record.
     pub const MAX_ENTRIES: usize = 256;
 
-    /// Checks the bounds; says what is wrong.
+    /// Checks the list lengths and the patterns.
     pub fn check(&self) -> Result<(), BoundsError> {
         let Self { apps, components, digests, contracts, .. } = self;
         let lengths = [
@@ -98,7 +98,7 @@ impl Publisher {
         }
     }
 
-    /// Whether its rules let it sign `component`; if not, which doesn't.
+    /// Checks that the publisher may sign `component`, or returns the violated rule.
     pub fn may_sign(&self, component: &SignedComponent<'_>) -> Result<(), PublisherRule> {
         let among = |patterns: &[String], name: &str| {
             patterns.is_empty() || patterns.iter().any(|pattern| matches(pattern, name))

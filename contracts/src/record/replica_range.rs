@@ -1,4 +1,4 @@
-//! A number of replicas that follows the load.
+//! Autoscaling of replicas.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,48 +8,48 @@ use serde::{Deserialize, Serialize};
 
 use super::ComponentSpec;
 
-/// Between which numbers the replicas of a component follow its load.
+/// The range within which a component's replicas scale with its load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaRange {
-    /// The fewest; with 0, none runs while nobody calls.
+    /// The minimum. With 0, the component scales to zero when idle.
     pub min: u32,
-    /// The most.
+    /// The maximum.
     pub max: u32,
-    /// How busy the replicas are to be, in percent of the calls that they take at once.
+    /// The target utilization, in percent of the replicas' concurrency limit.
     pub target_percent: u32,
-    /// For how long the load must need fewer replicas before any is stopped, in milliseconds.
+    /// The time for which the load must stay low before a replica is stopped, in milliseconds.
     pub cooldown_millis: u64,
 }
 
 impl ReplicaRange {
-    /// The target of a range that names none. Room is left for the calls that come while one more replica starts.
+    /// The default target. It leaves headroom for calls that arrive while another replica starts.
     pub const DEFAULT_TARGET_PERCENT: u32 = 70;
 
-    /// The cooldown of a range that names none.
+    /// The default cooldown.
     pub const DEFAULT_COOLDOWN: Duration = Duration::from_secs(300);
 
     /// The longest cooldown.
     pub const MAX_COOLDOWN: Duration = Duration::from_secs(24 * 3600);
 
-    /// A range with the usual target and cooldown.
+    /// A range with the default target and cooldown.
     pub fn new(min: u32, max: u32) -> Self {
         let cooldown_millis = u64::try_from(Self::DEFAULT_COOLDOWN.as_millis()).unwrap_or(u64::MAX);
         Self { min, max, target_percent: Self::DEFAULT_TARGET_PERCENT, cooldown_millis }
     }
 
-    /// How long fewer replicas must have been enough.
+    /// The delay before scaling down.
     pub fn cooldown(&self) -> Duration {
         Duration::from_millis(self.cooldown_millis).min(Self::MAX_COOLDOWN)
     }
 
-    /// The number for versions of Wattle that know no ranges.
+    /// The number of replicas for versions of Wattle that don't support ranges.
     pub fn fixed(&self) -> u32 {
         self.min.max(1)
     }
 }
 
 impl ComponentSpec {
-    /// The same on this number of nodes.
+    /// This specification with the given number of replicas.
     pub fn with_replicas(&self, replicas: u32) -> Cow<'_, Self> {
         match self.replicas == replicas {
             true => Cow::Borrowed(self),
@@ -57,18 +57,18 @@ impl ComponentSpec {
         }
     }
 
-    /// The most nodes that it may run on at a time.
+    /// The maximum number of replicas.
     pub fn max_replicas(&self) -> u32 {
         self.range.as_ref().map_or(self.replicas, |range| range.max)
     }
 
-    /// Whether it runs nowhere while nobody calls it.
+    /// Whether the component scales to zero when idle.
     pub fn may_sleep(&self) -> bool {
         self.range.as_ref().is_some_and(|range| range.min == 0)
     }
 }
 
-/// As a manifest has it: `1..8`.
+/// Formats the range as in a manifest: `1..8`.
 impl fmt::Display for ReplicaRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}..{}", self.min, self.max)

@@ -1,4 +1,4 @@
-//! What is revoked for good.
+//! Permanent revocations.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::BoundsError;
 use crate::id::{Fingerprint, IdError, InviteKey, NodeId, OperatorKey, PublisherKey};
 
-/// Who or what is revoked.
+/// The subject of a revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Revoked {
     /// A node.
@@ -42,7 +42,7 @@ impl fmt::Display for Revoked {
 impl FromStr for Revoked {
     type Err = IdError;
 
-    /// Each kind is told by its prefix; what has none is a node's id.
+    /// The prefix determines the kind. Text without a prefix is a node id.
     fn from_str(text: &str) -> Result<Self, IdError> {
         if let Some(key) = text.strip_prefix("admin/") {
             return key.parse().map(Self::Admin);
@@ -61,14 +61,14 @@ impl FromStr for Revoked {
 
 /// A key is no longer valid. That is permanent: a member that returns needs another key.
 ///
-/// What it had signed before stays only where it is listed: a version is what its writer says, and
-/// a thief writes what he likes. So a list is the only thing that can't be forged afterwards.
+/// Earlier signatures stay valid only if they are listed. The writer chooses a record's version, so
+/// a thief could backdate one; an explicit list can't be forged afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Revocation {
     /// The reason, for operators.
     pub reason: String,
-    /// What stays: records that a node or an operator wrote; members that came by an invitation;
-    /// certificates that a renewer renewed.
+    /// The retained items: records that a node or operator wrote, members that joined with an
+    /// invitation, or certificates that a renewer renewed.
     #[serde(rename = "kept")]
     pub retained: BTreeSet<Fingerprint>,
 }

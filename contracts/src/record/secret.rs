@@ -1,5 +1,5 @@
-//! A secret as a record: one value of one component, sealed to the nodes that may run it
-//! ([`crate::secret`]). Every node carries it, and the others see how long it is.
+//! The record of a secret: one value of one component, sealed to the nodes that may run it
+//! ([`crate::secret`]). Every node stores it, but the other nodes learn only its length.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use crate::id::NodeId;
 pub struct Secret {
     /// The value, encrypted, with its tag.
     pub sealed: Vec<u8>,
-    /// The key of that, sealed to each node that may open it.
+    /// The content key, sealed to each node that may open the secret.
     pub keys: Vec<SealedKey>,
 }
 
@@ -32,7 +32,7 @@ impl Secret {
     /// The most nodes that it can be sealed to.
     pub const MAX_NODES: usize = 1000;
 
-    /// Checks the bounds; says what is wrong.
+    /// Checks the sizes of the value and the keys.
     pub fn check(&self) -> Result<(), BoundsError> {
         if self.sealed.len() > Self::MAX_SEALED {
             return Err(BoundsError::SecretTooLong(self.sealed.len()));

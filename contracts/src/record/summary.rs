@@ -1,8 +1,7 @@
-//! What a cell lets the other cells know: who is there, where, and what each serves.
+//! The summary that a cell shares with other cells: its nodes, their addresses, and what each serves.
 //!
-//! One node of the cell writes it for all. It is not declared by an operator but reported by a
-//! node, with a time: it counts while it is young, is replaced by the next one, and loses without a
-//! trace.
+//! One node writes it for the whole cell. It is a timestamped report, not an operator's declaration: it is valid
+//! while recent, the next one replaces it, and superseded ones are not kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +15,7 @@ use crate::wire;
 /// The nodes of a cell, as one of them knows them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Summary {
-    /// Those that live.
+    /// The live nodes.
     pub members: Vec<CellMember>,
 }
 
@@ -25,11 +24,11 @@ pub struct Summary {
 pub struct CellMember {
     /// The node.
     pub node: NodeId,
-    /// Where it is reached, as multiaddresses in text.
+    /// Its addresses, as multiaddresses in text.
     pub addresses: Vec<String>,
     /// The labels that it carries.
     pub labels: Labels,
-    /// The components and providers that it serves, each by which declaration.
+    /// The components and providers that it serves, each with the declaration that it runs.
     pub serves: BTreeMap<ComponentId, Declaration>,
 }
 
@@ -38,23 +37,21 @@ pub struct CellMember {
 pub struct Declaration {
     /// The version of its app's record.
     pub app: Hlc,
-    /// A hash over the versions of the configuration values that are records of their own; 0
-    /// where there is none.
+    /// A hash over the versions of the configuration overrides; 0 if there are none.
     pub config: u64,
 }
 
 impl Summary {
-    /// How many members one may list.
+    /// The maximum number of members.
     pub const MAX_MEMBERS: usize = 256;
 
-    /// How many bytes it may have as it travels.
+    /// The maximum encoded size, in bytes.
     pub const MAX_BYTES: usize = 256 * 1024;
 
-    /// How many addresses one may have.
+    /// The maximum number of addresses per member.
     pub const MAX_ADDRESSES: usize = 4;
 
-    /// Whether `writer` may say this, or why not: it speaks of its own cell, of each node once,
-    /// and of no more than others keep.
+    /// Checks that the summary includes `writer`, lists each node once, and stays within the limits.
     pub fn check(&self, writer: NodeId) -> Result<(), BoundsError> {
         if self.members.len() > Self::MAX_MEMBERS {
             return Err(BoundsError::TooManyMembers);

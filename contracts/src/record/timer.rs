@@ -1,4 +1,4 @@
-//! When a component is called without anybody asking: the timers of an app.
+//! Timers, which call an app's components on a schedule.
 
 use std::fmt;
 
@@ -8,62 +8,61 @@ use crate::id::LocalName;
 use crate::quantity::format_millis;
 use crate::schedule::{Schedule, ScheduleError, crontab};
 
-/// A timer of an app. It stands in no record that the first version of Wattle reads.
+/// A timer of an app. Not part of the 0.1 record format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimerSpec {
-    /// Its name, which its component is given.
+    /// The name, which is passed to the component.
     pub name: LocalName,
     /// The component that handles it.
     pub component: LocalName,
     /// The interval at which it is due, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub every_millis: Option<u64>,
-    /// The cron pattern by which it is due, where that is not at intervals, in its
-    /// [recorded form](crate::schedule::crontab).
+    /// The cron pattern in its [recorded form](crate::schedule::crontab), if the timer has no interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
     /// The time zone of the pattern, if it is not UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// What both sides of a network partition do.
+    /// The behaviour during a network partition.
     #[serde(default)]
     pub during_partition: DuringPartition,
-    /// What becomes of times at which no node could run it.
+    /// The policy for runs that were missed because no node could make them.
     #[serde(default)]
     pub catch_up: CatchUp,
 }
 
-/// Which side of a network partition runs a timer.
+/// The policy for which side of a network partition runs a timer.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum DuringPartition {
     /// Each side that has the component: it runs at least once.
     #[default]
     EachSide,
-    /// The side with most of the members, if one has: it runs at most once.
+    /// Only the side with a majority of the members, if there is one: it runs at most once.
     Majority,
-    /// What a later version says.
+    /// A value from a later version.
     Unknown(String),
 }
 
-/// What is done about times that were missed.
+/// The policy for runs that were missed because no node could make them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum CatchUp {
-    /// The last one is made up for.
+    /// Run the most recent missed time.
     #[default]
     Last,
-    /// Nothing.
+    /// Skip missed times.
     None,
-    /// What a later version says.
+    /// A value from a later version.
     Unknown(String),
 }
 
 impl TimerSpec {
-    /// How many timers one app may have.
+    /// The maximum number of timers in one app.
     pub const MAX_PER_APP: usize = 32;
 
-    /// When it is due, for an operator.
+    /// Describes the schedule for an operator.
     pub fn when(&self) -> String {
         match (self.every_millis, &self.cron) {
             (Some(millis), None) => format!("every {}", format_millis(millis)),
@@ -88,7 +87,7 @@ impl TimerSpec {
         })
     }
 
-    /// When it is due; or what this version does not understand of it.
+    /// Parses the schedule. Fails if this version does not understand it.
     pub fn schedule(&self) -> Result<Schedule, ScheduleError> {
         for (key, unknown) in [
             ("during_partition", matches!(self.during_partition, DuringPartition::Unknown(_))),

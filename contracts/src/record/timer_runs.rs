@@ -1,4 +1,4 @@
-//! What nodes have run of timers: each node writes its own, and any other goes on from there.
+//! The history of timer runs. Each node records its own, so that any other node can continue from there.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::trust::UnixMillis;
 /// The name of this kind of record.
 const KIND: &str = "timer-runs";
 
-/// What one node has run of the timers of one app.
+/// One node's runs of the timers of one app.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimerRuns {
     /// The app.
@@ -20,33 +20,33 @@ pub struct TimerRuns {
     pub timers: BTreeMap<LocalName, TimerRun>,
 }
 
-/// The last run of a timer on one node, with those right before it that no other node has made.
+/// The last run of a timer on one node, and the streak of consecutive runs on that node that it ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimerRun {
-    /// The time for which it was planned.
+    /// The scheduled time.
     pub planned: UnixMillis,
-    /// The same of the first of the row.
+    /// The scheduled time of the first run in the streak.
     pub first: UnixMillis,
-    /// How many are in the row.
+    /// The number of runs in the streak.
     pub count: u32,
-    /// When it began.
+    /// The start time.
     pub began: UnixMillis,
-    /// When it ended; `None` while it is under way, and for ever if its node was lost or stopped meanwhile.
+    /// The end time. `None` while it is running, and permanently if its node crashed or stopped during the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<UnixMillis>,
-    /// Whether its node has started again since then, and so knows that it has no end.
+    /// Whether the node has restarted since, and so knows that the run never finished.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
-    /// Why it failed, if it has.
+    /// The error, if the run failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
 }
 
 impl TimerRun {
-    /// How much is told of a failure, in bytes: the runs of an app's timers share one record.
+    /// The maximum length of a failure message, in bytes. The runs of all of an app's timers share one record.
     const MAX_FAILURE_BYTES: usize = 100;
 
-    /// The beginning of why a run has failed, on one line.
+    /// Truncates a failure message and puts it on one line.
     pub fn short_failure(why: &str) -> String {
         let mut short = String::new();
         for c in why.chars().map(|c| if c.is_control() { ' ' } else { c }) {
@@ -60,7 +60,7 @@ impl TimerRun {
 }
 
 impl TimerRuns {
-    /// As `node` writes it into the records. It is about the node itself, so any member may write it.
+    /// Converts the runs to the record of `node`. It describes the node itself, so any member may write it.
     pub fn to_record(&self, node: NodeId) -> (RecordKey, RecordBody) {
         let key = OtherKey {
             kind: LocalName::fixed(KIND),
@@ -72,7 +72,7 @@ impl TimerRuns {
         (RecordKey::Other(Box::new(key)), RecordBody::Open(Box::new(body)))
     }
 
-    /// What the writer of a record says in it of its own runs, if the record is of this kind.
+    /// Parses the writer's runs from a record, if it is of this kind.
     pub fn of(record: &Record) -> Option<Self> {
         let (RecordKey::Other(key), RecordBody::Open(open)) = (&record.key, &record.body) else {
             return None;

@@ -1,5 +1,5 @@
-//! How an app gets from one version to the next: the version before stands beside the new one in the same record, until
-//! the new one has proven itself.
+//! Updates from one version of an app to the next. The record holds both versions until the new one
+//! is proven healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,20 +10,20 @@ use super::{App, ComponentSpec, Hlc, HttpRoute};
 use crate::id::{Digest, Labels, LocalName, MeshId, NodeId};
 use crate::trust::UnixMillis;
 
-/// An update of an app. It stands in no record that the first version of Wattle reads.
+/// An update of an app. Not part of the 0.1 record format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Update<A = App> {
-    /// Tells it from other updates of the app, in what nodes write of it.
+    /// Identifies the update in the nodes' verdicts.
     pub id: String,
-    /// The version before, which has no version before itself.
+    /// The previous version, which has no update of its own.
     pub previous: Box<A>,
-    /// When that was declared: nodes say by this that they run it.
+    /// The time at which the previous version was declared. Nodes use it to report that they run that version.
     pub since: Hlc,
-    /// What the new version has to prove.
+    /// The health checks and rollout order for the new version.
     pub policy: UpdatePolicy,
-    /// Until when.
+    /// The deadline of the update.
     pub deadline: UnixMillis,
-    /// Whether it stops after the nodes that have begun it.
+    /// Whether the rollout stops after the nodes that have already started it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
     /// Components that are on trial although their code and configuration are unchanged: their links, routes or placement
@@ -72,23 +72,23 @@ impl App {
     }
 }
 
-/// What a new version of an app has to prove, and in which order nodes take it.
+/// The health checks for a new version of an app, and the order of its rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdatePolicy {
-    /// How long a component has to run on a node, in milliseconds.
+    /// The time that a component must run on a node to count as healthy, in milliseconds.
     pub healthy_after_millis: u64,
-    /// How long the update may take, in milliseconds.
+    /// The timeout of the update, in milliseconds.
     pub deadline_millis: u64,
-    /// The path of a request that a new component has to answer before it takes the place of the one before.
+    /// The path of a health check request that a new component must pass before it replaces the previous one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<String>,
-    /// How many of 100 calls may fail; half of many, where nothing is said.
+    /// The percentage of calls that may fail. By default half may, once there are many calls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_errors_percent: Option<u8>,
-    /// How many of 100 nodes begin; one, where nothing is said.
+    /// The percentage of nodes that update first. By default it is one node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary_percent: Option<u8>,
-    /// Whether a failure only stops the update, and going back is up to the operators.
+    /// Whether a failure only stops the update and leaves the rollback to the operators.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_manual: bool,
 }
@@ -107,23 +107,23 @@ impl Default for UpdatePolicy {
 }
 
 impl UpdatePolicy {
-    /// The longest that an update may take.
+    /// The maximum timeout of an update.
     pub const MAX_DEADLINE: Duration = Duration::from_secs(7 * 24 * 3600);
 
-    /// The longest that a component may have to run before it counts as healthy.
+    /// The maximum value of `healthy_after`.
     pub const MAX_HEALTHY_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-    /// How long a component has to run on a node.
+    /// The time that a component must run on a node to count as healthy.
     pub fn healthy_after(&self) -> Duration {
         Duration::from_millis(self.healthy_after_millis).min(Self::MAX_HEALTHY_AFTER)
     }
 
-    /// How long the update may take.
+    /// The timeout of the update.
     pub fn time(&self) -> Duration {
         Duration::from_millis(self.deadline_millis).min(Self::MAX_DEADLINE)
     }
 
-    /// The route of the request by which a new component is probed, of those of its app.
+    /// The route among the app's `routes` that handles the probe request.
     pub fn probed<'a>(&self, routes: &'a [HttpRoute]) -> Option<&'a HttpRoute> {
         let path = self.probe.as_deref()?;
         let path = path.split_once('?').map_or(path, |(path, _)| path);
@@ -133,7 +133,7 @@ impl UpdatePolicy {
 }
 
 impl<A> Update<A> {
-    /// The same with the version before in another form.
+    /// Converts the previous version to another type.
     pub(super) fn try_map<B, E>(
         self,
         into: impl FnOnce(A) -> Result<B, E>,

@@ -1,4 +1,4 @@
-//! What nodes say of new versions of apps: each signs its own verdicts, and all come to the same end by them.
+//! The nodes' verdicts on new versions of apps. Each node signs its own, and all derive the same outcome from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,27 +11,27 @@ use crate::trust::UnixMillis;
 /// The name of this kind of record.
 const KIND: &str = "update-verdicts";
 
-/// What one node says of the last update of each app that it has had a part in.
+/// One node's verdicts on the last update of each app that it took part in.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateVerdicts {
-    /// By app.
+    /// The verdict for each app.
     pub apps: BTreeMap<AppName, UpdateVerdict>,
 }
 
-/// What a node says of an update.
+/// A node's verdict on an update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateVerdict {
-    /// Which update.
+    /// The id of the update.
     pub update: String,
-    /// When this was last changed.
+    /// The time of the last change to this verdict.
     pub at: UnixMillis,
-    /// The components that have proven themselves on the node.
+    /// The components that are proven healthy on the node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub healthy: BTreeSet<LocalName>,
-    /// Whether the node has seen all of them proven on all nodes.
+    /// Whether the node has seen all components healthy on all nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_done: bool,
-    /// Why the new version is not to stay.
+    /// The failure of the new version, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<UpdateFailure>,
     /// The components that ran on the node before the update and are not yet proven there in the new version.
@@ -58,28 +58,28 @@ impl UpdateVerdict {
     }
 }
 
-/// Why a new version is not to stay.
+/// A failure of a new version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UpdateFailure {
-    /// When it failed.
+    /// The time of the failure.
     pub at: UnixMillis,
-    /// Where.
+    /// The node on which it failed.
     pub node: NodeId,
-    /// What failed, for operators.
+    /// A description for operators.
     pub why: String,
 }
 
 impl UpdateFailure {
-    /// A failure in few words: those of all apps share one record.
+    /// Creates a failure. The message is truncated, because the verdicts of all apps share one record.
     pub fn new(at: UnixMillis, node: NodeId, why: &str) -> Self {
         Self { at, node, why: TimerRun::short_failure(why) }
     }
 }
 
 impl UpdateVerdicts {
-    /// As `node` writes it into the records. It is about the node itself, so any member may write it. Where there is no
-    /// room for all, the oldest go, and those before the others that name no failure: by these an app would get a version
-    /// again that has failed.
+    /// Converts the verdicts to the record of `node`. It describes the node itself, so any member
+    /// may write it. If they don't all fit, the oldest are dropped, starting with those without a
+    /// failure: dropping a failure would bring the failed version back.
     pub fn to_record(&self, node: NodeId) -> (RecordKey, RecordBody) {
         let key = OtherKey {
             kind: LocalName::fixed(KIND),
@@ -101,13 +101,13 @@ impl UpdateVerdicts {
         (RecordKey::Other(Box::new(key)), RecordBody::Open(Box::new(body)))
     }
 
-    /// What the writer of a record says in it of updates, if the record is of this kind.
+    /// Parses the writer's verdicts from a record, if it is of this kind.
     pub fn of(record: &Record) -> Option<Self> {
         let (RecordKey::Other(key), RecordBody::Open(open)) = (&record.key, &record.body) else {
             return None;
         };
         let is_of_kind = key.kind.as_str() == KIND && open.kind.as_str() == KIND;
-        // Of another node's name, it would be a second opinion of the same writer.
+        // A record under another node's name would give the writer a second vote.
         let is_own = key.right == Right::Member && key.name == record.version.writer.to_string();
         (is_of_kind && is_own).then(|| serde_json::from_slice(&open.bytes).ok())?
     }

@@ -1,8 +1,9 @@
 //! Converts between a manifest's cron pattern, which means what it does in crontab(5), and the form in an app's record.
 //!
-//! In crontab, day and weekday must both match if either starts with `*`. The library `croner` takes a step such as `*/2`
-//! for a restricted field, and is content with one match, unless the weekday starts with `+`. Records hold the library's
-//! form, so nodes of all versions find the same days, and a recorded timer keeps its schedule through an upgrade.
+//! In crontab, day and weekday must both match if either starts with `*`. The `croner` library
+//! treats a step such as `*/2` as a restricted field and accepts either match, unless the weekday
+//! starts with `+`. Records hold the library's form, so nodes of all versions compute the same
+//! days, and a recorded timer keeps its schedule through an upgrade.
 
 /// The recorded form of a manifest's pattern.
 pub fn to_recorded(pattern: &str) -> String {
@@ -14,7 +15,8 @@ pub fn to_recorded(pattern: &str) -> String {
     }
 }
 
-/// A manifest's pattern with the days of a recorded one. They differ only for some that version 0.2 has recorded.
+/// Converts a recorded pattern to a manifest's pattern with the same days. The two differ only for
+/// some patterns that version 0.2 recorded.
 pub fn from_recorded(pattern: &str) -> String {
     let Some([minute, hour, day, month, weekday]) = ambiguous_fields(pattern) else {
         return pattern.to_owned();

@@ -1,5 +1,5 @@
-//! What an operator shows a node's API: for a while, without the node asking anybody, and without
-//! the operator's key being anywhere but with the operator.
+//! Access tokens for a node's API. They expire, nodes verify them offline, and the operator's key
+//! never leaves the operator.
 
 use std::time::Duration;
 
@@ -11,36 +11,36 @@ use crate::id::{MeshId, NodeId, OperatorKey};
 use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire;
 
-/// What an access token states.
+/// The signed contents of an access token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessBody {
     /// The mesh that it is for.
     pub mesh: MeshId,
-    /// Whose role its bearer has.
+    /// The operator whose role the bearer has.
     pub key: OperatorKey,
     /// Valid from.
     pub issued: UnixMillis,
     /// Valid until.
     pub expires: UnixMillis,
-    /// Whether its bearer only looks, whatever the key may.
+    /// Whether the bearer has read-only access, regardless of the key's role.
     pub read_only: bool,
-    /// The node that it is for; every one, if `None`.
+    /// The node that it is valid for; `None` for all nodes.
     pub node: Option<NodeId>,
 }
 
 /// An access token: an operator's key signed it, and its bearer counts as that operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessToken {
-    /// What it states.
+    /// The signed contents of an access token.
     pub body: AccessBody,
     signature: Signature,
 }
 
-/// Why an access token is not taken.
+/// The reason that an access token is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AccessError {
-    /// It can't be read or written.
+    /// It can't be decoded or encoded.
     #[error("it is not what wattle token prints: {0}")]
     Malformed(String),
     /// It is for another mesh.
@@ -52,19 +52,19 @@ pub enum AccessError {
     /// The key that it names did not sign it.
     #[error("{0} did not sign it")]
     BadSignature(OperatorKey),
-    /// It is valid for longer than any may be.
+    /// Its lifetime exceeds the maximum.
     #[error("it is valid for {0:?}, and one may be for {max:?} at most", max = AccessToken::MAX_LIFE)]
     TooLong(Duration),
     /// It has expired, or the node's clock is ahead.
     #[error("it expired {0:?} ago by this node's clock: make another one (wattle token)")]
     Expired(Duration),
-    /// It is from the future, or the node's clock is behind.
+    /// It is not valid yet, or the node's clock is behind.
     #[error("it is only valid in {0:?} by this node's clock; is a clock wrong?")]
     NotYet(Duration),
 }
 
 impl AccessToken {
-    /// The longest time that one is valid: it is revoked only together with its key.
+    /// The maximum lifetime of a token. A token can be revoked only by revoking its key.
     pub const MAX_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
 
     /// The longest text form, in bytes.
@@ -72,7 +72,7 @@ impl AccessToken {
 
     const PREFIX: &'static str = Credential::Token.prefix();
 
-    /// Signs one with the key of the operator in `body`.
+    /// Signs a token with the key of the operator in `body`.
     pub fn sign(key: &SigningKey, body: AccessBody) -> Result<Self, AccessError> {
         check_life(&body)?;
         let signature = key.sign(Purpose::Access, &signed_bytes(&body)?);
@@ -81,12 +81,12 @@ impl AccessToken {
         Ok(token)
     }
 
-    /// Checks that the bearer who shows this to `node` of `mesh` at `now` has it from the operator
-    /// that it names. What that operator may, the records of the mesh tell.
+    /// Checks that the token is valid for `node` of `mesh` at `now`, and that the operator that it
+    /// names signed it. The mesh's records determine that operator's rights.
     pub fn verify(&self, mesh: MeshId, node: NodeId, now: UnixMillis) -> Result<(), AccessError> {
         let body = &self.body;
         if body.mesh != mesh {
-            // Which mesh this is, is not told to outsiders.
+            // Don't reveal this mesh's id to outsiders.
             return Err(AccessError::OtherMesh(body.mesh));
         }
         if let Some(other) = body.node.filter(|other| *other != node) {
@@ -117,7 +117,7 @@ impl AccessToken {
         Ok(format!("{}{}", Self::PREFIX, bs58::encode(bytes).with_check().into_string()))
     }
 
-    /// Reads what [`AccessToken::to_text`] wrote. Nothing in it is checked yet.
+    /// Parses the output of [`AccessToken::to_text`], without verifying it.
     pub fn from_text(text: &str) -> Result<Self, AccessError> {
         let malformed = AccessError::Malformed;
         let text = text.trim();
@@ -181,8 +181,7 @@ mod tests {
         token.verify(mesh(), node(), NOW).unwrap();
         let elsewhere = token.verify(MeshId::from_bytes([9; 32]), node(), NOW);
         assert_eq!(elsewhere, Err(AccessError::OtherMesh(mesh())));
-        // To the millisecond, by the node's clock; only that it is from the future may be a clock's
-        // fault.
+        // Expiry is exact to the millisecond. Clock tolerance applies only to the issue time.
         token.verify(mesh(), node(), UnixMillis(NOW.plus(HOUR).0 - 1)).unwrap();
         let late = token.verify(mesh(), node(), NOW.plus(HOUR));
         assert!(matches!(late, Err(AccessError::Expired(_))), "{late:?}");
@@ -209,7 +208,7 @@ mod tests {
             let refused = forged.verify(mesh(), node(), NOW);
             assert!(matches!(refused, Err(AccessError::BadSignature(_))), "{refused:?}");
         }
-        // Nor is one for long.
+        // A token with too long a lifetime is rejected too.
         let expires = NOW.plus(AccessToken::MAX_LIFE + HOUR);
         let long = AccessToken::sign(&key(), AccessBody { expires, ..body() });
         assert!(matches!(long, Err(AccessError::TooLong(_))), "{long:?}");

@@ -1,6 +1,6 @@
-//! Invitations: the middle of the chain from a mesh's authority to a node or an operator. The
-//! authority signs one; its private key travels in a token, and signs in the authority's place
-//! what the invitation allows.
+//! Invitations: the middle link of the chain from a mesh's authority to a node or an operator. The
+//! authority signs the invitation. Its private key travels in a token and signs on the authority's
+//! behalf, within the invitation's limits.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,31 +15,30 @@ use crate::wire;
 /// The role that an invitation gives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Invited {
-    /// As a node.
+    /// A node.
     Node,
-    /// As an operator of these apps; as a viewer, where there are none. An admin is made by the
-    /// authority alone, by name.
+    /// An operator of these apps, or a viewer if there are none. Only the authority creates admins, by name.
     Operator(BTreeSet<AppName>),
 }
 
-/// What an invitation states.
+/// The signed contents of an invitation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InvitationBody {
-    /// To which mesh.
+    /// The mesh to join.
     pub mesh: MeshId,
-    /// Whose signature counts as the authority's, as far as this goes.
+    /// The key that signs on the authority's behalf, within this invitation's limits.
     pub key: InviteKey,
-    /// As what.
+    /// The role that it gives.
     pub invited: Invited,
-    /// What a node that came by this is, whatever it says of itself.
+    /// The labels bound to a node that joins with it, whatever the node itself reports.
     pub labels: Labels,
-    /// How many may come by it.
+    /// The number of times that it can be used.
     pub uses: u32,
     /// Valid from.
     pub issued: UnixMillis,
-    /// Who has not come by then does not come by this.
+    /// The time after which nobody can join with it.
     pub expires: UnixMillis,
-    /// How long the certificate of a node that came by it is valid; `None` for without end.
+    /// The lifetime of the certificate of a node that joins with it; `None` for no expiry.
     #[serde(rename = "papers")]
     pub certificate_lifetime: Option<Duration>,
 }
@@ -47,24 +46,24 @@ pub struct InvitationBody {
 /// An invitation, signed by a mesh's authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
-    /// What it states.
+    /// The signed contents of an invitation.
     pub body: InvitationBody,
-    /// How the authority came to the key that signed this.
+    /// The rotation chain that leads to the authority's signing key.
     #[serde(rename = "handovers")]
     pub key_rotations: KeyRotationChain,
     signature: Signature,
 }
 
-/// Why an invitation does not count.
+/// The reason that an invitation is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvitationError {
-    /// It is to another mesh.
+    /// It is for another mesh.
     #[error("it is to {theirs}, this is {ours}")]
     OtherMesh {
-        /// The mesh that it is to.
+        /// The invitation's mesh.
         theirs: MeshId,
-        /// This one.
+        /// This node's mesh.
         ours: MeshId,
     },
     /// The mesh's authority did not sign it.
@@ -73,25 +72,25 @@ pub enum InvitationError {
     /// The key that signed it is not the authority's.
     #[error(transparent)]
     KeyRotation(#[from] KeyRotationError),
-    /// It states more than fits.
+    /// It exceeds a limit.
     #[error("{0}")]
     OutOfBounds(String),
-    /// It can't be recorded.
+    /// It can't be encoded.
     #[error("it can't be encoded: {0}")]
     Malformed(String),
 }
 
 impl Invitation {
-    /// How many may come by one.
+    /// The maximum number of uses.
     pub const MAX_USES: u32 = 10_000;
 
-    /// How many labels one may bind, and how many apps it may name.
+    /// The maximum number of labels, and of apps, in one invitation.
     pub const MAX_NAMED: usize = 16;
 
     /// The longest key and the longest value of a label, in bytes.
     pub const MAX_LABEL: usize = 64;
 
-    /// Signs an invitation with the authority's key; the mesh in `body` is the one of that key.
+    /// Signs an invitation with the authority's key. The mesh in `body` must be the authority's.
     pub fn sign(
         authority: &impl AuthoritySigner,
         body: InvitationBody,
@@ -105,7 +104,7 @@ impl Invitation {
         Ok(Self { body, key_rotations: authority.key_rotations().clone(), signature })
     }
 
-    /// Checks that it is to `mesh`, that its authority signed it, and that it is in bounds.
+    /// Checks that it is for `mesh`, signed by its authority, and within the limits.
     pub fn verify(&self, mesh: MeshId) -> Result<(), InvitationError> {
         if self.body.mesh != mesh {
             return Err(InvitationError::OtherMesh { theirs: self.body.mesh, ours: mesh });

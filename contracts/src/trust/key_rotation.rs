@@ -1,8 +1,8 @@
-//! A mesh whose authority has another key: the old key and the new one sign together that the one
-//! takes over from the other. The mesh keeps its name, which is the first key.
+//! Rotation of the authority's key. The old and the new key both sign the rotation. The mesh keeps
+//! its id, which is the first key.
 //!
-//! Whatever a later key signs carries the chain that leads to it, so that a node that is shown it
-//! can check it without having heard of the change.
+//! Everything that a later key signs carries the chain that leads to that key, so a node can verify
+//! it without having heard of the rotation.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,53 +15,53 @@ use crate::id::{AuthorityKey, Digest, Fingerprint, MeshId};
 use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire::{self, WireError};
 
-/// What a key rotation states.
+/// The signed contents of a key rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRotationBody {
     /// The key that was the authority's.
     pub former: AuthorityKey,
     /// The key that is the authority's from now on.
     pub successor: AuthorityKey,
-    /// When it was made.
+    /// The time of the rotation.
     pub issued: UnixMillis,
-    /// Until when certificates, invitations and rights to renew are taken that the old key signed.
+    /// The time until which certificates, invitations and renewal rights signed by the old key are accepted.
     pub until: UnixMillis,
-    /// Of which list: the records by the old key that stay ([`retained_digest`]).
+    /// The digest of the list of the old key's retained records ([`retained_digest`]).
     #[serde(rename = "kept")]
     pub retained: Digest,
 }
 
-/// That the authority of a mesh has another key. It proves itself.
+/// A self-certifying rotation of the authority's key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRotation {
-    /// What it states.
+    /// The signed contents of a key rotation.
     pub body: KeyRotationBody,
     by_former: Signature,
     by_successor: Signature,
 }
 
-/// Why a key is not that of a mesh's authority.
+/// The reason that a key is not the key of a mesh's authority.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyRotationError {
-    /// One of the two did not sign it, or not for this mesh.
+    /// One of the two keys did not sign the rotation for this mesh.
     #[error("{0} did not sign, for this mesh, that {1} takes over from {2}")]
     BadSignature(AuthorityKey, AuthorityKey, AuthorityKey),
-    /// A rotation does not begin where the one before ended.
+    /// A rotation does not start from the key at which the previous one ended.
     #[error("{named} takes over from {former}, which is not the authority's key at that point")]
     Broken {
-        /// The key that is said to be the old one.
+        /// The claimed old key.
         former: AuthorityKey,
-        /// The new one.
+        /// The new key.
         named: AuthorityKey,
     },
-    /// There are too many.
+    /// The chain has too many rotations.
     #[error("the key of a mesh's authority changes at most {max} times", max = KeyRotationChain::MAX)]
     TooMany,
-    /// The key is not the one to which they lead.
+    /// The chain leads to a different key.
     #[error("this is not the key of the mesh's authority, which is {0}")]
     OtherKey(AuthorityKey),
-    /// It can't be recorded or read.
+    /// The chain can't be encoded or decoded.
     #[error("the key rotations of the mesh's authority can't be read: {0}")]
     Malformed(String),
 }
@@ -85,20 +85,19 @@ impl KeyRotation {
     }
 }
 
-/// How the authority of a mesh came to a key: each rotation after the one before. Nearly always
-/// none.
+/// The rotations that lead from a mesh's first key to the authority's current one, in order. Usually empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct KeyRotationChain(Vec<KeyRotation>);
 
 impl KeyRotationChain {
-    /// None.
+    /// The empty chain.
     pub const NONE: &'static Self = &Self(Vec::new());
 
-    /// How often the key may change. Each change makes every certificate and invitation longer.
+    /// The maximum number of rotations. Each one makes every certificate and invitation longer.
     pub const MAX: usize = 8;
 
-    /// The key to which they lead, once each is checked.
+    /// Verifies the chain and returns the key that it leads to.
     pub fn authority(&self, mesh: MeshId) -> Result<AuthorityKey, KeyRotationError> {
         if self.0.len() > Self::MAX {
             return Err(KeyRotationError::TooMany);
@@ -116,22 +115,22 @@ impl KeyRotationChain {
         Ok(at)
     }
 
-    /// The key to which they lead, if they are what they say to be.
+    /// The key that the chain leads to, without verifying it.
     pub fn leads_to(&self, mesh: MeshId) -> AuthorityKey {
         self.0.last().map_or(first(mesh), |last| last.body.successor)
     }
 
-    /// Each, the oldest first.
+    /// Iterates over the rotations, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &KeyRotation> {
         self.0.iter()
     }
 
-    /// The latest.
+    /// The latest rotation.
     pub fn last(&self) -> Option<&KeyRotation> {
         self.0.last()
     }
 
-    /// How many there are.
+    /// The number of rotations.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -142,13 +141,13 @@ impl KeyRotationChain {
     }
 }
 
-/// Signs in the name of a mesh: the holder of its first key, or an [`Authority`].
+/// Signs on behalf of a mesh: the holder of its first key, or an [`Authority`].
 pub trait AuthoritySigner {
     /// The mesh.
     fn mesh(&self) -> MeshId;
     /// The key.
     fn key(&self) -> &SigningKey;
-    /// How it came to be the authority's.
+    /// The rotation chain that leads to the key.
     fn key_rotations(&self) -> &KeyRotationChain;
 }
 
@@ -166,7 +165,7 @@ impl AuthoritySigner for SigningKey {
     }
 }
 
-/// The authority of a mesh, by whichever key it has now.
+/// The authority of a mesh, with its current key.
 pub struct Authority {
     mesh: MeshId,
     key: SigningKey,
@@ -190,7 +189,7 @@ impl AuthoritySigner for Authority {
 impl Authority {
     const PREFIX: &'static str = Credential::KeyRotations.prefix();
 
-    /// The authority of the mesh that has its first key.
+    /// The authority of a mesh whose key was never rotated.
     pub fn first(key: SigningKey) -> Self {
         Self {
             mesh: MeshId::from_bytes(key.public()),
@@ -199,8 +198,8 @@ impl Authority {
         }
     }
 
-    /// The same authority with another key. Certificates, invitations and rights to renew by the
-    /// old key are taken until `until`; of its records, `kept` stay.
+    /// Rotates the authority's key. Certificates, invitations and renewal rights signed by the old
+    /// key are accepted until `until`. Of its records, those in `retained` stay valid.
     pub fn rotate_key(
         &self,
         successor: SigningKey,
@@ -224,7 +223,7 @@ impl Authority {
         Ok(Self { mesh: self.mesh, key: successor, key_rotations })
     }
 
-    /// The text that is kept in a file: the key, and below it how it came to be the authority's.
+    /// The text of the key file: the key, followed by its rotation chain.
     pub fn to_text(&self) -> Result<String, KeyRotationError> {
         let key = self.key.to_text();
         if self.key_rotations.is_empty() {
@@ -235,7 +234,7 @@ impl Authority {
         Ok(format!("{key}{prefix}{}\n", bs58::encode(bytes).with_check().into_string()))
     }
 
-    /// Reads what [`Authority::to_text`] wrote beside `key`.
+    /// Parses the rotation chain that [`Authority::to_text`] wrote after `key`.
     pub fn from_text(key: SigningKey, text: &str) -> Result<Self, KeyRotationError> {
         let malformed = |why: String| KeyRotationError::Malformed(why);
         let line = match Credential::KeyRotations.find(text) {
@@ -327,7 +326,7 @@ mod tests {
             change(&mut forged.0);
             assert!(forged.authority(mesh).is_err(), "{forged:?}");
         }
-        // Nor does it lead in circles.
+        // A chain can't return to an earlier key.
         let back = rotated(&[1, 2]).rotate_key(key(1), NOW, NOW, &BTreeSet::new());
         assert!(matches!(back, Err(KeyRotationError::Broken { .. })), "{back:?}");
         let itself = rotated(&[1]).rotate_key(key(1), NOW, NOW, &BTreeSet::new());

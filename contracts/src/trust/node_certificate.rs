@@ -16,7 +16,7 @@ use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire;
 use crate::wire::reasons::Reason;
 
-/// What a certificate states.
+/// The signed contents of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCertificateBody {
     /// The mesh that the node belongs to.
@@ -27,8 +27,8 @@ pub struct NodeCertificateBody {
     pub issued: UnixMillis,
     /// Valid until; `None` means that it does not expire.
     pub expires: Option<UnixMillis>,
-    /// The invitation by which the node had come before: it stays bound by that, and this is not how it
-    /// came.
+    /// The invitation with which the node originally joined. The node stays bound by it, and this
+    /// certificate is not the one that it joined with.
     #[serde(rename = "guest_of")]
     pub invited_by: Option<InviteKey>,
 }
@@ -36,26 +36,26 @@ pub struct NodeCertificateBody {
 /// A node's proof that it is a member of a mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCertificate {
-    /// What it states.
+    /// The signed contents of a certificate.
     pub body: NodeCertificateBody,
-    /// The invitation by which the node came and whose key signed this; `None` where the authority
-    /// signed it itself.
+    /// The invitation with which the node joined, whose key signed this certificate; `None` if the
+    /// authority signed it directly.
     pub invitation: Option<Box<Invitation>>,
-    /// The node's own signature, where it came by an invitation. A holder of its key could else
-    /// make certificates for others, which would take the place of theirs.
+    /// The node's own signature, if it joined with an invitation. Without it, a holder of the
+    /// invitation's key could issue certificates that replace those of other nodes.
     pub(super) accepted: Option<Signature>,
-    /// How the authority came to the key that signed this, where it signed it itself.
+    /// The rotation chain that leads to the authority's signing key, if the authority signed directly.
     #[serde(rename = "handovers")]
     pub key_rotations: KeyRotationChain,
-    /// How it goes on after its time: by a node that may renew certificates.
+    /// The renewal that extends its validity, signed by a renewer.
     pub renewal: Option<Box<Renewal>>,
-    /// How the node that it names came to its present key: each with the next, the oldest first.
+    /// The rotations that lead from the named node's key to its current one, oldest first.
     #[serde(rename = "successions")]
     pub node_key_rotations: Vec<NodeKeyRotation>,
     pub(super) signature: Signature,
 }
 
-/// Why a certificate does not let its bearer in.
+/// The reason that a certificate is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeCertificateError {
@@ -72,7 +72,7 @@ pub enum NodeCertificateError {
     OtherNode {
         /// The node that the certificate names.
         named: NodeId,
-        /// The node that showed it.
+        /// The node that presented it.
         bearer: NodeId,
     },
     /// The mesh's authority did not sign it.
@@ -86,7 +86,7 @@ pub enum NodeCertificateError {
          mesh's key gives a new one: wattle mesh admit, or wattle mesh renew"
     )]
     Expired(Duration),
-    /// It is from the future, or this node's clock is behind.
+    /// It is not valid yet, or this node's clock is behind.
     #[error("the certificate is only valid in {0:?} by this node's clock; is the clock right?")]
     NotYet(Duration),
     /// The key that signed it is not the authority's.
@@ -95,13 +95,13 @@ pub enum NodeCertificateError {
     /// The invitation in it is not valid.
     #[error("the certificate is based on an invalid {word}: {0}", word = Reason::Invitation)]
     Invitation(#[from] InvitationError),
-    /// It says something else than its invitation allows.
+    /// It exceeds what its invitation allows.
     #[error("the certificate goes beyond its {word}: {0}", word = Reason::Invitation)]
     BeyondInvitation(&'static str),
     /// The node that it names has not accepted the invitation.
     #[error("node {0} has not signed that it comes by this {word}", word = Reason::Invitation)]
     NotAccepted(NodeId),
-    /// One of the keys does not follow the one before.
+    /// A rotation of the node's key is invalid.
     #[error("the certificate has an invalid rotation of the node's key: {0}")]
     NodeKeyRotation(#[from] NodeKeyRotationError),
     /// The node has changed its key too often.
@@ -111,25 +111,25 @@ pub enum NodeCertificateError {
         max = NodeCertificate::MAX_NODE_KEY_ROTATIONS
     )]
     TooManyKeyRotations,
-    /// The right of the node that renewed it is not valid.
+    /// The renewer's delegation is invalid.
     #[error("the certificate was renewed by an invalid delegation: {0}")]
     Delegation(#[from] DelegationError),
-    /// It was renewed as that right does not allow.
+    /// The renewal exceeds what the delegation allows.
     #[error("the certificate's renewal goes beyond its renewer's right: {0}")]
     BeyondDelegation(&'static str),
-    /// It can't be recorded or read.
+    /// It can't be encoded or decoded.
     #[error("the certificate can't be read: {0}")]
     Malformed(String),
 }
 
 impl NodeCertificate {
-    /// How far the clocks of the authority and of a node may be apart.
+    /// The tolerated clock skew between the authority and a node.
     pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(15 * 60);
 
-    /// How often a node may change its key by one certificate.
+    /// The maximum number of node key rotations on one certificate.
     pub const MAX_NODE_KEY_ROTATIONS: usize = 4;
 
-    /// Signs a certificate with the mesh authority's key; the mesh is the one of that key.
+    /// Issues a certificate for the authority's mesh.
     pub fn issue(
         authority: &impl AuthoritySigner,
         node: NodeId,
@@ -143,8 +143,7 @@ impl NodeCertificate {
         )
     }
 
-    /// The same for the node of an earlier certificate. A node that was invited stays what
-    /// that says.
+    /// Issues a new certificate for the node of an earlier one. An invited node stays bound by its invitation.
     pub fn issue_again(
         authority: &impl AuthoritySigner,
         earlier: &Self,
@@ -171,10 +170,9 @@ impl NodeCertificate {
         })
     }
 
-    /// The same certificate, by the key that the authority has now: of the same node until the same time,
-    /// by the same invitation, which admits no other node any more (who has the old key may have its
-    /// key, too). What its node's own keys signed stays as it is; of a renewal, what a renewer signed
-    /// who `may_renew`.
+    /// Re-signs the certificate with the authority's current key, keeping its node, expiry and invitation. The
+    /// invitation is closed to new nodes, because a holder of the old key may also have the invitation's key.
+    /// Signatures by the node's own keys are unchanged. A renewal is kept only if its renewer passes `may_renew`.
     pub fn resigned(
         &self,
         authority: &impl AuthoritySigner,
@@ -184,7 +182,7 @@ impl NodeCertificate {
         let is_known = self.renewal.as_ref().is_none_or(|renewal| may_renew(renewal.renewer()));
         let mut certificate = if is_known { self.clone() } else { self.unrenewed() };
         let Some(invitation) = &self.invitation else {
-            // What renewed it was made for the old signature.
+            // The renewal is bound to the old signature.
             let issued = if certificate.renewal.is_some() { now } else { self.body.issued };
             let expires = certificate.validity().map(|validity| validity.until);
             let body = NodeCertificateBody {
@@ -205,8 +203,8 @@ impl NodeCertificate {
         Ok(certificate)
     }
 
-    /// The chains that lead to the keys of the authority on which it stands: its own or that of its
-    /// invitation, and that of its renewer's right.
+    /// The rotation chains of the authority keys that it depends on: its own or its invitation's,
+    /// and that of its renewer's delegation.
     pub fn chains(&self) -> impl Iterator<Item = &KeyRotationChain> {
         let renewal = self.renewal.as_ref().map(|renewal| &renewal.delegation.key_rotations);
         std::iter::once(self.chain()).chain(renewal)
@@ -216,8 +214,8 @@ impl NodeCertificate {
         self.invitation.as_ref().map_or(&self.key_rotations, |invitation| &invitation.key_rotations)
     }
 
-    /// Signs a certificate for the node whose key is `node`, with the key of an invitation, which
-    /// the token of that one carries. It expires when the invitation says so.
+    /// Issues a certificate for the node with the key `node`, signed with the invitation's key from
+    /// its token. The invitation determines the expiry.
     pub fn by_invitation(
         invitation: Invitation,
         key: &SigningKey,
@@ -244,14 +242,14 @@ impl NodeCertificate {
         })
     }
 
-    /// The invitation by which the node came, whatever the authority gave it since; `None` where it came
-    /// by a certificate of the authority.
+    /// The invitation with which the node joined, even if the authority has since reissued the
+    /// certificate; `None` if it joined with a certificate from the authority.
     pub fn invite_key(&self) -> Option<InviteKey> {
         let invitation = self.invitation.as_ref().map(|invitation| invitation.body.key);
         invitation.or(self.body.invited_by)
     }
 
-    /// The same certificate, of the node as it is called by its new key.
+    /// Appends a rotation of the node's key.
     pub fn with_rotation(&self, rotation: NodeKeyRotation) -> Result<Self, NodeCertificateError> {
         let mut node_key_rotations = self.node_key_rotations.clone();
         node_key_rotations.push(rotation);
@@ -261,18 +259,17 @@ impl NodeCertificate {
         }
     }
 
-    /// The same certificate for the node that it was signed for, whatever key that has now.
+    /// A copy without key rotations, which names the node that it was originally issued for.
     pub fn without_rotations(&self) -> Self {
         Self { node_key_rotations: Vec::new(), ..self.clone() }
     }
 
-    /// The node that it is the certificate of.
+    /// The current id of the certificate's node.
     pub fn node(&self) -> NodeId {
         self.node_key_rotations.last().map_or(self.body.node, |last| last.body.successor)
     }
 
-    /// The same certificate, renewed by the node whose key this is and which has this right; in the
-    /// place of an earlier renewal.
+    /// Renews the certificate with the renewer's key and delegation, replacing any earlier renewal.
     pub fn renew(
         &self,
         delegation: Delegation,
@@ -285,27 +282,27 @@ impl NodeCertificate {
         Ok(Self { renewal, ..self.clone() })
     }
 
-    /// The same certificate as it was before it was renewed.
+    /// A copy without the renewal.
     pub fn unrenewed(&self) -> Self {
         Self { renewal: None, ..self.clone() }
     }
 
-    /// That of what its renewer signed, if it was renewed: names this renewal among all others.
+    /// The fingerprint that uniquely identifies the renewal, if there is one.
     pub fn renewal_fingerprint(&self) -> Result<Option<Fingerprint>, NodeCertificateError> {
         let Some(renewal) = self.renewal.as_deref() else { return Ok(None) };
         let signed = self.renewal_bytes(&renewal.delegation, renewal.issued)?;
         Ok(Some(Fingerprint::of(&Digest::of(&signed))))
     }
 
-    /// When the latest was said of what it says: by who signed it, who renewed it, or who handed the
-    /// authority's key over on which it stands.
+    /// The time of the latest statement in it: its issue, its renewal, or a rotation of an
+    /// authority key that it depends on.
     pub fn dated(&self) -> UnixMillis {
         let renewed = self.renewal.iter().map(|renewal| renewal.issued);
         let rotated = self.chains().filter_map(KeyRotationChain::last).map(|last| last.body.issued);
         renewed.chain(rotated).fold(self.body.issued, Ord::max)
     }
 
-    /// From when until when it is valid, at the latest end that it has; `None` for without end.
+    /// The validity period with the latest end, its own or the renewal's; `None` if it never expires.
     pub fn validity(&self) -> Option<ValidityPeriod> {
         let own = ValidityPeriod { from: self.body.issued, until: self.body.expires? };
         let renewed = self.renewal.as_ref();
@@ -313,9 +310,8 @@ impl NodeCertificate {
         Some(renewed.filter(|renewed| renewed.until > own.until).unwrap_or(own))
     }
 
-    /// Whether this one is to be gone by and not `other`, of the same node: it is by a later key of
-    /// the authority; or was signed later by it or an invitation's key, or is valid for longer. A
-    /// renewal never shortens.
+    /// Whether this certificate takes precedence over `other` for the same node: it has a later authority key, or
+    /// else was issued later, or else is valid for longer. A renewal never shortens the validity.
     pub fn supersedes(&self, other: &Self) -> bool {
         let rank = |certificate: &Self| {
             let until =
@@ -325,8 +321,7 @@ impl NodeCertificate {
         rank(self) > rank(other)
     }
 
-    /// Over the certificate's own signature too: a renewal goes on what it was made for, and
-    /// nothing else.
+    /// Includes the certificate's signature, so that a renewal applies only to the certificate that it was made for.
     fn renewal_bytes(
         &self,
         delegation: &Delegation,
@@ -341,7 +336,7 @@ impl NodeCertificate {
         Ok(format!("wattle-paper:{}\n", bs58::encode(bytes).with_check().into_string()))
     }
 
-    /// Reads what [`NodeCertificate::to_text`] wrote.
+    /// Parses the output of [`NodeCertificate::to_text`].
     pub fn from_text(text: &str) -> Result<Self, NodeCertificateError> {
         let malformed = |why: String| NodeCertificateError::Malformed(why);
         let body = text
@@ -360,7 +355,7 @@ pub(super) fn signed_bytes(body: &NodeCertificateBody) -> Result<Vec<u8>, NodeCe
     encoded(body)
 }
 
-/// The invitation by its key: the authority may sign it again ([`NodeCertificate::resigned`]).
+/// Identifies the invitation by its key, because the authority may re-sign it ([`NodeCertificate::resigned`]).
 fn accepted_bytes(
     body: &NodeCertificateBody,
     invitation: &InvitationBody,

@@ -1,5 +1,4 @@
-//! A node that goes on with a new key: the old key and the new one sign together that the one
-//! follows the other.
+//! Rotation of a node's key. The old and the new key both sign the rotation.
 
 use std::collections::BTreeSet;
 
@@ -10,47 +9,47 @@ use crate::id::{Digest, Fingerprint, MeshId, NodeId};
 use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire::{self, WireError};
 
-/// What a rotation states.
+/// The signed contents of a rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeKeyRotationBody {
-    /// The node as it was called by its old key, which is invalid from now on.
+    /// The node's old id, which is invalid from now on.
     pub former: NodeId,
-    /// The node as it is called from now on.
+    /// The node's new id.
     pub successor: NodeId,
-    /// When it was made.
+    /// The time of the rotation.
     pub issued: UnixMillis,
-    /// Of which list: what the old key had signed and stays ([`retained_digest`]).
+    /// The digest of the list of retained items that the old key signed ([`retained_digest`]).
     #[serde(rename = "kept")]
     pub retained: Digest,
 }
 
-/// That a node goes on under another key. It proves itself.
+/// A self-certifying rotation of a node's key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeKeyRotation {
-    /// What it states.
+    /// The signed contents of a rotation.
     pub body: NodeKeyRotationBody,
     by_former: Signature,
     by_successor: Signature,
 }
 
-/// Why a rotation is not accepted.
+/// The reason that a rotation is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeKeyRotationError {
-    /// One of the two did not sign it, or not for this mesh.
+    /// One of the two keys did not sign the rotation for this mesh.
     #[error("{0} did not sign, for this mesh, that {1} follows {2}")]
     BadSignature(NodeId, NodeId, NodeId),
-    /// A key can't follow itself.
+    /// The old and the new key are the same.
     #[error("{0} can't follow itself")]
     Itself(NodeId),
-    /// It can't be recorded.
+    /// It can't be encoded.
     #[error("it can't be encoded: {0}")]
     Malformed(#[from] WireError),
 }
 
 impl NodeKeyRotation {
-    /// Signs that the node with the key `former` goes on with `successor`. Of what the old key had
-    /// signed, `kept` stays.
+    /// Signs the rotation from `former` to `successor`. Of the items that the old key signed, those
+    /// in `retained` stay valid.
     pub fn sign(
         mesh: MeshId,
         former: &SigningKey,
@@ -86,7 +85,7 @@ impl NodeKeyRotation {
     }
 }
 
-/// Names the list of what stays.
+/// The digest of a retained list.
 pub fn retained_digest(retained: &BTreeSet<Fingerprint>) -> Result<Digest, WireError> {
     Ok(Digest::of(&wire::encode(retained)?))
 }

@@ -1,5 +1,5 @@
-//! How certificates go on without the authority: it delegates, to some nodes, that they renew the
-//! certificates of members. They can't admit new nodes by that.
+//! Certificate renewal without the authority, which delegates to some nodes the right to renew
+//! members' certificates. That right does not let them admit new nodes.
 
 use std::time::Duration;
 
@@ -10,34 +10,34 @@ use crate::id::{MeshId, NodeId};
 use crate::key::{Purpose, Signature};
 use crate::wire;
 
-/// What a delegation states.
+/// The signed contents of a delegation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelegationBody {
-    /// In which mesh.
+    /// The mesh.
     pub mesh: MeshId,
     /// The node that renews.
     pub renewer: NodeId,
-    /// How long a certificate is valid from its renewal on.
+    /// The lifetime of a certificate from the time of its renewal.
     #[serde(rename = "papers")]
     pub certificate_lifetime: Duration,
     /// Valid from.
     pub issued: UnixMillis,
-    /// What it renews later does not count.
+    /// The time after which its renewals are invalid.
     pub expires: UnixMillis,
 }
 
 /// The right of one node to renew certificates, signed by a mesh's authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delegation {
-    /// What it states.
+    /// The signed contents of a delegation.
     pub body: DelegationBody,
-    /// How the authority came to the key that signed this.
+    /// The rotation chain that leads to the authority's signing key.
     #[serde(rename = "handovers")]
     pub key_rotations: KeyRotationChain,
     signature: Signature,
 }
 
-/// Why a delegation does not count.
+/// The reason that a delegation is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DelegationError {
@@ -46,7 +46,7 @@ pub enum DelegationError {
     OtherMesh {
         /// The mesh that it is for.
         theirs: MeshId,
-        /// This one.
+        /// This node's mesh.
         ours: MeshId,
     },
     /// The mesh's authority did not sign it.
@@ -55,16 +55,16 @@ pub enum DelegationError {
     /// The key that signed it is not the authority's.
     #[error(transparent)]
     KeyRotation(#[from] KeyRotationError),
-    /// A certificate of no time is none.
+    /// The certificate lifetime is less than a second.
     #[error("it gives certificates that are valid for less than a second")]
     NoTime,
-    /// It can't be recorded.
+    /// It can't be encoded.
     #[error("it can't be encoded: {0}")]
     Malformed(String),
 }
 
 impl Delegation {
-    /// Signs a delegation with the authority's key; the mesh in `body` is the one of that key.
+    /// Signs a delegation with the authority's key. The mesh in `body` must be the authority's.
     pub fn sign(
         authority: &impl AuthoritySigner,
         body: DelegationBody,
@@ -106,19 +106,19 @@ impl DelegationBody {
     }
 }
 
-/// What a renewer added to a certificate: it is valid from then on as long as the delegation says.
+/// A renewal of a certificate, which makes it valid for the delegation's certificate lifetime from then on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
     /// The renewer's right.
     pub delegation: Delegation,
-    /// When the certificate was renewed.
+    /// The time of the renewal.
     pub issued: UnixMillis,
-    /// By the renewer, over the certificate as well.
+    /// The renewer's signature, which also covers the certificate.
     pub(super) signature: Signature,
 }
 
 impl Renewal {
-    /// Until when the certificate is valid by this.
+    /// The expiry of the renewed certificate.
     pub fn expires(&self) -> UnixMillis {
         self.issued.plus(self.delegation.body.certificate_lifetime)
     }

@@ -89,7 +89,7 @@ fn a_chain_from_the_authority_over_an_invitation_admits_its_node_and_nobody_else
     let certificate =
         NodeCertificate::by_invitation(invitation.clone(), &key, &bearer(), NOW).unwrap();
     certificate.verify(mesh, node, NOW).unwrap();
-    // It outlives its invitation, as long as that says.
+    // The certificate outlives its invitation, for the lifetime that the invitation sets.
     certificate.verify(mesh, node, NOW.plus(20 * HOUR)).unwrap();
     let late = certificate.verify(mesh, node, NOW.plus(26 * HOUR));
     assert!(matches!(late, Err(NodeCertificateError::Expired(_))), "{late:?}");
@@ -104,8 +104,8 @@ fn whoever_has_the_key_of_an_invitation_makes_no_certificate_for_others() {
     let (invitation, key, node) = invited(Invited::Node, None);
     let mesh = invitation.body.mesh;
     let good = NodeCertificate::by_invitation(invitation.clone(), &key, &bearer(), NOW).unwrap();
-    // The body of another node's certificate, signed with the invitation's key: with that node's
-    // word for something else, with the thief's, and with none.
+    // Another node's certificate body, signed with the invitation's key: with that node's
+    // acceptance of something else, with the thief's acceptance, and with none.
     let mut body = good.body.clone();
     body.issued = NOW.plus(HOUR / 2);
     let signature = key.sign(Purpose::NodeCertificate, &signed_bytes(&body).unwrap());
@@ -116,7 +116,7 @@ fn whoever_has_the_key_of_an_invitation_makes_no_certificate_for_others() {
     for forged in [forged.clone(), with(own.accepted), with(None)] {
         assert_eq!(forged.prove(mesh, node), Err(NodeCertificateError::NotAccepted(node)));
     }
-    // Nor by another invitation than the one that it accepted.
+    // An acceptance is not valid for another invitation.
     let other = SigningKey::from_seed([11; 32]).unwrap();
     let mut body = invitation.body;
     body.key = crate::id::InviteKey::from_bytes(other.public());
@@ -231,10 +231,10 @@ fn a_renewal_is_worth_nothing_beyond_its_delegation_and_on_another_certificate()
     for at in [NOW.plus(49 * HOUR), UnixMillis(NOW.0 - 3_600_000)] {
         beyond(old.renew(delegation.clone(), &renewer, at).unwrap());
     }
-    // By another key than the delegation's.
+    // Renewed with a key other than the delegation's.
     let thief = SigningKey::from_seed([12; 32]).unwrap();
     beyond(old.renew(delegation.clone(), &thief, NOW).unwrap());
-    // At another time than it was signed for, and on another certificate.
+    // A renewal with a changed time, and one moved to another certificate.
     let new = old.renew(delegation.clone(), &renewer, NOW).unwrap();
     let mut later = new.clone();
     later.renewal.as_mut().unwrap().issued = NOW.plus(HOUR);
@@ -243,7 +243,7 @@ fn a_renewal_is_worth_nothing_beyond_its_delegation_and_on_another_certificate()
         NodeCertificate::issue(&authority(), node, NOW.plus(HOUR), Some(NOW.plus(3 * HOUR)))
             .unwrap();
     beyond(NodeCertificate { renewal: new.renewal.clone(), ..other });
-    // For longer than was delegated, and by somebody who delegates himself.
+    // A lifetime longer than was delegated, and a self-signed delegation.
     let mut longer = delegation.clone();
     longer.body.certificate_lifetime = 1000 * HOUR;
     let (rogue, mut own) = (SigningKey::from_seed([5; 32]).unwrap(), delegation.body);
@@ -261,7 +261,7 @@ fn nobody_is_admitted_by_a_renewer() {
     let (delegation, renewer) = delegated(24 * HOUR);
     let stranger = NodeId::from_bytes(SigningKey::from_seed([13; 32]).unwrap().public());
     let (mesh, _, member) = certificate(Some(NOW.plus(HOUR)));
-    // Its own signature on a certificate, and a member's certificate with another name.
+    // A certificate issued by the renewer, and a member's certificate with the node replaced.
     let mut own = NodeCertificate::issue(&renewer, stranger, NOW, None).unwrap();
     own.body.mesh = mesh;
     let mut renamed = member;
@@ -315,7 +315,7 @@ fn a_certificate_goes_on_with_the_nodes_next_key_renewed_or_not() {
             certificate.prove(mesh, id(at)),
             Err(NodeCertificateError::OtherNode { .. })
         ));
-        // What was renewed before stays so, and it is renewed as before.
+        // An existing renewal stays valid, and renewing still works.
         let (delegation, renewer) = delegated(24 * HOUR);
         let renewed = certificate.renew(delegation, &renewer, NOW).unwrap();
         renewed.verify(mesh, id(at + 1), NOW.plus(20 * HOUR)).unwrap();
@@ -329,7 +329,7 @@ fn a_certificate_goes_on_with_the_nodes_next_key_renewed_or_not() {
         certificate.with_rotation(rotation(4, 5)),
         Err(NodeCertificateError::TooManyKeyRotations)
     );
-    // One that is left out, and one that somebody else signed.
+    // A missing rotation, and one signed by another key.
     let mut gap = certificate.clone();
     gap.node_key_rotations.remove(1);
     assert!(matches!(gap.prove(mesh, id(4)), Err(NodeCertificateError::OtherNode { .. })));
@@ -344,7 +344,7 @@ fn the_largest_certificate_fits_into_a_message() {
     let labels = (0..Invitation::MAX_NAMED as u8).map(|n| (long(n), long(n))).collect();
     let (mut invitation, key, _) = invited(Invited::Node, Some(HOUR));
     invitation.body.labels = labels;
-    // By the last key that the authority may have.
+    // Signed by the last key that a chain can lead to.
     let retained = Default::default();
     let last = (0..super::KeyRotationChain::MAX as u8).fold(
         super::Authority::first(authority()),
@@ -388,7 +388,7 @@ fn a_certificate_by_a_later_key_of_the_authority_proves_how_that_came() {
     good.verify(mesh, node, NOW).unwrap();
     let read = NodeCertificate::from_text(&good.to_text().unwrap()).unwrap();
     assert_eq!(read, good);
-    // Without the chain it is the signature of an unknown key; with one that leads elsewhere, too.
+    // The signing key is unknown without the chain, and also with a chain that leads to another key.
     let bare =
         NodeCertificate { key_rotations: super::KeyRotationChain::default(), ..good.clone() };
     assert_eq!(bare.prove(mesh, node), Err(NodeCertificateError::BadSignature(mesh)));
@@ -399,7 +399,7 @@ fn a_certificate_by_a_later_key_of_the_authority_proves_how_that_came() {
         ..good
     };
     assert_eq!(swapped.prove(mesh, node), Err(NodeCertificateError::BadSignature(mesh)));
-    // A right by the old key renews no certificate by the new one.
+    // A delegation by the old key can't renew a certificate issued by the new one.
     let (delegation, renewer) = delegated(HOUR);
     let renewed = later_certificate(&later, node).renew(delegation.clone(), &renewer, NOW).unwrap();
     assert!(matches!(renewed.prove(mesh, node), Err(NodeCertificateError::BeyondDelegation(_))));

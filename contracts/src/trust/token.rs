@@ -1,4 +1,4 @@
-//! The one line that carries all a new machine or a new operator needs.
+//! The invitation token: one line with everything that a new machine or operator needs to join.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,11 +13,11 @@ pub struct Token {
     /// The invitation.
     pub invitation: Invitation,
     seed: [u8; 32],
-    /// Nodes to begin with: `HOST:PORT` or a multiaddress. None where multicast finds them.
+    /// The nodes to contact first: `HOST:PORT` or a multiaddress. Empty if multicast discovers them.
     pub join: Vec<String>,
 }
 
-/// Why a text is not a token, or not one that can be used.
+/// The reason that a token is malformed or unusable.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TokenError {
@@ -27,13 +27,13 @@ pub enum TokenError {
     /// The invitation in it is not valid.
     #[error("the invitation is not valid: {0}")]
     Invitation(#[from] InvitationError),
-    /// The key in it is none.
+    /// The key in it is invalid.
     #[error(transparent)]
     Key(#[from] KeyError),
 }
 
 impl Token {
-    /// How many addresses one carries at most.
+    /// The maximum number of addresses in a token.
     pub const MAX_JOIN: usize = 8;
 
     /// The longest address, in bytes.
@@ -77,8 +77,8 @@ impl Token {
         Ok(format!("{}{}", Self::PREFIX, bs58::encode(bytes).with_check().into_string()))
     }
 
-    /// Reads what [`Token::to_text`] wrote, and checks that the authority of the mesh that it
-    /// names signed the invitation in it.
+    /// Parses the output of [`Token::to_text`], and checks that the authority of the named mesh
+    /// signed the invitation.
     pub fn from_text(text: &str) -> Result<Self, TokenError> {
         let malformed = TokenError::Malformed;
         let body = text.trim().strip_prefix(Self::PREFIX).ok_or_else(|| {

@@ -1,10 +1,10 @@
-//! How long a certificate is valid.
+//! The validity period of a certificate.
 
 use std::time::Duration;
 
 use super::UnixMillis;
 
-/// From when until when something is valid.
+/// The start and end of a validity period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValidityPeriod {
     /// Valid from.
@@ -14,21 +14,20 @@ pub struct ValidityPeriod {
 }
 
 impl ValidityPeriod {
-    /// The last part of a term in which it is late: one in so many. A renewer has begun
-    /// before.
+    /// A period counts as expiring during its last `1 / EXPIRING_FRACTION`. Renewers start earlier than that.
     const EXPIRING_FRACTION: u32 = 4;
 
-    /// All of it.
+    /// The total duration.
     pub fn length(self) -> Duration {
         Duration::from_millis(self.until.0.saturating_sub(self.from.0))
     }
 
-    /// What is left of it at `now`.
+    /// The time remaining at `now`.
     pub fn left(self, now: UnixMillis) -> Duration {
         Duration::from_millis(self.until.0.saturating_sub(now.0))
     }
 
-    /// Whether so little is left that the operator should be told.
+    /// Whether it expires soon enough to warn the operator.
     pub fn is_late(self, now: UnixMillis) -> bool {
         self.left(now) <= self.length() / Self::EXPIRING_FRACTION
     }

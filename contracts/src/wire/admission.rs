@@ -1,13 +1,12 @@
-//! What two nodes say to each other before anything else, until both are admitted.
+//! The admission handshake, which two nodes complete before they exchange anything else.
 //!
-//! Five messages: the dialler proves that it knows the mesh's id; the listener does the same, if
-//! the proof is valid; the dialler shows its certificate, if that was one, too; the listener shows
-//! its own, if the certificate is good; the dialler says that the other is admitted. To go on is to
-//! say that what came before is good. Instead of any of them a refusal may come, and nothing after
-//! it.
+//! It has five messages. The dialler proves that it knows the mesh's id. If that proof is valid, the listener does
+//! the same. If that one is valid too, the dialler presents its certificate. If it is valid, the listener presents
+//! its own. Finally the dialler confirms the admission. Sending the next message implies that the previous one was
+//! accepted. A refusal can replace any message, and ends the handshake.
 //!
-//! So a certificate, and whatever else tells of the mesh, is only seen by who knows the mesh's id,
-//! and a peer that does not know it gets one fixed answer.
+//! Certificates and other details of the mesh are therefore visible only to peers that know the
+//! mesh's id. Any other peer gets one fixed response.
 
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -16,50 +15,47 @@ use super::reasons::Reason;
 use crate::id::{CellName, MeshId, NodeId};
 use crate::trust::NodeCertificate;
 
-/// The longest message until the peer has proved that it knows the mesh, in bytes: a proof takes
-/// 36, and why one is refused a line. It is all that a peer who does not know the mesh can make a
-/// node read.
+/// The maximum message length until the peer has proven that it knows the mesh's id, in bytes. A
+/// proof takes 36 bytes and a refusal one line. An outsider can't make a node read more.
 pub const MAX_PROOF_BYTES: usize = 256;
 
-/// The longest message after that, in bytes: all that a peer without a certificate can make a node
-/// read.
+/// The maximum message length after that, in bytes. A peer without a certificate can't make a node read more.
 pub const MAX_HELLO_BYTES: usize = 8192;
 
-/// The domain of the proof, which nothing else is signed for.
+/// The domain separator of the proof.
 const DOMAIN: &[u8] = b"wattle knock v1\0";
 
-/// A message of the admission.
+/// A message of the admission handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdmissionMessage {
     /// The last message: the peer is a member of this mesh.
     Admitted,
-    /// It does not; the connection is closed after this. Versions before 5 read these two as well.
+    /// The peer is refused, and the connection is then closed. Versions before 5 can also read
+    /// these first two variants.
     Refused {
-        /// For the log of the one refused: [`Reason::NotOfThisMesh`], as long as it has not shown that it
-        /// knows the mesh. Never names it.
+        /// The reason, for the refused peer's log. It is [`Reason::NotOfThisMesh`] until the peer
+        /// has proven that it knows the mesh's id, and never contains that id.
         reason: String,
     },
-    /// The first word of each side.
+    /// The first message of each side.
     MeshIdProof(MeshIdProof),
-    /// Who it is. Sent only to a peer whose proof was valid.
+    /// The sender's identity. Sent only to a peer whose proof was valid.
     Hello(Box<Hello>),
 }
 
-/// Shows that its sender knows the id of the mesh, without naming it to who does not.
+/// Proves that the sender knows the mesh's id, without revealing the id to a peer that does not.
 ///
-/// The token is of use between these two nodes alone, and in this direction. It is no secret of the
-/// mesh's: who has the mesh's id can make one, and can test whether a node is of that mesh. What lets
-/// a node in is its certificate.
+/// The token is valid only between these two nodes and in this direction. It is not a credential: anyone with the
+/// mesh's id can create one, and can test whether a node belongs to that mesh. Only the certificate admits a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshIdProof {
     /// [`super::VERSION`] of the sender.
     pub version: u16,
-    /// HMAC-SHA-256 (RFC 2104) over who says it to whom, as TLS has proved them, with the mesh's id
-    /// as the key.
+    /// HMAC-SHA-256 (RFC 2104) over the TLS-authenticated ids of sender and receiver, keyed with the mesh's id.
     pub token: [u8; 32],
 }
 
-/// Who a node is.
+/// A node's identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Its certificate, which names the mesh.
@@ -69,22 +65,21 @@ pub struct Hello {
 }
 
 impl MeshIdProof {
-    /// What the node `from` says to the node `to`, both of `mesh`.
+    /// Creates the proof that `from` sends to `to` in `mesh`.
     pub fn new(mesh: MeshId, from: NodeId, to: NodeId) -> Self {
         let tag = hmac::sign(&key(mesh), &said(from, to));
         let token = tag.as_ref().first_chunk().copied().unwrap_or_default();
         Self { version: super::VERSION, token }
     }
 
-    /// Whether it was made by a node that knows `mesh`, for `from` to say to `to`. Takes as long
-    /// whatever the token is.
+    /// Whether this is a valid proof from `from` to `to` for `mesh`. Runs in constant time.
     pub fn is_of(&self, mesh: MeshId, from: NodeId, to: NodeId) -> bool {
         hmac::verify(&key(mesh), &said(from, to), &self.token).is_ok()
     }
 }
 
 impl AdmissionMessage {
-    /// A refusal that says nothing.
+    /// A refusal that reveals nothing about the mesh.
     pub fn unknown_mesh() -> Self {
         AdmissionMessage::Refused { reason: Reason::NotOfThisMesh.to_string() }
     }
@@ -118,7 +113,7 @@ mod tests {
         assert!(!proof.is_of(mesh, node(1), node(5)));
         let empty = MeshIdProof { token: [0; 32], ..proof.clone() };
         assert!(!empty.is_of(mesh, node(1), node(2)));
-        // The version is not part of the token: who is of the mesh is told of another one.
+        // The token does not cover the version, so a member can be told about a version mismatch.
         assert!(MeshIdProof { version: 99, ..proof }.is_of(mesh, node(1), node(2)));
     }
 

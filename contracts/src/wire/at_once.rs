@@ -1,12 +1,12 @@
-//! For fields with bytes in them, as `#[serde(with = "wire::at_once")]`: they are written and read as a whole. `serde` takes
-//! a `Vec<u8>` for a list of numbers, and goes through them one by one. What is written is the same.
+//! Serde adapter that reads and writes byte fields in bulk: `#[serde(with = "wire::at_once")]`. By default `serde`
+//! treats a `Vec<u8>` as a list of numbers and visits them one by one. The encoding is the same.
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 
-/// Bytes, and what is made of them.
+/// Byte vectors, and containers of them.
 pub(crate) trait AtOnce: Sized {
     fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error>;
 
@@ -95,7 +95,7 @@ impl<'de> Visitor<'de> for Bytes {
         Ok(bytes)
     }
 
-    /// JSON has no bytes: there they are a list of numbers.
+    /// JSON represents bytes as a list of numbers.
     fn visit_seq<A: SeqAccess<'de>>(self, mut numbers: A) -> Result<Vec<u8>, A::Error> {
         let mut bytes = Vec::new();
         while let Some(byte) = numbers.next_element()? {
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_length_that_is_not_there_is_an_error() {
-        // A gigabyte, which is more than a message may claim, and four that do not follow.
+        // A length of a gigabyte, which exceeds the limit, and a length of four with too few bytes after it.
         for bytes in [&[0xfc, 0, 0, 0, 0x40][..], &[4, 1]] {
             decode::<Whole>(bytes).unwrap_err();
         }

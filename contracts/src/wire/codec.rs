@@ -10,16 +10,16 @@ const MAX_DECODED: usize = 4 * 1024 * 1024;
 const CONFIG: Configuration<LittleEndian, Varint, Limit<MAX_DECODED>> =
     bincode::config::standard().with_limit::<MAX_DECODED>();
 
-/// The same for a message that came as a body, whose length was bounded while it came.
+/// The same limit for a message received as a body, whose length was already bounded on arrival.
 const MAX_DECODED_BODY: usize = 32 * 1024 * 1024;
 
 const LARGE: Configuration<LittleEndian, Varint, Limit<MAX_DECODED_BODY>> =
     bincode::config::standard().with_limit::<MAX_DECODED_BODY>();
 
-/// Most messages are no longer than this, in bytes: so they are written without being moved.
+/// The initial buffer size, in bytes. Most messages fit without a reallocation.
 const TYPICAL_MESSAGE_BYTES: usize = 128;
 
-/// Why bytes are not the message they should be.
+/// An error from encoding or decoding a message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WireError {
@@ -29,7 +29,7 @@ pub enum WireError {
     /// Bytes are left over after the message.
     #[error("malformed message: {0} bytes after its end")]
     Trailing(usize),
-    /// A frame says that it is longer than any may be.
+    /// A frame's length exceeds the limit.
     #[error("a frame of {length} bytes, where at most {limit} are allowed")]
     TooLong {
         /// The length it claims, in bytes.
@@ -68,15 +68,15 @@ pub fn decode_large<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
     }
 }
 
-/// Reads the message with which `bytes` begin, and returns it with what is behind it.
+/// Decodes the message at the start of `bytes`, and returns it with the remaining bytes.
 pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), WireError> {
     let (message, used) = bincode::serde::decode_from_slice(bytes, CONFIG)
         .map_err(|error| WireError::Malformed(error.to_string()))?;
     Ok((message, bytes.get(used..).unwrap_or_default()))
 }
 
-/// Reads a message of which a later version may have added fields at the end, or whole kinds: of an enum of which the first
-/// `known` kinds are known here, `None` is any other.
+/// Decodes an enum to which a later version may have added trailing fields or variants. Returns
+/// `None` for any variant after the first `known`.
 pub fn decode_known<T: DeserializeOwned>(bytes: &[u8], known: u32) -> Result<Option<T>, WireError> {
     let malformed = |error: bincode::error::DecodeError| WireError::Malformed(error.to_string());
     let (kind, _): (u32, _) =
@@ -120,7 +120,7 @@ mod tests {
         let read = |message: &Later| decode_known::<Now>(&encode(message).unwrap(), 2);
         assert_eq!(read(&Later::One(7, "more".into())), Ok(Some(Now::One(7))));
         assert_eq!(read(&Later::Three(vec![1, 2])), Ok(None));
-        // What an older version refuses as before.
+        // An older version still rejects the extra field.
         decode::<Now>(&encode(&Later::One(7, "more".into())).unwrap()).unwrap_err();
         decode_known::<Now>(&[0], 2).unwrap_err();
         decode_known::<Now>(&[], 2).unwrap_err();

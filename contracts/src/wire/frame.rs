@@ -8,33 +8,33 @@ use super::codec::{self, WireError};
 use super::routes::{ReadRoutes, WireHeader, WrittenRoutes};
 use crate::call::{CallError, CallHeader};
 
-/// The longest frame, in bytes, without its four bytes of length. Bodies are cut into chunks far
-/// below it, so that a small call never waits long behind a big one.
+/// The maximum frame length, in bytes, excluding the four-byte prefix. Bodies are split into much
+/// smaller chunks, so that a small call never waits long behind a large one.
 pub const MAX_FRAME: usize = 1024 * 1024;
 
-/// Who sends a frame that both sides of a call may send.
+/// The sender of a frame that either side of a call can send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Side {
-    /// The one who opened the call.
+    /// The side that opened the call.
     Caller,
-    /// The one who answers it.
+    /// The side that serves the call.
     Callee,
 }
 
-/// What a frame says; its payload, where it has one, follows it.
+/// The head of a frame. The payload, if any, follows it.
 ///
 /// A call's number is chosen by its caller and is unique among the calls that this caller has
 /// opened on this connection, for as long as the connection lives.
 pub type FrameHead = Head<Box<CallHeader>>;
 
-/// A [`FrameHead`]; `H` is the header of a call: whole, or as it is on the wire.
+/// A [`FrameHead`], generic over the call header `H`, which is either complete or in its wire form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Head<H> {
     /// Opens a call. The payload holds the arguments.
     Call {
         /// The number of the call.
         call: u64,
-        /// Who calls what, until when.
+        /// The call's route and deadline.
         header: H,
         /// Whether [`FrameHead::Data`] from the caller follows.
         streams: bool,
@@ -46,33 +46,32 @@ pub enum Head<H> {
         /// Whether [`FrameHead::Data`] from the callee follows.
         streams: bool,
     },
-    /// A call, or the stream that follows its reply, failed. Nothing more comes of it.
+    /// A call, or the stream that follows its reply, failed. No more frames follow for it.
     Error {
         /// The number of the call.
         call: u64,
-        /// Why.
+        /// The error.
         error: CallError,
     },
     /// The next part of a streamed body.
     Data {
         /// The number of the call.
         call: u64,
-        /// Who sends it.
+        /// The sending side.
         from: Side,
         /// Whether it is the last part.
         last: bool,
     },
-    /// The sender of this has taken in so many bytes of the other side's body: as many more may
-    /// be sent.
+    /// Flow control: the sender has consumed this many bytes of the other side's body, so as many more may be sent.
     Credit {
         /// The number of the call.
         call: u64,
-        /// Who sends it.
+        /// The sending side.
         from: Side,
-        /// How many bytes more.
+        /// The number of additional bytes.
         bytes: u32,
     },
-    /// The caller no longer wants the answer.
+    /// The caller no longer wants the reply.
     Cancel {
         /// The number of the call.
         call: u64,
@@ -81,24 +80,24 @@ pub enum Head<H> {
     StopData {
         /// The number of the call.
         call: u64,
-        /// Who sends it.
+        /// The sending side.
         from: Side,
     },
-    /// This node is shutting down: no new calls, please; those under way are finished.
+    /// This node is shutting down. It finishes the calls in progress and wants no new ones.
     Drain,
 }
 
 /// A frame as it is sent and received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// What it says.
+    /// The head.
     pub head: FrameHead,
     /// The bytes it carries.
     pub payload: Bytes,
 }
 
 impl<H> Head<H> {
-    /// The same, with another header.
+    /// Converts the call header.
     fn try_map<T, E>(self, header: impl FnOnce(H) -> Result<T, E>) -> Result<Head<T>, E> {
         Ok(match self {
             Self::Call { call, header: of, streams } => {
@@ -129,8 +128,7 @@ pub struct FrameEncoder {
 }
 
 impl FrameEncoder {
-    /// Appends the frame to `out`; if it can't be written, leaves `out` as it was, and the next
-    /// frame may follow.
+    /// Appends the frame to `out`. On an error, `out` is unchanged and the encoder can continue with the next frame.
     pub fn encode(&mut self, frame: Frame, out: &mut Vec<u8>) -> Result<(), WireError> {
         let start = out.len();
         let Frame { head, payload } = frame;
@@ -173,7 +171,7 @@ fn write_after_lengths(
     Ok(())
 }
 
-/// Cuts a stream of bytes into frames. Payloads share the buffer: nothing is copied.
+/// Splits a byte stream into frames. Payloads share the buffer, so nothing is copied.
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
     buffer: BytesMut,
@@ -181,7 +179,7 @@ pub struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// Where the next bytes of the stream go.
+    /// The buffer to append the stream's next bytes to.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
@@ -191,7 +189,7 @@ impl FrameDecoder {
         self.buffer.is_empty()
     }
 
-    /// The next whole frame, if there is one. After an error the stream can't be read on.
+    /// Returns the next complete frame, if any. After an error, the rest of the stream is unreadable.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, WireError> {
         let Some(length) = self.buffer.first_chunk::<4>() else {
             return Ok(None);

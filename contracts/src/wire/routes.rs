@@ -1,10 +1,10 @@
-//! Who calls what, written once on each stream.
+//! Route compression: each call route is sent only once per stream.
 //!
-//! Names are most of a call's head, and the same in every call along one link. So the first call of
-//! a [`CallRoute`] carries it whole, both sides remember it in the next of
-//! [`MAX_REMEMBERED_ROUTES`] places, one after the other and round again, and later calls carry the
-//! number of the place. (HPACK's dynamic table, RFC 7541, section 2.3.2, without its sizes.) Both
-//! sides count alike because frames are read in the order in which they were written.
+//! Names make up most of a call's head, and are the same for every call over one link. The first
+//! call of a [`CallRoute`] therefore carries it in full, both sides store it in the next slot of a
+//! ring of [`MAX_REMEMBERED_ROUTES`], and later calls carry the slot's number. (This is HPACK's
+//! dynamic table, RFC 7541, section 2.3.2, without its sizes.) The two rings stay in sync, because
+//! frames are read in the order in which they were written.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,11 +15,10 @@ use serde::{Deserialize, Serialize};
 use super::codec::WireError;
 use crate::call::{CallHeader, CallRoute, Relay, TraceContext};
 
-/// How many routes each side of a stream remembers. A peer can make this node hold some 1.5 KiB
-/// for each.
+/// The number of routes that each side of a stream stores. A peer can make this node hold about 1.5 KiB for each.
 const MAX_REMEMBERED_ROUTES: usize = 256;
 
-/// A call's header as it stands on the wire.
+/// The wire form of a call's header.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WireHeader {
     time_left: Duration,
@@ -31,9 +30,9 @@ pub(super) struct WireHeader {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum WireRoute {
-    /// One that stood whole in an earlier call, by its place.
+    /// A route that an earlier call sent in full, by its slot.
     Known(u16),
-    /// One that has no place yet, or none any more, and takes the next.
+    /// A route that is not in the table and takes the next slot.
     New(Box<CallRoute>),
 }
 
@@ -42,14 +41,14 @@ enum WireRoute {
 pub(super) struct WrittenRoutes {
     places: Vec<Arc<CallRoute>>,
     known: HashMap<Arc<CallRoute>, u16>,
-    /// The place of the last call's route. Calls come in runs, and comparing is cheaper than hashing.
+    /// The slot of the last call's route. Calls come in runs, and comparing is cheaper than hashing.
     last: u16,
     next: usize,
 }
 
 impl WrittenRoutes {
-    /// The header as it is written now, and the route that takes a place by it: say
-    /// [`WrittenRoutes::wrote`] once it is written, or it takes none.
+    /// Returns the wire form of the header, and its route if that is new. The route gets a slot
+    /// only when it is passed to [`WrittenRoutes::wrote`], after the header is written.
     pub(super) fn shorten(&mut self, header: CallHeader) -> (WireHeader, Option<Arc<CallRoute>>) {
         let CallHeader { time_left, trace, route, hops, relay } = header;
         let place = match self.places.get(usize::from(self.last)) == Some(&route) {
@@ -64,7 +63,7 @@ impl WrittenRoutes {
         (WireHeader { time_left, trace, route, hops, relay }, new)
     }
 
-    /// Remembers a route that was written whole.
+    /// Stores a route that was written in full.
     pub(super) fn wrote(&mut self, route: Arc<CallRoute>) {
         // At most 255.
         let place = self.next as u16;
@@ -83,7 +82,7 @@ pub(super) struct ReadRoutes {
 }
 
 impl ReadRoutes {
-    /// The whole of a header that was read.
+    /// Expands a received header.
     pub(super) fn whole(&mut self, header: WireHeader) -> Result<CallHeader, WireError> {
         let WireHeader { time_left, trace, route, hops, relay } = header;
         let route = match route {
@@ -107,7 +106,7 @@ impl ReadRoutes {
     }
 }
 
-/// Puts `route` into the next place, and gives back what was there.
+/// Stores `route` in the next slot, and returns the route that it evicts.
 fn remember(
     places: &mut Vec<Arc<CallRoute>>,
     next: &mut usize,
@@ -162,7 +161,7 @@ mod tests {
             for (at, function) in functions.iter().enumerate() {
                 let sent = header(format!("f{function}"));
                 let (short, new) = written.shorten(sent.clone());
-                // One that could not be written.
+                // A frame that could not be written.
                 if lost.contains(&at) {
                     continue;
                 }

@@ -1,11 +1,11 @@
-//! Whether a grant makes sense: by itself, and for what the link leads to.
+//! Validates a grant, both by itself and against the link's target.
 
 use super::{Grant, Rule};
 use crate::record::ProviderKind;
 
-/// How many functions, buckets and so on one link may name, of each.
+/// The maximum number of entries in each list of a grant.
 const MAX_ENTRIES: usize = 64;
-/// The longest of them, in bytes.
+/// The maximum length of an entry, in bytes.
 const MAX_TEXT: usize = 256;
 
 /// An invalid grant. The first field of a variant is the rule at fault, where several can be.
@@ -82,7 +82,7 @@ fn key_of(rule: Rule) -> &'static str {
 }
 
 impl Grant {
-    /// Checks the bounds; says what is wrong.
+    /// Checks the limits and the syntax of the entries.
     pub fn check(&self) -> Result<(), GrantError> {
         let Self { functions, buckets, keys, hosts, methods, subjects, .. } = self;
         let Self { databases, containers, .. } = self;
@@ -127,8 +127,8 @@ impl Grant {
         }
     }
 
-    /// Whether what it narrows is there to be narrowed; `to` is the kind of the provider that the
-    /// link leads to, `None` for a component. Says which rule does not fit, and why.
+    /// Checks that every restriction applies to the link's target. `to` is the kind of the target
+    /// provider, or `None` for a component.
     pub fn check_for(&self, to: Option<&ProviderKind>) -> Result<(), GrantError> {
         let store = to.is_some_and(ProviderKind::is_key_value);
         let http = matches!(to, Some(ProviderKind::HttpClient { .. }));
@@ -164,7 +164,7 @@ impl Grant {
                 "set-many",
                 "delete-many",
             ],
-            // A transaction that may be begun may be ended.
+            // Granting `begin` includes commit and rollback.
             Some(kind) if kind.is_sql() => &["open", "query", "execute", "begin"],
             Some(kind) if kind.is_blob_store() => &[
                 "create-container",
@@ -186,7 +186,7 @@ impl Grant {
             Some(kind) if kind.is_inference() => &["embed", "classify", "generate"],
             Some(ProviderKind::HttpClient { .. }) => &["handle"],
             Some(kind) if kind.is_messaging() => &["publish", "publish-durable"],
-            // What a component exports is in it, and what others provide, in their contract.
+            // A component's functions are defined by its exports, and those of other providers by their contract.
             None | Some(_) => return Ok(()),
         };
         let unknown = self.functions.iter().find(|name| !known.contains(&name.as_str()));
@@ -196,7 +196,7 @@ impl Grant {
             return Err(GrantError::UnknownFunction { target: target.into(), name, known });
         }
         if (http || blobs) && self.bytes_per_second.is_some() {
-            // How much a request or an object that is still being written will have, nobody knows.
+            // The size of a streamed request or object is not known in advance.
             return Err(GrantError::Streamed);
         }
         Ok(())

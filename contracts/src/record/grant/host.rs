@@ -1,13 +1,13 @@
-//! Hosts as manifests and links write them.
+//! Host patterns in manifests and links.
 
-/// Whether `pattern` (`*`, `name`, `name:port`, `*.name`) means `host` at `port`. `usual` is the
-/// port of the scheme: a name without a port means that one, since a link to a web site is none to
-/// every other service of that machine. `*` alone means everything.
+/// Whether `pattern` (`*`, `name`, `name:port`, `*.name`) matches `host` at `port`. A name without
+/// a port matches only `usual`, the scheme's default port, so that access to a website does not
+/// include the machine's other services. `*` alone matches everything.
 pub fn host_matches(pattern: &str, host: &str, port: u16, usual: u16) -> bool {
     if pattern == "*" {
         return true;
     }
-    // An IPv6 address stands in brackets, as in a URI, and has colons of its own.
+    // An IPv6 address is in brackets, as in a URI, and contains colons.
     let split = pattern.rsplit_once(':').filter(|(_, digits)| !digits.ends_with(']'));
     let (name, wanted) = match split {
         Some((name, digits)) => match digits.parse::<u16>() {
@@ -17,7 +17,7 @@ pub fn host_matches(pattern: &str, host: &str, port: u16, usual: u16) -> bool {
         None => (pattern, usual),
     };
     let named = match name.strip_prefix("*.") {
-        // With nothing to be below of, it would mean every name that is written with a dot behind.
+        // An empty parent would match every name with a trailing dot.
         Some(parent) => host
             .len()
             .checked_sub(parent.len() + 1)

@@ -1,5 +1,5 @@
-//! How a list is written that the first version of Wattle does not know: by its name, where names are written (JSON). In
-//! the encoding of that version, which has none, it takes no byte and must be empty: else the link would grant more there.
+//! Serde adapter for a grant list that version 0.1 does not know. It is a named field in JSON. In
+//! the 0.1 encoding it takes no bytes and must be empty, because dropping it would widen the grant.
 
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

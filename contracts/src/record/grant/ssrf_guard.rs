@@ -1,9 +1,8 @@
-//! The SSRF guard: a provider of outgoing HTTP sends requests only to the `hosts` of its
-//! declaration, whichever component asks it, and to its node's own machine only where these name
-//! it.
+//! The SSRF guard. An outgoing HTTP provider sends requests only to its declared `hosts`, whichever
+//! component calls it, and to its node's own machine only if that is listed explicitly.
 //!
-//! There, many services answer every caller: on the loopback interface, and at link-local
-//! addresses, at which clouds hand out credentials. `*` means everybody else.
+//! Many local services trust every caller: those on the loopback interface, and those at link-local
+//! addresses, where clouds serve credentials. `*` matches every other host.
 
 use std::net::IpAddr;
 
@@ -19,8 +18,7 @@ pub fn is_local_address(address: IpAddr) -> bool {
     }
 }
 
-/// Whether `host`, as it stands in a URI, is such an address, or says by its name that it leads to one
-/// (RFC 6761, section 6.3).
+/// Whether `host`, as written in a URI, is a local address or a name reserved for loopback (RFC 6761, section 6.3).
 pub fn is_loopback_target(host: &str) -> bool {
     let literal = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
     match literal.parse() {
@@ -32,8 +30,8 @@ pub fn is_loopback_target(host: &str) -> bool {
     }
 }
 
-/// Whether a provider that is declared for `hosts` sends requests to `host` at `port`. `usual` is the port of
-/// the scheme.
+/// Checks that a provider declared with `hosts` may send requests to `host` at `port`. `usual` is
+/// the scheme's default port.
 pub fn hosts_allow(hosts: &[String], host: &str, port: u16, usual: u16) -> Result<(), Denial> {
     let is_own = is_loopback_target(host);
     let sends = |pattern: &String| {

@@ -70,7 +70,7 @@ fn a_refusal_says_what_was_asked_and_what_there_is() {
     assert!(said.contains("rule: key-prefix"), "{said}");
 }
 
-/// What is narrowed to something is of no use for anything else.
+/// A grant that is restricted to one kind of resource allows no other kind.
 #[test]
 fn a_narrowed_link_grants_nothing_of_another_kind() {
     let narrowed = [
@@ -95,7 +95,7 @@ fn a_narrowed_link_grants_nothing_of_another_kind() {
     streamed.check_for(ProviderKind::embedded("wasi:blobstore").as_ref()).unwrap_err();
 }
 
-/// Its bytes are those that the first version of Wattle reads.
+/// The encoding is the one that version 0.1 reads.
 #[test]
 fn databases_and_containers_are_written_by_name_or_not_at_all() {
     for grant in [
@@ -133,7 +133,7 @@ fn the_bounds_of_a_grant_are_checked() {
 }
 
 proptest! {
-    /// Narrowing only ever takes away.
+    /// Restricting a grant never allows more.
     #[test]
     fn a_narrower_grant_allows_no_more(
         functions in prop::collection::vec("[ab]", 0..2),
@@ -147,7 +147,7 @@ proptest! {
         let wide = Grant { functions: functions.clone(), buckets, keys, ..Grant::ALL };
         let keys: Vec<&str> = asked.iter().map(String::as_str).collect();
         let asked = AccessRequest::Store { bucket: &bucket, keys };
-        // One entry less, but never the last: none is no narrowing at all.
+        // Remove one entry, but never the last, because an empty list is unrestricted.
         let mut narrow = wide.clone();
         if narrow.keys.len() > 1 {
             narrow.keys.pop();
@@ -157,7 +157,7 @@ proptest! {
         if narrow.allows(&function, &asked, 0).is_ok() {
             prop_assert!(wide.allows(&function, &asked, 0).is_ok());
         }
-        // Whatever is allowed is so by every rule there is.
+        // An allowed call satisfies every rule.
         if wide.allows(&function, &asked, 0).is_ok() {
             prop_assert!(functions.is_empty() || functions.contains(&function));
             prop_assert!(wide.buckets.is_empty() || wide.buckets.contains(&bucket));

@@ -1,4 +1,4 @@
-//! What a link grants, by kinds of resources and patterns: an older node sees that there is a kind that it does not know.
+//! A grant as patterns by resource kind, so that an older node can detect a kind that it does not know.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::record::Grant;
 #[derive(Serialize, Deserialize)]
 pub(super) struct OpenGrant {
     functions: Vec<String>,
-    /// Patterns by the kind of what they name.
+    /// The patterns for each resource kind.
     resources: BTreeMap<String, Vec<String>>,
     calls_per_second: Option<u32>,
     bytes_per_second: Option<u64>,

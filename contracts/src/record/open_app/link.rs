@@ -1,4 +1,4 @@
-//! A link in the form that can grow: what it grants names resources by kind and pattern.
+//! A link in the extensible format, whose grant lists resources by kind and pattern.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ pub(super) struct OpenLink {
     contract: ContractId,
     name: LinkName,
     to: LocalName,
-    /// Without what it grants.
+    /// The options, without the grant.
     options: LinkOptions,
     grant: OpenGrant,
 }

@@ -1,4 +1,4 @@
-//! A provider in the form that can grow: a contract, a back end by name, and settings.
+//! A provider in the extensible format: a contract, a backend name and settings.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Whether a certificate is good, as a node that is shown one finds out: by itself, and offline.
+//! Offline verification of a certificate.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use crate::key::{Purpose, Signature};
 use crate::trust::{InvitationBody, Invited, UnixMillis};
 
 impl NodeCertificate {
-    /// Checks that `bearer`, at `now`, is a member of `mesh` by this certificate. Whether its
-    /// invitation was used up or revoked, only the records of the mesh tell.
+    /// Checks that this certificate makes `bearer` a member of `mesh` at `now`. Only the mesh's
+    /// records show whether its invitation is used up or revoked.
     pub fn verify(
         &self,
         mesh: MeshId,
@@ -20,7 +20,7 @@ impl NodeCertificate {
         self.check_time(now)
     }
 
-    /// The part of [`NodeCertificate::verify`] that no clock changes.
+    /// The checks of [`NodeCertificate::verify`] that don't depend on the clock.
     pub fn prove(&self, mesh: MeshId, bearer: NodeId) -> Result<(), NodeCertificateError> {
         let body = &self.body;
         if body.mesh != mesh {
@@ -77,8 +77,8 @@ impl NodeCertificate {
         let Some(renewal) = &self.renewal else { return Ok(()) };
         let (body, beyond) = (&renewal.delegation.body, NodeCertificateError::BeyondDelegation);
         renewal.delegation.verify(self.body.mesh)?;
-        // Else a holder of an old key of the authority prolongs certificates by the new one, and
-        // who renews by an old right spoils them.
+        // Otherwise a holder of an old authority key could extend certificates issued by the new
+        // one, and a renewer with an old delegation would invalidate them.
         if renewal.delegation.key_rotations.len() < self.chain().len() {
             return Err(beyond(
                 "its right is by an older key of the authority than the certificate",
@@ -97,7 +97,7 @@ impl NodeCertificate {
         }
     }
 
-    /// Whether the node itself comes by this invitation.
+    /// Checks that the node itself accepted this invitation.
     fn check_accepted(&self, invitation: &InvitationBody) -> Result<(), NodeCertificateError> {
         let (node, bytes) = (self.body.node, accepted_bytes(&self.body, invitation)?);
         let by_node =
