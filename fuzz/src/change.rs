@@ -1,6 +1,6 @@
-//! Inputs that are changed on purpose.
+//! Deliberate corruption of inputs.
 
-/// Where an input is changed: anywhere, and at the same place each time.
+/// A pseudo-random position, derived deterministically from the input.
 fn somewhere(data: &[u8], length: usize) -> usize {
     let mixed = data
         .iter()
@@ -8,7 +8,7 @@ fn somewhere(data: &[u8], length: usize) -> usize {
     usize::try_from(mixed % (length.max(1) as u64)).unwrap()
 }
 
-/// The same bytes, with one bit the other way.
+/// A copy of `bytes` with one bit flipped.
 pub fn flipped(bytes: &[u8], data: &[u8]) -> Vec<u8> {
     let mut flipped = bytes.to_vec();
     let at = somewhere(data, bytes.len() * 8);

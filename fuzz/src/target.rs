@@ -1,17 +1,17 @@
-//! A property with the inputs that it is tried on.
+//! A fuzz target: a property and its inputs.
 
 #[path = "corpus.rs"]
 mod corpus;
 
 use std::path::Path;
 
-/// Something that reads what others wrote.
+/// A decoder or parser of untrusted input.
 pub struct Target {
-    /// Its name: that of the fuzz target, and of the archive of its inputs.
+    /// The name of the fuzz target and of its input archive.
     pub name: &'static str,
-    /// Panics where a promise is not kept.
+    /// Panics if a property is violated.
     pub holds: fn(&[u8]),
-    /// Inputs to begin from.
+    /// The seed inputs.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
@@ -25,7 +25,7 @@ impl Target {
         let inputs = corpus::read(&archive).unwrap();
         assert!(!inputs.is_empty(), "{} is missing or empty", archive.display());
         for (input, line) in inputs.iter().zip(1..) {
-            // Shown where the test fails.
+            // Identifies the input if the test fails.
             println!("{}:{line}", archive.display());
             (self.holds)(input);
         }

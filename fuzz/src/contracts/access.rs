@@ -1,4 +1,4 @@
-//! What people show: access tokens, and their signatures of single calls.
+//! Operators' access tokens and call signatures.
 
 use wattle_contracts::call::{OperatorCall, OperatorCallProof};
 use wattle_contracts::id::{ComponentId, ContractId, MeshId, NodeId, OperatorKey};
@@ -7,13 +7,13 @@ use wattle_contracts::wire;
 
 use super::{flipped, member, mesh, node};
 
-/// The person's key is the member's: it has one for all that it signs.
+/// The operator's key. It is the member's key, which signs everything here.
 fn person() -> OperatorKey {
     OperatorKey::from_bytes(member().public())
 }
 
-/// A token that is taken, and a call that is a person's, are what that person's key signs, for the
-/// mesh and the node that are named in it; one bit changed, and nobody takes them.
+/// An accepted token or operator call was signed by that operator's key, for the mesh and node that
+/// it names. Flipping one bit invalidates it.
 pub fn holds(data: &[u8]) {
     let text = format!("wattle-token:{}", bs58::encode(data).with_check().into_string());
     let token = AccessToken::from_text(&text).ok();
@@ -34,7 +34,7 @@ pub fn holds(data: &[u8]) {
     asked(data);
 }
 
-/// Another id than this one.
+/// An id that differs from `id`.
 fn other(id: &[u8; 32]) -> [u8; 32] {
     let mut other = *id;
     other[0] ^= 1;
@@ -47,7 +47,7 @@ fn is_shown(token: &AccessToken) {
     assert_eq!(AccessToken::from_text(&text).as_ref(), Ok(token));
     let AccessBody { mesh: of, issued, expires, node: at, .. } = token.body;
     let at = at.unwrap_or(node());
-    // No time may go wrong.
+    // Extreme times must not panic.
     let _ = token.verify(of, at, UnixMillis(0));
     let _ = token.verify(of, at, UnixMillis(u64::MAX));
     if token.verify(of, at, issued).is_err() {
@@ -61,7 +61,7 @@ fn is_shown(token: &AccessToken) {
     assert_eq!(elsewhere.is_ok(), token.body.node.is_none());
 }
 
-/// What the input says is issued, as far as it may be.
+/// Issues the token that the input describes, if it is valid.
 fn issued(data: &[u8]) {
     let Ok(body) = wire::decode::<AccessBody>(data) else { return };
     let body = AccessBody { key: person(), ..body };
@@ -85,7 +85,7 @@ fn issued(data: &[u8]) {
     }
 }
 
-/// A call, as a person asks for it.
+/// An operator's call.
 struct Call {
     mesh: MeshId,
     to: NodeId,
@@ -94,7 +94,7 @@ struct Call {
     function: String,
 }
 
-/// What is written of one that is made here.
+/// The encoded form of a generated call.
 type Made = ((MeshId, NodeId, ComponentId, ContractId), (String, String, [u8; 16], UnixMillis));
 
 impl Call {
@@ -127,7 +127,7 @@ fn is_asked(proof: &OperatorCallProof, asks: &OperatorCall<'_>) {
     }
 }
 
-/// What the input says is asked for.
+/// Signs the call that the input describes.
 fn asked(data: &[u8]) {
     let Ok((of, (function, arguments, nonce, at))) = wire::decode::<Made>(data) else { return };
     let (mesh, to, target, contract) = of;

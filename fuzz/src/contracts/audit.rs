@@ -6,9 +6,8 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::{flipped, node};
 
-/// A line that follows is the next entry, with the hash that anybody can work out; what is written
-/// follows, says the same, and is as short as an entry is to be; one bit of it changed, it does not
-/// follow.
+/// An accepted line is the next entry and has the documented hash. A written line is accepted, has
+/// the same contents and is within the size limit. Flipping one bit invalidates it.
 pub fn holds(data: &[u8]) {
     let Ok(text) = str::from_utf8(data) else { return };
     let mut theirs = Chain::begin(node());
@@ -55,7 +54,7 @@ fn writes(chain: &mut Chain, at: u64, event: &AuditEvent, data: &[u8]) {
     let mut reader = before;
     let entry = reader.follow(&line).unwrap();
     assert_eq!((reader, entry.at), (*chain, at));
-    // Long ones are cut.
+    // Long events are truncated.
     if serde_json::to_string(event).unwrap().len() < MAX_ENTRY_BYTES / 2 {
         assert_eq!(entry.event().as_ref(), Some(event));
     }

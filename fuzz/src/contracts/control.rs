@@ -11,8 +11,7 @@ use wattle_contracts::wire;
 use super::written::same_and_no_longer;
 use super::{message, record};
 
-/// A message is read as what it is written again as, and no longer; what is signed in it is the
-/// word of who signed it.
+/// A message survives a round trip without growing, and its signed parts verify only if their signer signed them.
 pub fn holds(data: &[u8]) {
     match same_and_no_longer::<Control>(data) {
         Some(Control::Goodbye(statement)) => message::is_said(&statement),
@@ -26,7 +25,7 @@ pub fn holds(data: &[u8]) {
     }
 }
 
-/// The exchange of records, all kinds of it.
+/// One message of each kind in the record exchange.
 pub fn exchange() -> Vec<RecordMessage> {
     let range = ElementRange { digits: 2, path: 0xab << 56 };
     let tags = || vec![RangeTags { range, tags: vec![[1; 8], [2; 8]] }];

@@ -12,11 +12,11 @@ use wattle_contracts::wire::{
     Frame, FrameDecoder, FrameEncoder, FrameHead, MAX_FRAME, Side, WireError,
 };
 
-/// The heads of frames of inputs up to this length, in bytes, fit into a frame however they came.
+/// For inputs up to this length, in bytes, a re-encoded head always fits into a frame.
 const SHORT: usize = 60_000;
 
-/// A stream says the same however it is cut, never makes its reader hold more than a frame, and
-/// what was read is written and read as the same.
+/// A stream decodes to the same frames however it is split, the decoder never buffers more than a
+/// frame, and frames survive a round trip.
 pub fn holds(data: &[u8]) {
     let (frames, error) = read(data, std::iter::repeat(data.len().max(1)));
     let cuts = data.iter().map(|byte| usize::from(*byte % 61) + 1).chain(std::iter::repeat(1));
@@ -98,7 +98,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             Frame::bare(FrameHead::Error { call: 8, error }),
             Frame::bare(FrameHead::Drain),
         ],
-        // More routes than have a place.
+        // More routes than the table has slots.
         (0..260).map(|number| call(&format!("f{}", number % 258), None)).collect(),
     ];
     let written = |frames: Vec<Frame>| {

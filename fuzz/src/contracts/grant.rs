@@ -1,14 +1,14 @@
-//! What links grant, and the patterns in which it is written: of hosts, names, subjects and paths.
+//! Grants and their patterns for hosts, names, subjects and paths.
 
 use wattle_contracts::id::{ComponentId, Digest, Subject, SubjectPattern};
 use wattle_contracts::record::{
     AccessRequest, Grant, HttpRoute, Publisher, SignedComponent, host_matches, plain,
 };
 
-/// The lines of an input: a pattern, what is held against it, a port, and what is asked for.
+/// The lines of an input are a pattern, a text to match, a port, and a further request parameter.
 ///
-/// A pattern means what its description says, told here in other words; and a grant that is
-/// narrowed grants no more than before.
+/// Each pattern agrees with an independent implementation of its documentation, and restricting a
+/// grant never allows more.
 pub fn holds(data: &[u8]) {
     let Ok(text) = str::from_utf8(data) else { return };
     let mut lines = text.split('\n');
@@ -29,7 +29,7 @@ fn host(pattern: &str, host: &str, port: u16) {
     if !means || pattern == "*" {
         return;
     }
-    // By its port, or by the usual one.
+    // The pattern's port, or the default one.
     let (name, named) = match pattern.rsplit_once(':') {
         Some((name, port)) if !port.ends_with(']') => (name, port.parse().unwrap()),
         _ => (pattern, 80u16),
@@ -121,13 +121,13 @@ fn narrowed(pattern: &str, asked: &str, more: &str, port: u16) {
         for question in &questions {
             for function in [asked, more] {
                 let answer = grant.allows(function, question, 100);
-                // Every link grants what one that is not narrowed grants, and no more.
+                // The unrestricted grant allows everything that any grant allows.
                 Grant::ALL.allows(function, question, 100).unwrap();
                 if let Err(missing) = &answer {
                     assert!(*grant != Grant::ALL);
                     assert!(!missing.what.is_empty());
                 }
-                // Two ways of narrowing take away what either takes away.
+                // Two restrictions together deny whatever either denies.
                 let both = Grant { functions: list(more), ..grant.clone() };
                 if both.allows(function, question, 100).is_ok() {
                     assert_eq!(plain(function), more);

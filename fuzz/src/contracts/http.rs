@@ -1,4 +1,4 @@
-//! What nodes add to HTTP messages: options behind a request's head, and bodies in records.
+//! The HTTP extensions between nodes: options after a request's head, and bodies as records.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use wattle_contracts::provider::HttpRequestHead;
 
 type Read = (Vec<u8>, Option<HttpBodyEnd>, Option<HttpBodyError>);
 
-/// A body says the same however it is cut, and what was read is written and read as the same.
+/// A body decodes the same however it is split, and survives a round trip.
 pub fn holds(data: &[u8]) {
     if let Ok((head, Some(options))) = decode_request(data) {
         let written = encode_request(&head, &options).unwrap();
@@ -21,7 +21,7 @@ pub fn holds(data: &[u8]) {
     let cuts = data.iter().map(|byte| usize::from(*byte % 61) + 1).chain(std::iter::repeat(1));
     assert_eq!(read(data, cuts), whole);
     let (bytes, Some(end), None) = whole else { return };
-    // What is read may be longer as it is written here, and then too long: numbers can be written in several ways.
+    // Numbers have several encodings, so the re-encoded end may be longer and exceed the limit.
     let Ok(written) = end.encode() else { return };
     let written = [encode_data(&bytes), written].concat();
     let again = read(&written, std::iter::repeat(written.len()));
@@ -65,7 +65,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         body(b"data", HttpBodyEnd::Complete(trailers)),
         body(b"", HttpBodyEnd::Complete(Vec::new())),
         body(b"half", HttpBodyEnd::Failed(failure)),
-        // Of a kind that only later versions know.
+        // A record kind that only later versions know.
         vec![9, 2, 0, 0, 1, 2, 0, 1, 0, 0, 7],
         encode_request(&head, &options).unwrap(),
     ]

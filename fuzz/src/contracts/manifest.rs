@@ -6,8 +6,7 @@ use super::place::{is_placed, stands};
 
 const FILE: &str = "app.toml";
 
-/// A manifest that is read is written and read as the same. Whatever is wrong with one that is
-/// not, it is said where that stands, and the place is there.
+/// A valid manifest survives a round trip. The error for an invalid one points to a position that exists.
 pub fn holds(data: &[u8]) {
     let Ok(text) = str::from_utf8(data) else { return };
     match Manifest::parse(FILE, text) {
@@ -30,7 +29,7 @@ pub fn holds(data: &[u8]) {
     }
 }
 
-/// The manifest without the places where things stand.
+/// Clears the manifest's positions.
 fn anywhere(mut manifest: Manifest) -> Manifest {
     manifest.components.values_mut().for_each(|component| component.position = (0, 0));
     manifest.providers.values_mut().for_each(|provider| provider.position = (0, 0));
@@ -116,7 +115,7 @@ group = "watchers"
 "#;
     let small = "app = \"a\"\n[component.b]\nwasm = 'b.wasm'\n";
     let mut seeds = vec![whole.to_string(), small.into()];
-    // What stands under each heading, in a small manifest.
+    // Each table by itself, in a small manifest.
     for part in whole.split("\n\n").skip(3) {
         seeds.push(format!(
             "app = \"shop\"\n[component.basket]\nwasm = \"\"\"\nb\\u00e9\"\"\"\n\

@@ -1,4 +1,4 @@
-//! The messages that are payloads of calls, and what nodes say of themselves.
+//! Call payloads and signed statements.
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
@@ -14,8 +14,8 @@ use wattle_contracts::wire;
 
 use super::written::{Raw, same_again};
 
-/// The first byte says as what the others are read. What is read is written and read as the same,
-/// and a signature that holds is the one that its signer makes.
+/// The first byte selects the type of the rest. A decoded message survives a round trip, and a
+/// valid signature is the one that its signer produces.
 pub fn holds(data: &[u8]) {
     let Some((kind, bytes)) = data.split_first() else { return };
     match kind {
@@ -35,7 +35,7 @@ pub fn holds(data: &[u8]) {
     }
 }
 
-/// A message with numbers in it that need not equal themselves. It is the same if it is written alike.
+/// A message that may contain NaN, compared by its encoding.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Written<T>(T);
@@ -46,7 +46,7 @@ impl<T: Serialize> PartialEq for Written<T> {
     }
 }
 
-/// A fact of the member that holds is one that the member signed: Ed25519 signs alike each time.
+/// A valid statement is one that the member signed. Ed25519 is deterministic, so signing again must reproduce it.
 pub fn is_said(statement: &SignedStatement) {
     if statement.node == super::node() && statement.is_genuine() {
         let own = SignedStatement::sign(

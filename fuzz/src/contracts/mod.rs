@@ -1,4 +1,4 @@
-//! What `wattle-contracts` reads.
+//! Fuzz targets for the decoders and parsers of `wattle-contracts`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -37,7 +37,7 @@ use wattle_contracts::id::{Fingerprint, MeshId, NodeId, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{Authority, UnixMillis};
 
-/// All of them.
+/// All targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "access", holds: access::holds, seeds: access::seeds },
     Target { name: "audit", holds: audit::holds, seeds: audit::seeds },
@@ -56,15 +56,15 @@ pub const TARGETS: &[Target] = &[
     Target { name: "token", holds: token::holds, seeds: token::seeds },
 ];
 
-/// The key of the mesh that all of this happens in.
+/// The authority's key of the test mesh.
 fn authority() -> SigningKey {
     SigningKey::from_seed([3; 32]).unwrap()
 }
 
-/// What stays when the mesh is handed over.
+/// The fingerprint that is retained when the authority's key is rotated.
 const STAYS: Fingerprint = Fingerprint([9; 16]);
 
-/// The mesh's authority after its key was handed over to a member's.
+/// The authority after its key was rotated to the member's key.
 fn rotated() -> Authority {
     let at = UnixMillis(1_800_000_000_000);
     Authority::first(authority()).rotate_key(member(), at, at, &[STAYS].into()).unwrap()

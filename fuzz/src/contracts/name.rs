@@ -1,4 +1,4 @@
-//! Identifiers, names, subjects and keys, as people and files write them.
+//! The text forms of identifiers, names, subjects and keys.
 
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
@@ -13,10 +13,10 @@ use wattle_contracts::id::{
 use wattle_contracts::message::Group;
 use wattle_contracts::record::{ConfigKey, LinkKey, RecordKey, Revoked};
 
-/// The longest that an error about a text may be, in bytes: it goes to a terminal or a log.
+/// The maximum length of a parse error, in bytes, since it goes to a terminal or a log.
 const MAX_ERROR: usize = 1000;
 
-/// What is read is written, and read as the same; a text is refused in few words.
+/// A parsed value survives a round trip, and invalid text gives a short error.
 pub fn holds(data: &[u8]) {
     let Ok(text) = str::from_utf8(data) else { return };
     only_so::<AppName>(text);
@@ -57,7 +57,7 @@ pub fn holds(data: &[u8]) {
     }
 }
 
-/// There is one way to write it.
+/// Checks that the value has exactly one text form.
 fn only_so<T>(text: &str) -> Option<T>
 where
     T: FromStr<Err: Display> + Display + PartialEq + Debug,

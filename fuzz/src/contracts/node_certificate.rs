@@ -1,4 +1,4 @@
-//! What lets a node in: certificates, the invitations in them, and the greeting that carries them.
+//! Admission: certificates, their invitations, and the handshake that carries them.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use super::{authority, flipped, invited, member, mesh, node};
 
 const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 
-/// A certificate that holds is one that the authority, or the key of an invitation of it, signs; no
-/// text and no bytes are taken for another one; and a greeting is read as it was written.
+/// A valid certificate was signed by the authority or by the key of one of its invitations. No
+/// other text or bytes are accepted, and a handshake message survives a round trip.
 pub fn holds(data: &[u8]) {
     if let Some(certificate) = same_again::<NodeCertificate>(data) {
         is_issued(&certificate);
@@ -37,7 +37,7 @@ pub fn holds(data: &[u8]) {
     issued(data);
 }
 
-/// A proof of the mesh's id is valid from the one node to the other for which it was made, and nowhere else.
+/// A mesh id proof is valid only for the sender and receiver that it was made for.
 fn is_bound_to_nodes(proof: &MeshIdProof) {
     let stranger = NodeId::from_bytes([8; 32]);
     for (from, to) in [(node(), stranger), (stranger, node())] {
@@ -49,13 +49,13 @@ fn is_bound_to_nodes(proof: &MeshIdProof) {
 
 fn is_issued(certificate: &NodeCertificate) {
     let NodeCertificateBody { node: bearer, issued, expires, .. } = certificate.body;
-    // Neither has these to be ours, nor may reckoning with any time go wrong.
+    // Neither a foreign certificate nor an extreme time may cause a panic.
     let _ = certificate.check_time(NOW);
     let _ = certificate.verify(certificate.body.mesh, bearer, UnixMillis(u64::MAX));
     if certificate.prove(mesh(), bearer).is_err() {
         return;
     }
-    // By the first key of the authority or by the one to which it was handed over, and no other.
+    // It must be signed by the authority's first key or by the rotated one.
     let first = Authority::first(authority());
     let by =
         if certificate.chains().all(KeyRotationChain::is_empty) { first } else { super::rotated() };
@@ -73,8 +73,8 @@ fn is_issued(certificate: &NodeCertificate) {
     assert!(certificate.prove(MeshId::from_bytes([8; 32]), bearer).is_err());
 }
 
-/// What the input says is issued, as far as it may be; one bit of that changed, and it is
-/// worthless.
+/// Issues the certificates that the input describes, if they are valid, and checks that flipping
+/// one bit invalidates them.
 fn issued(data: &[u8]) {
     let Ok(body) = wire::decode::<InvitationBody>(data) else { return };
     let (issued, expires) = (body.issued, body.expires);
@@ -104,7 +104,7 @@ fn issued(data: &[u8]) {
     }
 }
 
-/// What an invitation can say.
+/// Sample invitation bodies.
 pub fn invitations() -> Vec<InvitationBody> {
     let body = InvitationBody {
         mesh: mesh(),
@@ -126,7 +126,7 @@ pub fn invitations() -> Vec<InvitationBody> {
     vec![InvitationBody { certificate_lifetime: None, ..body.clone() }, body, operator]
 }
 
-/// Certificates that hold.
+/// Valid certificates.
 pub fn certificates() -> Vec<NodeCertificate> {
     let invitation = Invitation::sign(&authority(), invitations().remove(1)).unwrap();
     let came = NodeCertificate::by_invitation(invitation, &invited(), &member(), NOW).unwrap();

@@ -21,14 +21,14 @@ use wattle_contracts::wire;
 use super::written::same_and_no_longer;
 use super::{authority, flipped, member, node, node_certificate, publisher};
 
-/// A record that is taken is one that its writer signs; what can be signed is taken, and one bit
-/// changed, by nobody.
+/// An accepted record was signed by its writer. Any record that can be signed is accepted, and
+/// flipping one bit invalidates it.
 pub fn holds(data: &[u8]) {
     same_and_no_longer::<Record>(data).iter().for_each(is_written);
     let Ok((about, at, body)) = wire::decode::<(RecordKey, Hlc, RecordBody)>(data) else { return };
     let Ok(first) = Record::sign(&member(), about.clone(), at, body.clone()) else { return };
     is_signed(&first, data);
-    // And by somebody else, who knew it.
+    // A successor by another writer that has seen the first record.
     let later = Hlc { millis: at.millis.saturating_add(1), ..at };
     if let Ok(second) = Record::sign_after(&authority(), about, later, Some(&first), body) {
         is_signed(&second, data);
@@ -36,7 +36,7 @@ pub fn holds(data: &[u8]) {
     }
 }
 
-/// A record of the member that holds is one that the member signs.
+/// A valid record was signed by the member or by the authority.
 pub fn is_written(record: &Record) {
     if record.verify().is_err() {
         return;
@@ -168,7 +168,7 @@ fn bodies() -> Vec<(RecordKey, RecordBody)> {
     };
     let delegation = Delegation::sign(&authority(), delegation).unwrap();
     let stays = BTreeSet::from([super::STAYS]);
-    // Who follows writes it.
+    // The new key writes the record.
     let (old, new, at) = (super::invited(), member(), UnixMillis(AT.millis));
     let former = NodeId::from_bytes(old.public());
     let rotation = NodeKeyRotation::sign(mesh, &old, &new, at, &stays).unwrap();

@@ -7,13 +7,13 @@ use wattle_contracts::wire;
 use super::member;
 use super::written::same_again;
 
-/// A secret that was sealed once, to [`super::node`]: sealing draws random numbers, and inputs are
-/// to mean the same each time.
+/// A secret that was sealed in advance to [`super::node`], because sealing is randomized and inputs
+/// must be reproducible.
 const SEALED: &str = include_str!("secret.hex");
 const NAME: &str = "shop/basket/token";
 const VALUE: &[u8] = b"hush";
 
-/// Nothing opens but what was sealed, under its own name.
+/// Only the sealed value opens, and only under its own name.
 pub fn holds(data: &[u8]) {
     let Some((name, sealed)) = same_again::<(ConfigKey, Secret)>(data) else { return };
     let _ = sealed.check();

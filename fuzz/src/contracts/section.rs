@@ -9,8 +9,8 @@ use super::{authority, flipped, member, publisher};
 /// The first bytes of a component: magic number, version, layer.
 const HEADER: [u8; 8] = [0x00, 0x61, 0x73, 0x6d, 0x0d, 0x00, 0x01, 0x00];
 
-/// What is signed is taken, and signing it again changes nothing; one bit changed, it is not taken;
-/// and a signature that holds is the one that its publisher makes.
+/// A signed component verifies, and signing it again changes nothing. Flipping one bit invalidates
+/// it. A valid signature is the one that its publisher produces.
 pub fn holds(data: &[u8]) {
     for component in [data.to_vec(), [&HEADER, data].concat()] {
         is_signed_by_its_publisher(&component);
@@ -32,7 +32,7 @@ pub fn holds(data: &[u8]) {
         let all = artifact::verify_all(&both, &[by_authority(), publisher()]).unwrap();
         assert_eq!(all.len(), 2);
     }
-    // What stands beside a file.
+    // The input as a detached signature.
     if let Ok(attached) = artifact::attach(&HEADER, data) {
         is_signed_by_its_publisher(&attached);
     }
@@ -42,8 +42,8 @@ fn by_authority() -> PublisherKey {
     PublisherKey::from_bytes(authority().public())
 }
 
-/// A file of which one bit is the other way. With signatures of others in it, the bit may be one of
-/// theirs, or of the name of one: then what is signed is the same as before.
+/// Checks a file with one bit flipped. If it has other publishers' signatures, the bit may be in
+/// one of those or in its key id, which leaves the signed contents intact.
 fn is_worthless(changed: &[u8], signed: &[u8]) {
     let section = |file| artifact::sign_detached(file, &member()).unwrap().len();
     if section(signed) == section(&HEADER) {
@@ -72,7 +72,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let plain = [HEADER.as_slice(), &[0, 4, 1, b'x', 7, 7]].concat();
     let once = artifact::sign(&plain, &member()).unwrap();
     let twice = artifact::sign(&once, &authority()).unwrap();
-    // As another tool writes it, which does not name the key: without its 32 bytes, and lengths to match.
+    // The form of a tool that omits the key id: without its 32 bytes, and with adjusted lengths.
     let payload = artifact::sign_detached(&plain, &member()).unwrap();
     let mut unnamed = [&payload[..4], &[0x66, 1], &payload[7..39], &[1, 0x43, 0, 1, 0x40]].concat();
     unnamed.extend_from_slice(&payload[payload.len() - 64..]);

@@ -1,4 +1,4 @@
-//! The line that carries an invitation, and private keys as they stand in files.
+//! Invitation tokens and private key files.
 
 use wattle_contracts::credential::Credential;
 use wattle_contracts::id::InviteKey;
@@ -9,8 +9,8 @@ use wattle_contracts::wire;
 
 use super::{authority, flipped, invited, mesh, node_certificate};
 
-/// A token that is taken carries an invitation that its mesh's authority signs, with the key that
-/// is named in it, and within its bounds; one bit changed, and it is taken by nobody.
+/// An accepted token is within its limits, and carries an invitation signed by its mesh's authority
+/// together with the key that the invitation names. Flipping one bit invalidates it.
 pub fn holds(data: &[u8]) {
     let text = format!("wattle-invite:{}", bs58::encode(data).with_check().into_string());
     if let Ok(token) = Token::from_text(&text) {
@@ -48,7 +48,7 @@ fn is_good(token: &Token) {
     assert!(Token::from_text(&token.to_text().unwrap()).unwrap() == *token);
 }
 
-/// What the input says is made into a token, as far as it may be.
+/// Creates the token that the input describes, if it is valid.
 fn made(data: &[u8]) {
     let Ok((body, join)) = wire::decode::<(InvitationBody, Vec<String>)>(data) else { return };
     let key = InviteKey::from_bytes(invited().public());
@@ -62,7 +62,7 @@ fn made(data: &[u8]) {
     let bytes = flipped(&wire::encode(&token).unwrap(), data);
     let text = format!("wattle-invite:{}", bs58::encode(bytes).with_check().into_string());
     if let Ok(changed) = Token::from_text(&text) {
-        // Where to find the mesh is nobody's word; all else is.
+        // The join addresses are not signed; everything else is.
         assert!(changed.invitation == token.invitation);
         assert_eq!(changed.key().unwrap().seed(), token.key().unwrap().seed());
     }

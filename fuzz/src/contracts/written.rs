@@ -1,4 +1,4 @@
-//! What is written by `contracts::wire`.
+//! Round-trip checks for `contracts::wire`.
 
 use std::fmt::Debug;
 
@@ -6,8 +6,8 @@ use serde::de::DeserializeOwned;
 use serde::ser::{Serialize, SerializeTuple as _, Serializer};
 use wattle_contracts::wire;
 
-/// Reads a message; one that can be read is written again, and that is read as the same. What is
-/// written has one spelling, though what is read may have more.
+/// Decodes a message and checks that it survives a round trip. The encoder's output is canonical,
+/// although the decoder may accept other encodings.
 pub fn same_again<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) -> Option<T> {
     let read: T = wire::decode(bytes).ok()?;
     let written = wire::encode(&read).expect("what was read can be written");
@@ -17,8 +17,7 @@ pub fn same_again<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[
     Some(read)
 }
 
-/// The same of something that is nowhere longer than it came: nobody makes this node say more than
-/// was said to it.
+/// Like [`same_again`], and also checks that re-encoding never grows the message, which rules out amplification.
 pub fn same_and_no_longer<T>(bytes: &[u8]) -> Option<T>
 where
     T: Serialize + DeserializeOwned + PartialEq + Debug,

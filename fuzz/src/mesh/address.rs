@@ -1,8 +1,8 @@
-//! Addresses to join at.
+//! Join addresses.
 
 use wattle_mesh_net::{JoinTarget, Multiaddr};
 
-/// An address that is read is written and read as the same; another one is refused in few words.
+/// A parsed address survives a round trip, and invalid text gives a short error.
 pub fn holds(data: &[u8]) {
     let Ok(text) = str::from_utf8(data) else { return };
     match text.parse::<JoinTarget>() {
@@ -18,7 +18,7 @@ pub fn holds(data: &[u8]) {
             assert!(length < 4000, "{length} bytes of error");
         }
     }
-    // As peers tell of each other.
+    // The form in which peers exchange addresses.
     if let Ok(address) = text.parse::<Multiaddr>() {
         assert_eq!(address.to_string().parse::<Multiaddr>().ok(), Some(address));
     }

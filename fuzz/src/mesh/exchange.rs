@@ -1,4 +1,4 @@
-//! What a node does with what a peer says of records.
+//! A node's handling of record messages from a peer.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -25,12 +25,11 @@ const LIMITS: Limits = Limits {
     history_per_key: 4,
 };
 
-/// The most messages of one input.
+/// The maximum number of messages in one input.
 const MESSAGES: usize = 16;
 
-/// Whatever a peer says: what is kept was signed, in bounds, and made durable before anything is
-/// said of it; answers are messages, and no longer than they may be; and what was known is still
-/// there, or something newer.
+/// For any messages from a peer: stored records are signed, within limits, and durable before they are announced;
+/// responses are valid and within limits; and no existing record is lost or replaced by an older one.
 pub fn holds(data: &[u8]) {
     let Ok(messages) = wire::decode::<Vec<RecordMessage>>(data) else { return };
     let mut records = holding();
@@ -43,7 +42,7 @@ pub fn holds(data: &[u8]) {
         is_sound(&out);
         let (count, bytes) = records.size();
         assert!(count <= LIMITS.records, "{count} records");
-        // A tombstone is always taken, also where it is longer than what it deletes.
+        // A tombstone is always accepted, even if it is longer than the record that it deletes.
         assert!(bytes <= LIMITS.bytes + count * 1024, "{bytes} bytes");
         assert!(records.lost().count() <= LIMITS.history);
         assert!(records.held_back().count() <= 256);
@@ -70,11 +69,11 @@ fn is_sound(out: &[Output]) {
             _ => {}
         }
     }
-    // What is cut to fit into an answer are three lists: hashes, tags, and lines with records.
+    // A response has three truncated lists: hashes, tags, and lines with records.
     assert!(said <= 4 * LIMITS.answer_bytes, "{said} bytes of answer");
 }
 
-/// A node with so many records that comparing has something to cut.
+/// A node with enough records that comparisons have to split ranges.
 fn holding() -> Records {
     thread_local! {
         static RECORDS: OnceCell<Vec<Record>> = const { OnceCell::new() };
@@ -111,7 +110,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         let (old, key) = (record(0), RecordKey::App("app-0".parse().unwrap()));
         Record::sign_after(&super::member(), key, at, Some(&old), RecordBody::Tombstone).unwrap()
     };
-    // Of another writer, who did not know the first.
+    // A concurrent write by another writer.
     let aside = {
         let other = wattle_contracts::key::SigningKey::from_seed([5; 32]).unwrap();
         let at = Hlc { millis: WALL.0 - 2000, counter: 0 };

@@ -1,21 +1,20 @@
-//! Gossip, as it arrives.
+//! Incoming gossip.
 
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable as _, Serializable as _};
 use wattle_mesh_net::gossip::{GossipFilter, synthetic};
 
-/// How many ids the filter admits here.
+/// The number of ids that the filter admits in this test.
 const LIMIT: usize = 4;
 
-/// What the filter lets through is read without a panic, and without more memory than the filter allows for.
-/// What it has let through once, it lets through again as it is. What it leaves out of a question, and what it adds of
-/// the dead, changes nothing else.
+/// Messages that pass the filter decode without a panic and within its memory limit. The filter is
+/// idempotent. Removing ids from a digest and adding dead nodes to it changes nothing else.
 pub fn holds(data: &[u8]) {
     bounds(data);
     questions(data);
 }
 
-/// A message as it is passed on while one is known to be dead: if it asks anything, with that one named, and
-/// without those for whom there is no place.
+/// Filters a message while one node is known to be dead. A digest must then list that node, and
+/// omit the ids that exceed the limit.
 fn questions(data: &[u8]) {
     let dead = (id(9, 1), 7);
     let filter = GossipFilter::new(super::node(0), LIMIT);
@@ -23,7 +22,7 @@ fn questions(data: &[u8]) {
     let Ok(passed) = filter.pass(data) else { return };
     assert_eq!(filter.pass(&passed).unwrap(), passed, "once is enough");
     assert_eq!(data[..4], passed[..4]);
-    // Only questions and answers have a digest.
+    // Only SYN and SYN-ACK messages have a digest.
     if passed == data || data[3] > 1 {
         return;
     }
@@ -43,7 +42,7 @@ fn questions(data: &[u8]) {
     }
 }
 
-/// An id in a digest, and the three numbers that stand with it.
+/// Reads an id in a digest and its three numbers.
 fn entry(bytes: &mut &[u8]) -> (ChitchatId, [u64; 3]) {
     let id = ChitchatId::deserialize(bytes).unwrap();
     (id, [(); 3].map(|()| u64::deserialize(bytes).unwrap()))
@@ -52,11 +51,11 @@ fn entry(bytes: &mut &[u8]) -> (ChitchatId, [u64; 3]) {
 fn bounds(data: &[u8]) {
     let filter = GossipFilter::new(super::node(0), LIMIT);
     let Ok(passed) = filter.pass(data) else { return };
-    // News are not written again: chitchat would only write what it has made itself.
+    // Deltas are not re-encoded, because chitchat serializes only those that it built itself.
     if let Ok(message @ ChitchatMessage::Syn { .. }) = ChitchatMessage::deserialize(&mut &*passed) {
         filter.pass(&message.serialize_to_vec()).unwrap();
     }
-    // Everything in it is known by now, and there is room for no more than the rest.
+    // All ids in the message are now known, so only the remaining slots are free.
     let mut more = 0;
     for byte in 1..=u8::MAX {
         let question = syn(&[id(byte, 77)]);
@@ -71,8 +70,7 @@ fn id(byte: u8, generation: u64) -> ChitchatId {
     ChitchatId::new(node.to_string(), generation, synthetic(node))
 }
 
-/// A question of gossip: magic number, version and kind, then ids with what is known of each, and
-/// the name of the cluster.
+/// A gossip SYN: magic number, version and kind, then the digest of ids, and the cluster name.
 fn syn(ids: &[ChitchatId]) -> Vec<u8> {
     let mut bytes = vec![0x53, 0xb0, 0, 0];
     digest(ids, &mut bytes);
@@ -90,7 +88,7 @@ fn digest(ids: &[ChitchatId], bytes: &mut Vec<u8>) {
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let ids = [id(1, 1), id(2, 300), id(1, 2)];
-    // An answer without news, and with news in a block that is not compressed and in one that is.
+    // A SYN-ACK without a delta, with an uncompressed one, and with a compressed one.
     let answer = |news: &[u8]| {
         let mut bytes = vec![0x53, 0xb0, 0, 1];
         digest(&ids, &mut bytes);
@@ -112,7 +110,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         answer(&[0]),
         answer(&plain),
         [&[0x53, 0xb0, 0, 2], plain.as_slice()].concat(),
-        // A block of nothing, compressed (zstd).
+        // An empty block, compressed with zstd.
         vec![0x53, 0xb0, 0, 2, 1, 9, 0, 0x28, 0xb5, 0x2f, 0xfd, 0x20, 0, 1, 0, 0, 0],
         vec![0x53, 0xb0, 0, 3],
     ]

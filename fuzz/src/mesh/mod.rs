@@ -24,7 +24,7 @@ use target::Target;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
 
-/// All of them.
+/// All targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "address", holds: address::holds, seeds: address::seeds },
     Target { name: "exchange", holds: exchange::holds, seeds: exchange::seeds },

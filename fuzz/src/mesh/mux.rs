@@ -1,4 +1,4 @@
-//! What a node does with the frames of a peer.
+//! A node's handling of frames from a peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use wattle_mesh_core::mux::{Event, Limits, Mux, Sent, WINDOW};
 
 const LIMITS: Limits = Limits { calls: 4, queued_bytes: 64 * 1024 };
 
-/// What a driver would remember of the calls of one stream.
+/// A model of the state that a driver keeps for the calls of one stream.
 #[derive(Default)]
 struct Ledger {
-    /// Calls that this node made and that are not over.
+    /// This node's calls in progress.
     open: BTreeSet<u64>,
-    /// Calls of the peer that were taken.
+    /// The peer's calls that were accepted.
     taken: BTreeSet<u64>,
-    /// Bytes of the peer's bodies that were taken in and not given back as credit.
+    /// Bytes of the peer's bodies that were received and not yet returned as credit.
     held: BTreeMap<u64, usize>,
 }
 
-/// Whatever frames a peer sends: each call of this node ends once at the most, each of the peer's is
-/// taken once, nothing goes beyond its limit, and at the end nothing is left that nobody knows of.
+/// For any frames from a peer: each outgoing call ends at most once, each incoming call is accepted
+/// once, no limit is exceeded, and closing leaves no untracked call.
 pub fn holds(data: &[u8]) {
     let mut mux: Mux<u64, u64> = Mux::new(LIMITS);
     let mut ledger = Ledger::default();
@@ -59,7 +59,7 @@ pub fn holds(data: &[u8]) {
 
 impl Ledger {
     fn receive(&mut self, mux: &mut Mux<u64, u64>, frame: Frame) -> Result<(), ()> {
-        // What is done about it, once the event is let go.
+        // The action to take after the event is dropped.
         let mut answer = None;
         match mux.receive(frame, |call, _| call).map_err(drop)? {
             Event::Call { call, .. } => {

@@ -1,4 +1,4 @@
-//! What nodes say of themselves: facts as gossip carries them, and the statements in them.
+//! Signed statements, both their contents and their form in gossip.
 
 use wattle_contracts::audit::Head;
 use wattle_contracts::id::{Digest, NodeId};
@@ -14,12 +14,12 @@ use super::change::flipped;
 use super::written::{Raw, same_and_no_longer};
 use super::{member, node};
 
-/// Everything that nodes speak on.
+/// All topics of statements.
 const TOPICS: [&str; 6] = ["about", "runs", "load", TOPIC, "audit", "left"];
 
-/// The first byte says on what topic the others are said. A statement is read as what it is written
-/// again as, and no longer; a fact is kept if its node signed it, if it fits, and once; one bit
-/// changed, it is nobody's; and as the text that gossip carries it is that node's, on that topic.
+/// The first byte selects the topic of the rest. A statement survives a round trip without growing.
+/// It is stored once, if its node signed it and it is within the limits. Flipping one bit
+/// invalidates it. Its gossip text is valid only for its own node and topic.
 pub fn holds(data: &[u8]) {
     if let Ok(text) = str::from_utf8(data) {
         TOPICS.into_iter().for_each(|topic| carried(topic, text));
@@ -51,8 +51,8 @@ pub fn holds(data: &[u8]) {
     }
 }
 
-/// Reads a statement as those who look at nodes do. Whether it may be kept: of who is reached
-/// nothing is that can't be read, or is longer than an honest node says.
+/// Decodes a statement as its consumers do, and returns whether it may be stored. A reachability
+/// report must be well-formed and no longer than an honest node's.
 fn is_stated(topic: &str, body: &[u8]) -> bool {
     match topic {
         "about" => drop(same_and_no_longer::<AboutStatement>(body)),
@@ -68,7 +68,7 @@ fn is_stated(topic: &str, body: &[u8]) -> bool {
     true
 }
 
-/// A value of gossip that is taken for a fact.
+/// Parses a gossip value as a signed statement.
 fn carried(topic: &str, text: &str) {
     let id = NodeId::from_bytes(member().public());
     let Some(statement) = parse(id, topic, text) else { return };
@@ -82,7 +82,7 @@ fn nobody() -> Membership {
     Membership::new(node(7), Config::default(), Time::ZERO, [])
 }
 
-/// Whether a fact is taken.
+/// Whether a statement is accepted.
 fn takes(members: &mut Membership, statement: &SignedStatement) -> bool {
     let mut changes = Vec::new();
     members.handle(

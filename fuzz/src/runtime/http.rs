@@ -1,11 +1,10 @@
-//! Heads of HTTP messages from other nodes, as requests and responses are made of them.
+//! The conversion of HTTP heads from other nodes into requests and responses.
 
 use wattle_contracts::provider::{HttpRequestHead, HttpResponseHead};
 use wattle_contracts::wire;
 use wattle_runtime::http_heads::{request_from, request_head, response_from, response_head};
 
-/// A message that is made of a head has just these fields, and is sent on with a head that makes the
-/// same message.
+/// A message built from a head has exactly that head's fields, and survives being forwarded.
 pub fn holds(data: &[u8]) {
     if let Ok(head) = wire::decode::<HttpRequestHead>(data) {
         let fields = sorted(&head.headers);

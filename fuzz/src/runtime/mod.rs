@@ -1,4 +1,4 @@
-//! What `wattle-runtime` reads.
+//! Fuzz targets for the decoders and parsers of `wattle-runtime`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -16,7 +16,7 @@ pub mod wave;
 
 use target::Target;
 
-/// All of them.
+/// All targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "http", holds: http::holds, seeds: http::seeds },
     Target { name: "value", holds: value::holds, seeds: value::seeds },

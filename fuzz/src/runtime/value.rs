@@ -1,14 +1,14 @@
-//! Component values from other nodes, by their types.
+//! Type-directed decoding of component values from other nodes.
 
 use wattle_runtime::Val;
 use wattle_runtime::value::{DECODE_BUDGET, DecodeError, Shape, Signature};
 
-/// The deepest type, and the most parts of one.
+/// The maximum depth of a type, and its maximum number of parts.
 pub(super) const DEPTH: usize = 5;
 const PARTS: usize = 40;
 
-/// The first bytes of an input are types, the others values of them. What is read has one spelling,
-/// and takes no more memory than values may.
+/// The first bytes of an input describe types, and the rest are values of them. A decoded value has
+/// exactly one encoding and stays within the memory budget.
 pub fn holds(data: &[u8]) {
     let mut types = Types::of(data);
     let count = usize::from(types.byte() % 3);
@@ -23,12 +23,12 @@ pub fn holds(data: &[u8]) {
         Ok(()) => {
             assert_eq!(signature.encode_results(&slots).unwrap(), values);
             let as_arguments = as_arguments.unwrap();
-            // By their bits: NaN is NaN.
+            // Compare the debug output, so that NaN equals NaN.
             assert_eq!(format!("{as_arguments:?}"), format!("{slots:?}"));
             assert_eq!(signature.encode_arguments(&as_arguments).unwrap(), arguments);
             let memory: usize = slots.iter().map(memory).sum();
             assert!(memory <= DECODE_BUDGET, "{memory} bytes");
-            // A byte becomes a value with a name at the most, and each record or payload around it.
+            // Each byte becomes at most one named value, plus the records and payloads around it.
             let each = DEPTH * (longest + 3 * size_of::<Val>() + 3 * size_of::<String>());
             assert!(memory <= (values.len() + 1) * each * 4, "{memory} bytes of {}", values.len());
             if let Some((_, cut)) = arguments.split_last() {
@@ -44,9 +44,9 @@ pub fn holds(data: &[u8]) {
     assert_eq!(other.err(), Some(DecodeError::OtherSignature));
 }
 
-/// Takes types off the front of an input.
+/// Generates types from the front of an input.
 pub(super) struct Types<'a> {
-    /// Those that are left.
+    /// The remaining bytes.
     pub(super) bytes: &'a [u8],
     parts: usize,
 }
@@ -108,7 +108,7 @@ impl<'a> Types<'a> {
         (0..=self.byte() % 3).map(|_| one(self)).collect()
     }
 
-    /// Cases have names of their own, as WIT has it.
+    /// Generates cases with distinct names, as WIT requires.
     fn cases(&mut self, depth: usize) -> Box<[(Box<str>, Option<Shape>)]> {
         (0..=self.byte() % 3)
             .map(|number| (format!("{number}-{}", self.name()).into(), self.maybe(depth)))
@@ -124,7 +124,7 @@ fn longest_name(shapes: &[Shape]) -> usize {
     shapes.iter().map(Shape::to_string).map(|text| text.len()).max().unwrap_or(0)
 }
 
-/// What a value takes on the heap and beside it.
+/// The memory that a value uses, inline and on the heap.
 fn memory(value: &Val) -> usize {
     let boxed = |value: &Option<Box<Val>>| value.as_deref().map_or(0, memory);
     size_of::<Val>()

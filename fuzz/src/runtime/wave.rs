@@ -1,4 +1,4 @@
-//! Arguments of calls as people write them.
+//! Call arguments in WAVE text.
 
 use wattle_runtime::value::Shape;
 use wattle_runtime::value::wave::wasm_wave::to_string;
@@ -7,12 +7,11 @@ use wattle_runtime::value::wave::{MAX_WAVE, WaveError, arguments};
 
 use super::value::{DEPTH, Types};
 
-/// Names of fields and cases, the words of the language among them.
+/// Names of fields and cases, including WAVE's keywords.
 const NAMES: [&str; 8] = ["a", "true", "none", "some", "ok", "inf", "b-2", "X"];
 
-/// The first bytes of an input are types of parameters, the others the text of their arguments. What
-/// is read is written and read as the same, with parentheses around it and without, and is too much
-/// for a function that takes one less.
+/// The first bytes of an input describe parameter types, and the rest is the text of the arguments. Parsed arguments
+/// survive a round trip with and without parentheses, and are rejected for a function with one parameter fewer.
 pub fn holds(data: &[u8]) {
     let mut drawn = Types::of(data);
     let count = usize::from(drawn.byte() % 4);
@@ -24,7 +23,7 @@ pub fn holds(data: &[u8]) {
         return;
     }
     assert_eq!(taken(&whole, &types).as_ref(), Some(&written), "it has two spellings");
-    // One tuple in parentheses is taken for the arguments.
+    // A single tuple would be parsed as the argument list.
     if !written.starts_with('(') {
         assert_eq!(taken(&written, &types).as_ref(), Some(&written));
     }
@@ -33,7 +32,7 @@ pub fn holds(data: &[u8]) {
     }
 }
 
-/// The arguments in a text, written again.
+/// Parses the arguments in a text and formats them again.
 fn taken(text: &str, types: &[Type]) -> Option<String> {
     match arguments::<Value>(text, types) {
         Ok(values) => {
@@ -49,7 +48,7 @@ fn taken(text: &str, types: &[Type]) -> Option<String> {
     }
 }
 
-/// The same type as WAVE has it; it has no maps.
+/// Converts the type to WAVE, which has no maps.
 fn of(shape: &Shape) -> Option<Type> {
     let all = |shapes: &[Shape]| shapes.iter().map(of).collect::<Option<Vec<Type>>>();
     let names = |count: usize| (0..count).map(name);
@@ -119,7 +118,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         of(&[2, 19, 0, 6, 19, 0, 6], "(1), (2)"),
         of(&[1, 13], "[0, 255]"),
         of(&[2, 9, 10], "nan, -1.5e-10"),
-        // What may be left out; a remark; lines; too deep.
+        // An omitted option, a comment, a multi-line string, and excessive nesting.
         of(&[2, 6, 21, 12], "7"),
         of(&[1, 6], "(7 // seven\n)"),
         of(&[1, 12], "\"\"\"\n  a\n   b\n  \"\"\""),

@@ -1,4 +1,4 @@
-//! What `wattle-sim` reads.
+//! Fuzz targets for the parsers of `wattle-sim`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -16,6 +16,6 @@ pub mod target;
 
 use target::Target;
 
-/// All of them.
+/// All targets of this module.
 pub const TARGETS: &[Target] =
     &[Target { name: "scenario", holds: scenario::holds, seeds: scenario::seeds }];

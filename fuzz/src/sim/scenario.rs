@@ -13,8 +13,8 @@ const APP: &str = "app = \"shop\"\n[component.web]\nwasm = \"web.wasm\"\nreplica
 /// Longer than any time that can be written.
 const AGES: Duration = Duration::from_secs(1 << 40);
 
-/// A scenario that is read can be reckoned with: its shares are shares, its nodes are there, no
-/// time is beyond reckoning. Whatever is wrong with another one, it is said where that stands.
+/// A parsed scenario is safe to simulate: its percentages are in range, its nodes exist, and no
+/// time overflows. The error for an invalid one points to a position that exists.
 pub fn holds(data: &[u8]) {
     let Ok(text) = str::from_utf8(data) else { return };
     let read = |name: &str| match name {
