@@ -4,6 +4,6 @@ from report import report
 
 
 class ReportTest(unittest.TestCase):
-    def test_the_first_visit_is_told_apart(self):
+    def test_reports_first_and_later_visits(self):
         self.assertEqual(report("/", 1), "This is the first visit to /.\n")
         self.assertEqual(report("/tea", 2), "/tea was visited 2 times.\n")

@@ -1,4 +1,4 @@
-// AssemblyScript can't write down the names under which a component exports its functions: they are given here.
+// AssemblyScript can't express the export names of a component, so this transform sets them.
 import { Transform } from "assemblyscript/transform";
 
 const NAMES = { handle: "wasi:http/incoming-handler@0.2.12#handle" };

@@ -1,4 +1,4 @@
-# `wattle build` makes the component; this is for the tests.
+# `wattle build` builds the component; this file is only for the tests.
 test:
 	mkdir -p build
 	$(CC) -Wall -Wextra -o build/test test/greeting.c src/greeting.c

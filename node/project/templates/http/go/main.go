@@ -13,5 +13,5 @@ func init() {
 	})
 }
 
-// Never called: a component's exported functions are.
+// Never called: the host calls the component's exported functions instead.
 func main() {}

@@ -1,3 +1,3 @@
 def greeting(name: str) -> str:
-    """Greets whoever gives a name."""
+    """Returns a greeting for a name."""
     return f"Hello, {name.strip() or 'world'}!\n"

@@ -1,4 +1,4 @@
-"""Answers HTTP requests."""
+"""Handles HTTP requests."""
 
 from wit_world import exports
 from wit_world.imports.types import IncomingRequest, ResponseOutparam

@@ -4,6 +4,6 @@ from greeting import greeting
 
 
 class GreetingTest(unittest.TestCase):
-    def test_whoever_gives_a_name_is_greeted_by_it(self):
+    def test_greets_by_name(self):
         self.assertEqual(greeting(" Ada \n"), "Hello, Ada!\n")
         self.assertEqual(greeting(""), "Hello, world!\n")

@@ -1,4 +1,4 @@
-"""Whole requests and answers over the streams of `wasi:http`."""
+"""Helpers that read whole requests and write whole responses over the streams of `wasi:http`."""
 
 from componentize_py_types import Err, Ok
 from wit_world.imports.streams import StreamError_Closed
@@ -27,7 +27,7 @@ def read(request: IncomingRequest) -> str:
 
 
 def respond(response_out: ResponseOutparam, text: str) -> None:
-    """Answers with a text."""
+    """Sends a text response."""
     content = text.encode()
     headers = Fields.from_list([
         ("content-type", b"text/plain; charset=utf-8"),

@@ -1,6 +1,6 @@
 //go:build wasip1
 
-// Handles messages. What it prints is in the app's log.
+// Handles messages. Printed output goes to the app's log.
 package main
 
 import (
@@ -20,5 +20,5 @@ func init() {
 	})
 }
 
-// Never called: a component's exported functions are.
+// Never called: the host calls the component's exported functions instead.
 func main() {}

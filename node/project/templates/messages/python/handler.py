@@ -1,4 +1,4 @@
-"""Handles messages. What it prints is in the app's log."""
+"""Handles messages. Printed output goes to the app's log."""
 
 from componentize_py_types import Err
 from wit_world import exports
@@ -9,7 +9,7 @@ from note import note
 
 class IncomingHandler(exports.IncomingHandler):
     def handle(self, message: Message) -> None:
-        """After an error, a durable message comes again."""
+        """After an error, a durable message is redelivered."""
         try:
             print(note(message.subject, message.body), flush=True)
         except ValueError as error:

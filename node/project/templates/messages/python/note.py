@@ -1,5 +1,5 @@
 def note(subject: str, body: bytes) -> str:
-    """The line that is logged of a message."""
+    """Formats the log line for a message."""
     try:
         text = body.decode()
     except UnicodeDecodeError:

@@ -10,7 +10,7 @@ import (
 	"greeter/greeting"
 )
 
-// answer is where the caller reads the greeting.
+// answer is the return area from which the caller reads the greeting.
 var answer abi.Text
 
 //go:wasmexport app:greeter/greeting#greet
@@ -19,5 +19,5 @@ func greet(name, length uint32) unsafe.Pointer {
 	return unsafe.Pointer(&answer)
 }
 
-// Never called: a component's exported functions are.
+// Never called: the host calls the component's exported functions instead.
 func main() {}

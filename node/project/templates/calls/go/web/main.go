@@ -1,6 +1,6 @@
 //go:build wasip1
 
-// Answers HTTP requests with what another component says.
+// Responds to HTTP requests with the other component's greeting.
 package main
 
 import (
@@ -14,5 +14,5 @@ func init() {
 	})
 }
 
-// Never called: a component's exported functions are.
+// Never called: the host calls the component's exported functions instead.
 func main() {}

@@ -1,4 +1,4 @@
-"""Answers HTTP requests with what another component says."""
+"""Responds to HTTP requests with the other component's greeting."""
 
 from wit_world import exports
 from wit_world.imports import greeting

@@ -1,5 +1,5 @@
-// What this component uses of `wasi:keyvalue`, by the component model's canonical ABI (a result is written to where the
-// last argument points).
+// Bindings for the part of `wasi:keyvalue` that this component uses. They follow the component
+// model's canonical ABI: the last argument points to the return area.
 import { takeText } from "./abi";
 
 @external("wasi:keyvalue/store@0.2.0-draft", "open")
@@ -9,10 +9,10 @@ declare function dropBucket(bucket: u32): void;
 @external("wasi:keyvalue/atomics@0.2.0-draft", "increment")
 declare function addTo(bucket: u32, key: usize, length: i32, delta: u64, result: usize): void;
 
-/** Where results are written: none of these is larger. */
+/** The return area, large enough for every result above. */
 const result = memory.data(24, 8);
 
-/** Adds one to the number at a key, and says what it is then. */
+/** Increments the number at a key and returns the new value. */
 export function increment(store: string, key: string): u64 {
   const name = String.UTF8.encode(store);
   open(changetype<usize>(name), name.byteLength, result);

@@ -4,7 +4,7 @@
 #include "http.h"
 #include "report.h"
 
-/* Counts a visit; false if the store does not answer. */
+/* Counts a visit. Returns false if the store fails. */
 static bool count(service_string_t path, uint64_t *visits) {
     service_string_t name = {(uint8_t *)"visits", strlen("visits")};
     wasi_keyvalue_store_own_bucket_t bucket;

@@ -9,7 +9,7 @@ static int failures = 0;
 static void says(const char *path, uint64_t visits, const char *expected) {
     char *text = report(path, strlen(path), visits);
     if (text == NULL || strcmp(text, expected) != 0) {
-        fprintf(stderr, "of '%s' it says '%s'\n", path, text == NULL ? "nothing" : text);
+        fprintf(stderr, "input '%s': got '%s'\n", path, text == NULL ? "nothing" : text);
         failures++;
     }
     free(text);

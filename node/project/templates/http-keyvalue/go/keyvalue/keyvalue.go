@@ -1,7 +1,7 @@
 //go:build wasip1
 
-// Package keyvalue is what this component uses of `wasi:keyvalue`, as the component model's canonical ABI has it: a result
-// is written to where the last argument points.
+// Package keyvalue has bindings for the part of `wasi:keyvalue` that this component uses. They
+// follow the component model's canonical ABI: the last argument points to the return area.
 package keyvalue
 
 import (
@@ -23,7 +23,7 @@ func increment(bucket uint32, key unsafe.Pointer, length uint32, delta uint64, r
 // failure is the interface's `error`.
 type failure struct{ kind, at, length uint32 }
 
-// Increment adds one to the number at a key, and says what it is then.
+// Increment increments the number at a key and returns the new value.
 func Increment(store, key string) (uint64, error) {
 	var opened struct {
 		isError uint8

@@ -1,9 +1,9 @@
-// Package report has what visitors are told.
+// Package report formats the response for visitors.
 package report
 
 import "fmt"
 
-// Of says how often a path was visited.
+// Of formats the visit count of a path.
 func Of(path string, visits uint64) string {
 	if visits == 1 {
 		return fmt.Sprintf("This is the first visit to %s.\n", path)

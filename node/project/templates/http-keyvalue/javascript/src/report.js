@@ -1,4 +1,4 @@
-/** Says how often a path was visited. */
+/** Formats the visit count of a path. */
 export function report(path, visits) {
   return visits === 1
     ? `This is the first visit to ${path}.\n`

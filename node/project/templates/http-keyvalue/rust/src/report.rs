@@ -1,6 +1,6 @@
-//! What visitors are told.
+//! Formats the response for visitors.
 
-/// Says how often a path was visited.
+/// Formats the visit count of a path.
 pub fn report(path: &str, visits: u64) -> String {
     match visits {
         1 => format!("This is the first visit to {path}.\n"),
@@ -13,7 +13,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_visit_is_told_apart() {
+    fn reports_first_and_later_visits() {
         assert_eq!(report("/", 1), "This is the first visit to /.\n");
         assert_eq!(report("/tea", 2), "/tea was visited 2 times.\n");
     }

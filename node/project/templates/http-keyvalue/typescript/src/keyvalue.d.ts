@@ -1,4 +1,4 @@
-// What the service uses of `wasi:keyvalue`; the whole of it is in `wit/deps`.
+// Types for the part of `wasi:keyvalue` that the service uses. The full interface is in `wit/deps`.
 
 declare module "wasi:keyvalue/store@0.2.0-draft" {
   export class Bucket {

@@ -1,11 +1,11 @@
 // Strings and bytes that pass between the component and its host, by the component model's canonical ABI.
 
-/** Gives the host memory for what it passes in. */
+/** Allocates memory for the values that the host passes in. */
 export function cabi_realloc(old: usize, oldSize: usize, align: usize, size: usize): usize {
   return old ? heap.realloc(old, size) : heap.alloc(size);
 }
 
-/** Takes what the host has passed in. */
+/** Copies and frees bytes that the host has passed in. */
 export function take(at: usize, length: i32): ArrayBuffer {
   const bytes = new ArrayBuffer(length);
   memory.copy(changetype<usize>(bytes), at, length);
@@ -13,15 +13,15 @@ export function take(at: usize, length: i32): ArrayBuffer {
   return bytes;
 }
 
-/** The same, of a string. */
+/** Like `take`, for a string. */
 export function takeText(at: usize, length: i32): string {
   return String.UTF8.decode(take(at, length));
 }
 
-/** What was passed out last: it is not collected until the host has read it. */
+/** The last returned string, kept from the garbage collector until the host has read it. */
 let returned = new ArrayBuffer(0);
 
-/** Passes a string out: where it is, and its length, are written to `at`. */
+/** Returns a string to the host by writing its address and length to `at`. */
 export function returnText(text: string, at: usize): void {
   returned = String.UTF8.encode(text);
   store<usize>(at, changetype<usize>(returned));

@@ -1,5 +1,5 @@
-// What this component uses of `wasi:http`, by the component model's canonical ABI (a result is written to where the last
-// argument points).
+// Bindings for the part of `wasi:http` that this component uses. They follow the component model's
+// canonical ABI: the last argument points to the return area.
 import { takeText } from "./abi";
 
 @external("wasi:http/types@0.2.12", "[method]incoming-request.path-with-query")
@@ -44,30 +44,30 @@ declare function dropOutputStream(stream: u32): void;
 @external("wasi:http/types@0.2.12", "[static]outgoing-body.finish")
 declare function finishBody(body: u32, hasTrailers: u32, trailers: u32, result: usize): void;
 
-/** The most that one `blocking-write-and-flush` takes. */
+/** The maximum size of one `blocking-write-and-flush`. */
 const MAX_WRITE: i32 = 4096;
 
-/** Where results are written: none of these is larger. */
+/** The return area, large enough for every result above. */
 const result = memory.data(64, 8);
 
 function expectOk(what: string): void {
   if (load<u8>(result)) throw new Error(what);
 }
 
-/** The path that a request asks for, without the query. The request is done with. */
+/** Returns the request's path, without the query. Consumes the request. */
 export function readPath(request: u32): string {
   pathWithQuery(request, result);
   dropRequest(request);
   return load<u8>(result) ? takeText(load<usize>(result, 4), load<i32>(result, 8)).split("?")[0] : "/";
 }
 
-/** The whole body of a request, as text. The request is done with. */
+/** Returns the request's whole body as text. Consumes the request. */
 export function readText(request: u32): string {
   consume(request, result);
-  expectOk("the body was taken before");
+  expectOk("the request body was already consumed");
   const body = load<u32>(result, 4);
   bodyStream(body, result);
-  expectOk("the body is being read");
+  expectOk("the request body is already being read");
   const stream = load<u32>(result, 4);
   const bytes: u8[] = [];
   while (true) {
@@ -87,7 +87,7 @@ export function readText(request: u32): string {
   return String.UTF8.decodeUnsafe(bytes.dataStart, bytes.length);
 }
 
-/** Answers a request with a text. */
+/** Sends a text response. */
 export function respond(out: u32, status: u32, text: string): void {
   const bytes = String.UTF8.encode(text);
   const fields = newFields();
@@ -96,20 +96,20 @@ export function respond(out: u32, status: u32, text: string): void {
   const response = newResponse(fields);
   setStatus(response, status);
   responseBody(response, result);
-  expectOk("the answer has no body");
+  expectOk("the response has no body");
   const body = load<u32>(result, 4);
   setResponse(out, 0, response, 0, 0, 0, 0, 0, 0);
   bodyWrite(body, result);
-  expectOk("the answer is being written");
+  expectOk("the response is already being written");
   const stream = load<u32>(result, 4);
   for (let at = 0; at < bytes.byteLength; at += MAX_WRITE) {
     const length = min(MAX_WRITE, bytes.byteLength - at);
     blockingWrite(stream, changetype<usize>(bytes) + at, length, result);
-    expectOk("the client went away");
+    expectOk("the client disconnected");
   }
   dropOutputStream(stream);
   finishBody(body, 0, 0, result);
-  expectOk("the answer ended early");
+  expectOk("the response ended early");
 }
 
 function append(fields: u32, name: string, value: string): void {

@@ -3,7 +3,7 @@ import { readText, respond } from "./http";
 
 export { cabi_realloc } from "./abi";
 
-/** Answers an HTTP request. */
+/** Handles an HTTP request. */
 export function handle(request: u32, out: u32): void {
   respond(out, 200, greeting(readText(request)));
 }

@@ -2,5 +2,5 @@
 
 #include <stddef.h>
 
-/* Greets whoever gives a name. The caller frees the text. */
+/* Returns a greeting for a name. The caller frees the text. */
 char *greeting(const char *name, size_t length);

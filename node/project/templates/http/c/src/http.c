@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* As much as one `blocking-write-and-flush` takes. */
+/* The maximum size of one `blocking-write-and-flush`. */
 #define MAX_WRITE 4096
 #define MAX_READ 65536
 

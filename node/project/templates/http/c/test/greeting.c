@@ -9,7 +9,7 @@ static int failures = 0;
 static void greets(const char *name, const char *expected) {
     char *text = greeting(name, strlen(name));
     if (text == NULL || strcmp(text, expected) != 0) {
-        fprintf(stderr, "'%s' is told '%s'\n", name, text == NULL ? "nothing" : text);
+        fprintf(stderr, "input '%s': got '%s'\n", name, text == NULL ? "nothing" : text);
         failures++;
     }
     free(text);

@@ -1,33 +1,34 @@
 //go:build wasip1
 
-// Package abi passes strings to and from the host, as the component model's canonical ABI has it.
+// Package abi passes strings to and from the host, following the component model's canonical ABI.
 package abi
 
 import "unsafe"
 
-// maxPassed is the most that the host passes in at once, in bytes: the arguments of a call, or its result. Between nodes,
-// more does not pass anyway.
+// maxPassed is the most that the host passes in at once, in bytes: the arguments of a call, or its
+// result. Calls between nodes can't be larger anyway.
 const maxPassed = 1 << 20
 
-// memory is where the host writes what it passes in. Meanwhile nothing may be allocated: the garbage collector asks for
-// the time, and a component can't call out while it is passed something.
+// memory is the buffer into which the host writes its values. Nothing may be allocated meanwhile: the garbage
+// collector reads the clock, and a component can't call the host while it receives values.
 var memory = make([]byte, maxPassed)
 
-// used is how much of it has something in it that was not taken yet.
+// used is the number of bytes in memory that have not been taken yet.
 var used uint32
 
 //go:wasmexport cabi_realloc
 func realloc(old, oldSize, align, size uint32) uint32 {
 	start := (used + align - 1) &^ (align - 1)
 	if size > maxPassed-start {
-		// The end of all memory: the host says that there is no room.
+		// Return the end of the address space, so that the host reports that memory is exhausted.
 		return -align
 	}
 	used = start + size
 	return address(unsafe.SliceData(memory)) + start
 }
 
-// Take copies what the host has passed in. What came with it is there until the host passes in something else.
+// Take copies bytes that the host has passed in. Other values of the same call stay valid until the
+// host passes in new ones.
 func Take(at, length uint32) []byte {
 	used = 0
 	if length == 0 {
@@ -37,13 +38,13 @@ func Take(at, length uint32) []byte {
 	return append([]byte(nil), memory[start:start+length]...)
 }
 
-// Text is a string that is passed out: where it is, and its length.
+// Text is the address and length of a returned string.
 type Text struct{ at, length uint32 }
 
-// returned is what was passed out last: the garbage collector leaves it until the host has read it.
+// returned keeps the last returned string from the garbage collector until the host has read it.
 var returned string
 
-// Return passes a string out, as a result or in one.
+// Return passes a string to the host, as a result or part of one.
 func Return(text string) Text {
 	returned = text
 	return Text{address(unsafe.StringData(text)), uint32(len(text))}

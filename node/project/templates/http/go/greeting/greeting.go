@@ -1,9 +1,9 @@
-// Package greeting has what the service says.
+// Package greeting formats the service's response.
 package greeting
 
 import "strings"
 
-// For greets whoever gives a name.
+// For returns a greeting for a name.
 func For(name string) string {
 	name = strings.TrimSpace(name)
 	if name == "" {

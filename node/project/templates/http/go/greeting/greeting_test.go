@@ -2,13 +2,13 @@ package greeting
 
 import "testing"
 
-func TestWhoeverGivesANameIsGreetedByIt(t *testing.T) {
+func TestGreetsByName(t *testing.T) {
 	for name, expected := range map[string]string{
 		" Ada \n": "Hello, Ada!\n",
 		"":        "Hello, world!\n",
 	} {
 		if said := For(name); said != expected {
-			t.Errorf("%q is told %q", name, said)
+			t.Errorf("input %q: got %q", name, said)
 		}
 	}
 }

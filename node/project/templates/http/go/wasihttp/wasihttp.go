@@ -1,7 +1,7 @@
 //go:build wasip1
 
-// Package wasihttp is what this component uses of `wasi:http`, as the component model's canonical ABI has it: a result is
-// written to where the last argument points.
+// Package wasihttp has bindings for the part of `wasi:http` that this component uses. They follow
+// the component model's canonical ABI: the last argument points to the return area.
 package wasihttp
 
 import (
@@ -68,13 +68,13 @@ func dropOutputStream(stream uint32)
 func finishBody(body, hasTrailers, trailers uint32, result unsafe.Pointer)
 
 const (
-	// maxRead is how much is read at once.
+	// maxRead is the maximum size of one read.
 	maxRead = 64 * 1024
-	// maxWrite is the most that one blocking write takes.
+	// maxWrite is the maximum size of one blocking write.
 	maxWrite = 4096
 )
 
-// result is as large as the largest one of an imported function.
+// result is a return area large enough for every imported function.
 type result struct {
 	tag    uint8
 	value  uint32
@@ -82,23 +82,23 @@ type result struct {
 	_      [28]byte
 }
 
-// call calls an imported function that returns a result, and says whether that is no error.
+// call calls an imported function that returns a result, and reports whether it succeeded.
 func call(f func(unsafe.Pointer)) (result, bool) {
 	var r result
 	f(unsafe.Pointer(&r))
 	return r, r.tag == 0
 }
 
-// Request is what a client asks.
+// Request is an HTTP request.
 type Request struct {
-	// Path is what is asked for, without the query.
+	// Path is the request's path, without the query.
 	Path string
 	Body string
 }
 
 var handler func(Request) (status int, text string)
 
-// Handle says what answers requests.
+// Handle registers the request handler.
 func Handle(answer func(Request) (status int, text string)) {
 	handler = answer
 }
@@ -128,12 +128,12 @@ func path(request uint32) string {
 func read(request uint32) ([]byte, error) {
 	body, ok := call(func(r unsafe.Pointer) { consume(request, r) })
 	if !ok {
-		return nil, errors.New("the body was taken before")
+		return nil, errors.New("the request body was already consumed")
 	}
 	defer dropIncomingBody(body.value)
 	stream, ok := call(func(r unsafe.Pointer) { bodyStream(body.value, r) })
 	if !ok {
-		return nil, errors.New("the body is being read")
+		return nil, errors.New("the request body is already being read")
 	}
 	defer dropInputStream(stream.value)
 	var all []byte
@@ -167,12 +167,12 @@ func respond(out uint32, status int, answer string) error {
 			blockingWrite(stream.value, unsafe.Pointer(unsafe.StringData(part)), uint32(len(part)), r)
 		})
 		if !ok {
-			return errors.New("the client went away")
+			return errors.New("the client disconnected")
 		}
 	}
 	dropOutputStream(stream.value)
 	if _, ok := call(func(r unsafe.Pointer) { finishBody(body.value, 0, 0, r) }); !ok {
-		return errors.New("the answer ended early")
+		return errors.New("the response ended early")
 	}
 	return nil
 }

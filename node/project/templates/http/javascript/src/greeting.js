@@ -1,4 +1,4 @@
-/** Greets whoever gives a name. */
+/** Returns a greeting for a name. */
 export function greeting(name) {
   return `Hello, ${name.trim() || "world"}!\n`;
 }

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { greeting } from "./greeting.js";
 
-test("whoever gives a name is greeted by it", () => {
+test("greets by name", () => {
   assert.equal(greeting(" Ada \n"), "Hello, Ada!\n");
   assert.equal(greeting(""), "Hello, world!\n");
 });

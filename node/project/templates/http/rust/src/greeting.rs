@@ -1,6 +1,6 @@
-//! What the service says.
+//! Formats the service's response.
 
-/// Greets whoever gives a name.
+/// Returns a greeting for a name.
 pub fn greeting(name: &str) -> String {
     let name = match name.trim() {
         "" => "world",
@@ -14,7 +14,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_gives_a_name_is_greeted_by_it() {
+    fn greets_by_name() {
         assert_eq!(greeting(" Ada \n"), "Hello, Ada!\n");
         assert_eq!(greeting(""), "Hello, world!\n");
     }

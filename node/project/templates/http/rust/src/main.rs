@@ -1,4 +1,4 @@
-//! Answers HTTP requests.
+//! Handles HTTP requests.
 
 mod greeting;
 

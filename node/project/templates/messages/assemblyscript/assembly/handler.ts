@@ -3,12 +3,12 @@ import { note } from "./note";
 
 export { cabi_realloc } from "./abi";
 
-/** Where the host reads whether there was an error, and which. */
+/** The return area from which the host reads the result. */
 const result = memory.data(12, 4);
 
 /**
- * Handles a message, which comes in pieces: what it is about, its body and, if it is durable, its id. What is printed is
- * in the app's log.
+ * Handles a message, passed as its subject, its body and, if it is durable, its id. Printed output goes to the
+ * app's log.
  */
 export function handle(
   subject: usize, subjectLength: i32, body: usize, bodyLength: i32,
@@ -22,7 +22,7 @@ export function handle(
   } else {
     console.log(line);
   }
-  // After an error, a durable message comes again.
+  // After an error, a durable message is redelivered.
   store<u8>(result, line === null ? 1 : 0);
   return result;
 }

@@ -1,9 +1,9 @@
 const PREFIX = "notes.";
 
-/** The line that is logged of a message; null if its body is no text. */
+/** Formats the log line for a message. Returns null if its body is not valid UTF-8. */
 export function note(subject: string, body: ArrayBuffer): string | null {
   const text = String.UTF8.decode(body);
-  // What is no UTF-8 is decoded, too, into something else.
+  // Decoding does not fail on invalid UTF-8, so check with a round trip.
   if (!isSame(String.UTF8.encode(text, false, String.UTF8.ErrorMode.REPLACE), body)) return null;
   const about = subject.startsWith(PREFIX) ? subject.substring(PREFIX.length) : subject;
   return `${about}: ${text.trim()}`;

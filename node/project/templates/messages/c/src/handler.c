@@ -1,4 +1,4 @@
-/* Handles messages. What it prints is in the app's log. */
+/* Handles messages. Printed output goes to the app's log. */
 #include <handler.h>
 
 #include <stdio.h>
@@ -7,7 +7,7 @@
 
 #include "note.h"
 
-/* After an error, a durable message comes again. */
+/* After an error, a durable message is redelivered. */
 bool exports_wattle_messaging_incoming_handler_handle(exports_wattle_messaging_incoming_handler_message_t *message,
                                                       handler_string_t *error) {
     char *line;

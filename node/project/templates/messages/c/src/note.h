@@ -3,5 +3,5 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-/* Makes the line that is logged of a message; false if its body is no text, which the line then says. The caller frees it. */
+/* Formats a message's log line, which the caller frees. If the body is not text, returns false with an error line. */
 bool note(const char *subject, size_t subject_length, const char *body, size_t length, char **line);

@@ -9,7 +9,7 @@ static int failures = 0;
 static void says(const char *body, bool is_text, const char *expected) {
     char *line;
     if (note("notes.tea", strlen("notes.tea"), body, strlen(body), &line) != is_text || strcmp(line, expected) != 0) {
-        fprintf(stderr, "of '%s' it says '%s'\n", body, line);
+        fprintf(stderr, "input '%s': got '%s'\n", body, line);
         failures++;
     }
     free(line);

@@ -1,6 +1,6 @@
 //go:build wasip1
 
-// Package messaging is what this component offers of `wattle:messaging`, as the component model's canonical ABI has it.
+// Package messaging exports the handler of `wattle:messaging`, following the component model's canonical ABI.
 package messaging
 
 import (
@@ -11,12 +11,12 @@ import (
 
 var handler func(subject string, body []byte) error
 
-// Handle says what handles messages. After an error, a durable message comes again.
+// Handle registers the message handler. After an error, a durable message is redelivered.
 func Handle(handle func(subject string, body []byte) error) {
 	handler = handle
 }
 
-// result is where the host reads how it went.
+// result is the return area from which the host reads the outcome.
 var result struct {
 	isError uint8
 	why     abi.Text

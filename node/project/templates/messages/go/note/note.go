@@ -1,4 +1,4 @@
-// Package note has what is made of a message.
+// Package note formats a message for the log.
 package note
 
 import (
@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-// Of is the line that is logged of a message.
+// Of formats the log line for a message.
 func Of(subject string, body []byte) (string, error) {
 	if !utf8.Valid(body) {
 		return "", errors.New(subject + ": expected text")

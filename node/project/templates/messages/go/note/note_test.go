@@ -2,11 +2,11 @@ package note
 
 import "testing"
 
-func TestANoteSaysWhatItIsAbout(t *testing.T) {
+func TestFormatsSubjectAndBody(t *testing.T) {
 	if line, err := Of("notes.tea", []byte(" is ready\n")); line != "tea: is ready" || err != nil {
-		t.Errorf("it says %q, %v", line, err)
+		t.Errorf("got %q, %v", line, err)
 	}
 	if _, err := Of("notes.tea", []byte("\xff")); err == nil {
-		t.Error("it takes what is no text")
+		t.Error("expected an error for invalid UTF-8")
 	}
 }

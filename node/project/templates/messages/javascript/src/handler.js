@@ -1,13 +1,13 @@
 import { note } from "./note.js";
 
-/** Handles messages. What it prints is in the app's log. */
+/** Handles messages. Printed output goes to the app's log. */
 export const incomingHandler = {
-  /** After an error, a durable message comes again. */
+  /** After an error, a durable message is redelivered. */
   handle({ subject, body }) {
     try {
       console.log(note(subject, body));
     } catch (error) {
-      // The interface's error is a text; whatever else is thrown ends the component.
+      // The interface's error type is a string. Throwing anything else terminates the component.
       throw error.message;
     }
   },

@@ -1,4 +1,4 @@
-/** The line that is logged of a message. */
+/** Formats the log line for a message. */
 export function note(subject, body) {
   return `${subject.replace(/^notes\./, "")}: ${decode(subject, body).trim()}`;
 }

@@ -1,4 +1,4 @@
-//! Handles messages. What it prints is in the app's log.
+//! Handles messages. Printed output goes to the app's log.
 
 mod note;
 
@@ -12,7 +12,7 @@ use note::note;
 struct Handler;
 
 impl Guest for Handler {
-    /// After an error, a durable message comes again.
+    /// After an error, a durable message is redelivered.
     fn handle(message: Message) -> Result<(), String> {
         println!("{}", note(&message.subject, &message.body)?);
         Ok(())

@@ -1,6 +1,6 @@
-//! What is made of a message.
+//! Formats a message for the log.
 
-/// The line that is logged of a message.
+/// Formats the log line for a message.
 pub fn note(subject: &str, body: &[u8]) -> Result<String, String> {
     let text = str::from_utf8(body).map_err(|_| format!("{subject}: expected text"))?;
     let about = subject.strip_prefix("notes.").unwrap_or(subject);
@@ -12,7 +12,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_says_what_it_is_about() {
+    fn formats_subject_and_body() {
         assert_eq!(note("notes.tea", b" is ready\n").unwrap(), "tea: is ready");
         assert!(note("notes.tea", b"\xff").is_err());
     }

@@ -1,6 +1,6 @@
 import { note } from "./note.ts";
 
-/** What `wattle:messaging` calls a message. */
+/** A message, as defined by `wattle:messaging`. */
 interface Message {
   subject: string;
   body: Uint8Array;
@@ -8,14 +8,14 @@ interface Message {
   id?: { publisher: string; sequence: bigint };
 }
 
-/** Handles messages. What it prints is in the app's log. */
+/** Handles messages. Printed output goes to the app's log. */
 export const incomingHandler = {
-  /** After an error, a durable message comes again. */
+  /** After an error, a durable message is redelivered. */
   handle({ subject, body }: Message): void {
     try {
       console.log(note(subject, body));
     } catch (error) {
-      // The interface's error is a text; whatever else is thrown ends the component.
+      // The interface's error type is a string. Throwing anything else terminates the component.
       throw (error as Error).message;
     }
   },

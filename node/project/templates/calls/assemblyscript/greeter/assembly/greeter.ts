@@ -3,7 +3,7 @@ import { greeting } from "./greeting";
 
 export { cabi_realloc } from "./abi";
 
-/** Where the caller reads the greeting. */
+/** The return area from which the caller reads the greeting. */
 const result = memory.data(8, 4);
 
 /** Greets callers for other components. */

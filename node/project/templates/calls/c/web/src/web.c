@@ -1,10 +1,10 @@
-/* Answers HTTP requests with what another component says. */
+/* Responds to HTTP requests with the other component's greeting. */
 #include <stdlib.h>
 #include <string.h>
 
 #include "http.h"
 
-/* What the other component says to a name, as a line. The caller frees it. */
+/* Returns the other component's greeting for a name, with a newline. The caller frees it. */
 static char *greeting(char *name, size_t length) {
     web_string_t asked = {(uint8_t *)name, length}, said;
     app_greeter_greeting_greet(&asked, &said);

@@ -9,12 +9,12 @@ import (
 	"web/abi"
 )
 
-// The greeting is written to where the last argument points.
+// The last argument points to the return area for the greeting.
 //
 //go:wasmimport app:greeter/greeting greet
 func greet(name unsafe.Pointer, length uint32, greeting unsafe.Pointer)
 
-// Greet greets whoever gives a name.
+// Greet returns the other component's greeting for a name.
 func Greet(name string) string {
 	var greeting struct{ at, length uint32 }
 	greet(unsafe.Pointer(unsafe.StringData(name)), uint32(len(name)), unsafe.Pointer(&greeting))

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_gives_a_name_is_greeted_by_it() {
+    fn greets_by_name() {
         assert_eq!(Greeter::greet(" Ada \n".into()), "Hello, Ada!");
         assert_eq!(Greeter::greet(String::new()), "Hello, world!");
     }

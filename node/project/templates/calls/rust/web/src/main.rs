@@ -1,4 +1,4 @@
-//! Answers HTTP requests with what another component says.
+//! Responds to HTTP requests with the other component's greeting.
 
 mod bindings {
     wit_bindgen::generate!({ path: "../wit", world: "web" });

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { greeting } from "./greeter.ts";
 
-test("whoever gives a name is greeted by it", () => {
+test("greets by name", () => {
   assert.equal(greeting.greet(" Ada \n"), "Hello, Ada!");
   assert.equal(greeting.greet(""), "Hello, world!");
 });

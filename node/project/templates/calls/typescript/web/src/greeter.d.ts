@@ -1,4 +1,4 @@
-// What the other component offers; it stands in `wit/greeter.wit`.
+// The other component's interface, as defined in `wit/greeter.wit`.
 
 declare module "app:greeter/greeting" {
   export function greet(name: string): string;

@@ -5,7 +5,7 @@ addEventListener("fetch", (event) => {
   fetched.respondWith(answer(fetched.request));
 });
 
-/** Answers with what another component says. */
+/** Responds with the other component's greeting. */
 async function answer(request: Request): Promise<Response> {
   const headers = { "content-type": "text/plain; charset=utf-8" };
   return new Response(`${greet(await request.text())}\n`, { headers });
