@@ -1,4 +1,4 @@
-//! Components of what compilers make.
+//! Converts compiler output into components.
 
 use std::borrow::Cow;
 
@@ -8,18 +8,18 @@ use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata, 
 
 use crate::{Interfaces, wit};
 
-/// Why no component can be made of a file.
+/// An error from converting a file into a component.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NotAComponent(String);
 
-/// What stands between errors that explain each other.
+/// Formats an error with its chain of causes.
 fn chained(error: impl std::fmt::Display) -> NotAComponent {
     NotAComponent(format!("{error:#}"))
 }
 
-/// The component in `bytes`. It is made of a core module, where they are one: what that imports of WASI preview 1
-/// becomes WASI 0.2, and the interfaces that it has besides are these, if the compiler did not write them into the module.
+/// Returns the component in `bytes`, converting a core module if necessary. The module's WASI preview 1 imports are
+/// adapted to WASI 0.2. `interfaces` describes its other imports and exports, unless the compiler embedded them.
 pub fn componentize<'a>(
     bytes: &'a [u8],
     interfaces: Option<&Interfaces>,
@@ -44,7 +44,7 @@ pub fn componentize<'a>(
             .validate(true)
             .module(&module)?
             .adapter(preview1::WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, adapter)?
-            // Before a language's runtime has started, its own allocator can't be asked.
+            // The language's own allocator is not usable until its runtime has started.
             .realloc_via_memory_grow(true)
             .encode()
     };
@@ -75,7 +75,7 @@ fn shape(bytes: &[u8]) -> Result<(Encoding, bool), NotAComponent> {
 mod tests {
     use super::*;
 
-    /// A module that ends itself with status 0, as a compiler for WASI preview 1 makes it.
+    /// A module that exits with status 0, as a compiler for WASI preview 1 produces it.
     const COMMAND: &str = r#"(module
         (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
         (memory (export "memory") 1)

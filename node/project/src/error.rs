@@ -1,4 +1,4 @@
-//! What can go wrong with a project, told to the developer who writes it.
+//! Errors of projects and builds, worded for the app's developer.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,31 +7,31 @@ use wattle_contracts::manifest::ManifestError;
 
 use crate::{Language, MANIFEST, Template};
 
-/// Why there is no project to work with.
+/// An error from finding, reading or creating a project.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProjectError {
-    /// No manifest, here or above.
+    /// There is no manifest in this folder or any parent.
     #[error(
         "there is no {MANIFEST} in {} or above it. Change to a project's folder, or make one: wattle new NAME",
         .start.display()
     )]
     NotFound {
-        /// Where the search began.
+        /// The folder in which the search started.
         start: PathBuf,
     },
-    /// The manifest is wrong.
+    /// The manifest is invalid.
     #[error(transparent)]
     Manifest(#[from] ManifestError),
     /// A file can't be read.
     #[error("can't read {}: {why}", .path.display())]
     Unreadable {
-        /// Which one.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         why: io::Error,
     },
-    /// The folder of a component's source holds nothing that is known how to build.
+    /// The language of a component's source folder is not recognized.
     #[error(
         "can't tell the language of `{component}` in {}. Name the command that builds it in {MANIFEST}: \
          [component.{component}] build = \"COMMAND\"",
@@ -43,26 +43,26 @@ pub enum ProjectError {
         /// The folder of its source.
         folder: PathBuf,
     },
-    /// A new project would mix with what is there.
+    /// The folder for a new project is not empty.
     #[error("{} is there already, and not empty. Choose another name, or empty it first", .folder.display())]
     Occupied {
         /// The folder.
         folder: PathBuf,
     },
-    /// The name of the folder can't be the app's.
+    /// The folder's name is not a valid app name.
     #[error("{why}. Try: wattle new {like}")]
     Name {
-        /// What is wrong with it.
+        /// The reason that the name is invalid.
         why: wattle_contracts::id::IdError,
-        /// A name like it.
+        /// A similar, valid name.
         like: String,
     },
-    /// Templates are not there in every language.
+    /// The template is not available in this language.
     #[error("there is no template `{template}` in {language}; there is one in {}", .languages.join(", "))]
     NoTemplate {
-        /// What was asked for.
+        /// The requested template.
         template: Template,
-        /// In this language.
+        /// The requested language.
         language: Language,
         /// The languages that have it.
         languages: Vec<String>,
@@ -70,9 +70,9 @@ pub enum ProjectError {
     /// A file can't be written.
     #[error("can't write {}: {why}", .path.display())]
     Unwritable {
-        /// Which one.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         why: io::Error,
     },
 }
@@ -82,40 +82,40 @@ pub enum ProjectError {
 #[error("expected one of {0}")]
 pub struct UnknownName(pub(crate) String);
 
-/// Why a build ended without a component.
+/// An error from building a component.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
     /// A tool is missing, or too old.
     #[error("{what}. Install it: {install}")]
     Tool {
-        /// What is wrong with it.
+        /// A description of the problem.
         what: String,
-        /// The one command that brings it.
+        /// The command that installs the tool.
         install: String,
     },
-    /// The tool says that something is wrong.
+    /// The tool failed.
     #[error("`{command}` failed ({status})")]
     Failed {
-        /// What was run, in short.
+        /// The command, abbreviated.
         command: String,
-        /// How it ended.
+        /// The exit status.
         status: String,
-        /// The end of what it printed, which went to the caller line by line.
+        /// The last lines of its output, which the caller has already received line by line.
         output: Vec<String>,
     },
-    /// The build went well, and there is no component.
+    /// The build succeeded, but produced no component.
     #[error("no component was made: {why}")]
     NoComponent {
-        /// What is wrong with what there is.
+        /// A description of the problem with the output.
         why: String,
     },
     /// A file can't be read or written.
     #[error("{}: {why}", .path.display())]
     File {
-        /// Which one.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         why: io::Error,
     },
 }

@@ -1,4 +1,4 @@
-//! Manifests for other systems, said as Wattle has it; and what of them has no match.
+//! Converts manifests of other systems to Wattle's format, and reports what has no equivalent.
 
 mod outbound_host;
 mod spin;
@@ -20,12 +20,12 @@ use wattle_contracts::redact::redact;
 /// The longest name of an app or a component, in bytes.
 const MAX_NAME: usize = 63;
 
-/// A manifest for Wattle that was made of another one.
+/// A Wattle manifest converted from another system's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Imported {
     /// The manifest.
     pub manifest: Manifest,
-    /// What has no match in it, and why; and what is left to be done by hand.
+    /// Notes on settings that have no equivalent, and on the remaining manual steps.
     pub notes: Vec<String>,
 }
 
@@ -58,8 +58,8 @@ pub fn import(file: &str, bytes: &[u8]) -> Result<Imported, ManifestError> {
     let extension = Path::new(file).extension().map(|end| end.to_ascii_lowercase());
     let is_yaml = extension.is_some_and(|end| end == "yaml" || end == "yml");
     let mut imported = if is_yaml { of_yaml(file, &text) } else { of_toml(file, &as_toml(&text)) }?;
-    // As it will be read: routes, for instance, are written in more than one way. Each is parsed alone, since a conflict
-    // between two is for the user to resolve in the new manifest.
+    // Parse the output again to normalize it; routes, for instance, have several spellings. Each route is parsed
+    // alone, since a conflict between two is for the user to resolve in the new manifest.
     let routes = std::mem::take(&mut imported.manifest.http);
     let mut manifest = Manifest::parse(file, &imported.manifest.to_string())?;
     for route in routes {
@@ -101,11 +101,11 @@ fn of_yaml(file: &str, text: &str) -> Result<Imported, ManifestError> {
     wadm::import(application).map_err(|why| at.error(0..0, why))
 }
 
-/// An app on its way from one manifest to the other.
+/// A manifest under conversion.
 struct Draft {
     manifest: Manifest,
     notes: Vec<String>,
-    /// The hosts that any of its components may ask.
+    /// The hosts that any of its components may send requests to.
     hosts: BTreeSet<String>,
 }
 
@@ -155,7 +155,7 @@ impl Draft {
         }
     }
 
-    /// Lets a component ask these hosts over HTTP.
+    /// Allows a component to send HTTP requests to these hosts.
     fn internet(&mut self, from: &LocalName, hosts: Vec<String>) -> Result<(), ImportError> {
         if hosts.is_empty() {
             return Ok(());
@@ -222,7 +222,7 @@ impl Draft {
     }
 }
 
-/// The file of a component that lies elsewhere, once somebody has brought it here.
+/// The local path for a remote component, to which the user has to download it.
 fn brought_here(name: &str) -> PathBuf {
     Path::new(name).with_extension("wasm")
 }
@@ -231,7 +231,7 @@ fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, ImportError> {
     text.parse().map_err(|error: T::Err| ImportError::Invalid(error.to_string()))
 }
 
-/// A name as Wattle has them: lower-case letters, digits and `-`.
+/// Converts a name to Wattle's syntax: lower-case letters, digits and `-`.
 fn named<T: FromStr<Err: Display>>(
     text: &str,
     what: &str,

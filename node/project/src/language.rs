@@ -1,4 +1,4 @@
-//! The languages that have a known tool chain.
+//! The languages that have a known toolchain.
 
 use std::fmt;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use crate::error::UnknownName;
 
-/// What a component is written in.
+/// The source language of a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Language {
@@ -29,7 +29,7 @@ pub enum Language {
 }
 
 impl Language {
-    /// Those that `wattle new` knows.
+    /// The languages that `wattle new` supports.
     pub const ALL: [Self; 7] = [
         Self::Rust,
         Self::TypeScript,
@@ -40,7 +40,7 @@ impl Language {
         Self::AssemblyScript,
     ];
 
-    /// The language of what is in `folder`, by the file that its tool chain reads.
+    /// Detects the language of `folder` from the files that its toolchain reads.
     pub(crate) fn of(folder: &Path) -> Option<Self> {
         let has = |name: &str| folder.join(name).is_file();
         let has_any = |folder: &Path, extension: &str| {
@@ -60,7 +60,7 @@ impl Language {
         })
     }
 
-    /// As it is written after `--language`.
+    /// The name as given to `--language`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Rust => "rust",

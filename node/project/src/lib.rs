@@ -1,9 +1,8 @@
-//! The folder in which a developer writes an app: made from a template, found again, and built into
-//! components.
+//! App projects: creating one from a template, finding it, and building its components.
 //!
-//! What stands in the manifest of another system becomes one of Wattle here, too.
+//! This crate also converts manifests of other systems.
 //!
-//! This crate knows neither the mesh nor the runtime: what it builds is a file, unsigned.
+//! It knows neither the mesh nor the runtime: its output is an unsigned file.
 
 mod component;
 mod error;
@@ -27,7 +26,7 @@ pub use wit::Interfaces;
 
 use wattle_contracts::manifest::{MAX_TEXT_FILE, Manifest, as_toml, decode, read_limited};
 
-/// What a project's manifest is called.
+/// The file name of a project's manifest.
 pub const MANIFEST: &str = "app.toml";
 
 /// An app's folder, as its manifest describes it.

@@ -19,35 +19,35 @@ pub struct Part {
     pub component: LocalName,
     /// The folder of its source, as an absolute path.
     pub folder: PathBuf,
-    /// What it is written in.
+    /// Its source language.
     pub language: Language,
-    /// Where the built component is put, as an absolute path.
+    /// The absolute path of the built component.
     pub wasm: PathBuf,
-    /// The command that stands in the manifest.
+    /// The build command from the manifest.
     command: Option<String>,
-    /// What it has in common with other components of the project.
+    /// The files and folders that it shares with the project's other components.
     shared: Vec<PathBuf>,
 }
 
-/// What happens during a build.
+/// A line of build progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BuildLine {
-    /// This command is started, as a developer would type it.
+    /// A command is starting, formatted as a developer would type it.
     Command(String),
-    /// It has printed this line.
+    /// The command printed this line.
     Output(String),
 }
 
-/// What a build has made.
+/// The result of a build.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Built {
-    /// The component, unsigned unless a publisher has signed the same one before.
+    /// The component. It is unsigned, unless an identical one was already signed.
     pub wasm: PathBuf,
-    /// Whether it is another one than before.
+    /// Whether the component differs from the previous build.
     pub changed: bool,
 }
 
-/// What tool chains write into the folder of the source, beside what is hidden.
+/// The files and folders that toolchains write into the source folder, apart from hidden ones.
 const WRITTEN: &[&str] = &[
     "target",
     "build",
@@ -62,11 +62,11 @@ const WRITTEN: &[&str] = &[
 /// The folder of interfaces.
 const WIT: &str = "wit";
 
-/// What stands beside the manifest for all components: interfaces, and the manifest of a workspace of cargo or npm.
+/// The entries next to the manifest that all components share: interfaces, and a cargo or npm workspace manifest.
 const SHARED: &[&str] = &[WIT, "Cargo.toml", "package.json"];
 
 impl Part {
-    /// `component` of the manifest in `folder`, if it says where the source is.
+    /// The part for `component` of the manifest in `folder`, if the component is built from source.
     pub(crate) fn declared(
         folder: &Path,
         name: &LocalName,
@@ -100,15 +100,14 @@ impl Part {
         }))
     }
 
-    /// The files and folders that it is built from, a folder with all that is in it. What the build itself writes is
-    /// in none of them.
+    /// The build's input files and folders, where a folder includes its contents. Build outputs are excluded.
     pub fn sources(&self) -> Vec<PathBuf> {
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let mut sources: Vec<PathBuf> = entries
             .filter(|entry| {
                 let name = entry.file_name();
                 let name = name.to_string_lossy();
-                // A process that holds the build's output open would have it built forever.
+                // Skip logs, since a process that writes the build's output there would trigger endless rebuilds.
                 !name.starts_with('.') && !name.ends_with(".log") && !WRITTEN.contains(&&*name)
             })
             .map(|entry| entry.path())
@@ -119,8 +118,8 @@ impl Part {
         sources
     }
 
-    /// Those beside its source, or else beside the manifest, with a world for each component that is called like it.
-    /// What a developer's own command makes need have nothing to do with the latter.
+    /// The interfaces next to the source, or else those next to the manifest, where each component has a world of the
+    /// same name. A custom build command does not use the latter, which may be unrelated to its output.
     pub(crate) fn interfaces(&self) -> Interfaces {
         let own = self.folder.join(WIT);
         let shared = self.shared.iter().find(|path| path.ends_with(WIT));
@@ -132,7 +131,8 @@ impl Part {
         }
     }
 
-    /// Builds the component, and puts it where the manifest says. Meanwhile, what was there stays.
+    /// Builds the component and writes it to the path in the manifest. The previous file stays in
+    /// place during the build.
     pub fn build(&self, on_line: &mut dyn FnMut(BuildLine)) -> Result<Built, BuildError> {
         let file = |path: &Path| {
             let path = path.to_path_buf();
@@ -154,7 +154,7 @@ impl Part {
         let interfaces = Some(self.interfaces()).filter(|interfaces| interfaces.folder.is_dir());
         let component = componentize(&made, interfaces.as_ref())
             .map_err(|why| BuildError::NoComponent { why: why.to_string() })?;
-        // Signed or not, it is the same one.
+        // Compare without signatures.
         let is_same = before.as_deref().is_some_and(|before| {
             artifact::unsigned(before).is_ok_and(|old| artifact::unsigned(&component) == Ok(old))
         });
@@ -187,12 +187,12 @@ impl Part {
         }
     }
 
-    /// `path` as compilers are told, which run in the source's folder: a short one is easier to read.
+    /// Shortens `path` for readability by making it relative to the source folder, in which compilers run.
     pub(crate) fn short<'a>(&self, path: &'a Path) -> &'a Path {
         path.strip_prefix(&self.folder).unwrap_or(path)
     }
 
-    /// Where compilers write, so that an interrupted build leaves nothing half made elsewhere.
+    /// The scratch folder for compiler output, so that an interrupted build leaves no partial files elsewhere.
     fn scratch(&self) -> PathBuf {
         let folder = self.wasm.parent().unwrap_or(&self.folder);
         folder.join(format!(".building-{}", self.component))
@@ -203,7 +203,7 @@ impl Part {
 fn put(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     fs::create_dir_all(folder)?;
-    // As compilers leave their files: what the developer's umask lets others do.
+    // As compilers do, let the developer's umask determine the permissions.
     let mode = Permissions::from_mode(0o666);
     let mut file = tempfile::Builder::new().permissions(mode).tempfile_in(folder)?;
     file.write_all(content)?;
@@ -241,7 +241,7 @@ mod tests {
         let part = project(folder.path(), "(component)");
         assert!(part.build(&mut |_| {}).unwrap().changed);
         assert!(!part.build(&mut |_| {}).unwrap().changed);
-        // Signed, it is the same; and what is the same stays signed.
+        // Signing does not count as a change, and an unchanged component keeps its signature.
         let key = wattle_contracts::key::SigningKey::from_seed([7; 32]).unwrap();
         let signed = artifact::sign(&fs::read(&part.wasm).unwrap(), &key).unwrap();
         fs::write(&part.wasm, &signed).unwrap();

@@ -1,4 +1,4 @@
-//! Other developers's programs: found, run, and listened to.
+//! Finds and runs external programs, and captures their output.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -10,10 +10,10 @@ use std::thread::{self, JoinHandle};
 
 use crate::{BuildError, BuildLine};
 
-/// How much of the output an error repeats, in lines.
+/// The maximum number of output lines in an error.
 const MAX_REPEATED: usize = 200;
 
-/// A program and the one command that brings it.
+/// A program and the command that installs it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tool {
     pub(crate) name: &'static str,
@@ -30,26 +30,26 @@ impl Tool {
     }
 }
 
-/// A program in a component's folder. What a project has of its own comes before what the machine has.
+/// A command that runs in a component's folder. The project's own tools take precedence over the machine's.
 pub(crate) fn command(folder: &Path, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(folder).env("PATH", path(folder)).stdin(Stdio::null());
     command
 }
 
-/// Whether a program is there.
+/// Whether a program is installed.
 pub(crate) fn is_there(folder: &Path, program: &str) -> bool {
     env::split_paths(&path(folder)).any(|place| place.join(program).is_file())
 }
 
-/// What a program answers on its standard output, if it is there and succeeds.
+/// A program's standard output, if it is installed and succeeds.
 pub(crate) fn ask(folder: &Path, program: &str, arguments: &[&str]) -> Option<String> {
     let output = command(folder, program).args(arguments).stderr(Stdio::null()).output().ok()?;
     let answer = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     output.status.success().then_some(answer)
 }
 
-/// Tools that developers install for one project: Python's and npm's, there or in a folder above.
+/// The `PATH` with the project's Python and npm tools in front, from this folder or its parents.
 fn path(folder: &Path) -> OsString {
     let own = folder.ancestors().take(3).flat_map(|folder| {
         [folder.join(".venv/bin"), folder.join("node_modules/.bin")].into_iter()
@@ -79,7 +79,7 @@ pub(crate) fn typed(command: &Command) -> String {
     set.chain(words).collect::<Vec<_>>().join(" ")
 }
 
-/// Runs a command, and passes on what it prints.
+/// Runs a command and forwards its output.
 pub(crate) fn run(
     command: Command,
     tool: Tool,
@@ -88,7 +88,7 @@ pub(crate) fn run(
     run_with(command, tool, &mut |_| true, on_line)
 }
 
-/// The same, but for lines that are for nobody's eyes.
+/// Like [`run`], but hides the lines for which `is_shown` returns false.
 pub(crate) fn run_with(
     mut command: Command,
     tool: Tool,
@@ -117,7 +117,7 @@ pub(crate) fn run_with(
     Err(BuildError::Failed { command: short, status, output })
 }
 
-/// Which command it was, after it was shown whole: `cargo build`, or a developer's own.
+/// Abbreviates a command that was already shown in full: `cargo build`, or the custom command.
 fn short(command: &Command) -> String {
     let arguments: Vec<_> = command.get_args().map(OsStr::to_string_lossy).collect();
     match arguments.as_slice() {
@@ -129,7 +129,7 @@ fn short(command: &Command) -> String {
     }
 }
 
-/// Runs a command to its end, and passes on each line that it prints, wherever it does.
+/// Runs a command to completion, and forwards each line of its standard output and standard error.
 pub(crate) fn listen(
     command: &mut Command,
     on_line: &mut dyn FnMut(String),

@@ -13,13 +13,13 @@ use wattle_contracts::id::AppName;
 use crate::error::UnknownName;
 use crate::{Language, ProjectError};
 
-/// What a new project does.
+/// The template of a new project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Template {
-    /// Answers HTTP requests.
+    /// Handles HTTP requests.
     Http,
-    /// Answers HTTP requests, and keeps something in a key-value store.
+    /// Handles HTTP requests and uses a key-value store.
     HttpKeyValue,
     /// Handles messages.
     Messages,
@@ -28,10 +28,10 @@ pub enum Template {
 }
 
 impl Template {
-    /// All of them.
+    /// All templates.
     pub const ALL: [Self; 4] = [Self::Http, Self::HttpKeyValue, Self::Messages, Self::Calls];
 
-    /// As it is written after `--template`.
+    /// The name as given to `--template`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Http => "http",
@@ -57,7 +57,7 @@ impl FromStr for Template {
     }
 }
 
-/// A project that was just made.
+/// A newly created project.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Created {
     /// The app's name.
@@ -68,7 +68,7 @@ pub struct Created {
     pub files: Vec<PathBuf>,
 }
 
-/// Makes a project in `folder`, whose name becomes the app's. All of it, or nothing.
+/// Creates a project in `folder`, whose name becomes the app's. It writes either all files or none.
 pub fn create(
     folder: &Path,
     template: Template,
@@ -112,7 +112,7 @@ fn app_name(folder: &Path) -> Result<AppName, ProjectError> {
     })
 }
 
-/// Writes the files beside the folder, and moves them there when they are whole.
+/// Writes the files to a temporary folder, and moves them into `folder` once all are complete.
 fn write(
     folder: &Path,
     app: &AppName,
@@ -133,7 +133,7 @@ fn write(
             .and_then(|()| fs::write(&path, text.replace("{{name}}", app.as_str())))
             .map_err(at(&folder.join(name)))?;
     }
-    // An empty folder stays the one that it is: it may be a shell's working directory.
+    // Keep an existing empty folder, since it may be a shell's working directory.
     fs::create_dir_all(folder).map_err(at(folder))?;
     for entry in fs::read_dir(whole.path()).map_err(at(whole.path()))?.flatten() {
         let to = folder.join(entry.file_name());

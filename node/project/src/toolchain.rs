@@ -1,4 +1,4 @@
-//! The usual way from source to a WebAssembly file, in each language.
+//! The default toolchain of each language, from source to a WebAssembly file.
 
 mod c;
 mod go;
@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use crate::{BuildError, BuildLine, Language, Part};
 
-/// Compiles a component, and says where the result is: a component or a core module. Both that and `scratch`, an
-/// empty folder for what is in between, are relative to the source or absolute.
+/// Compiles a component and returns the path of the output, a component or a core module. That path
+/// and `scratch`, an empty folder for intermediate files, are absolute or relative to the source.
 pub(crate) fn compile(
     part: &Part,
     scratch: &Path,
@@ -30,7 +30,7 @@ pub(crate) fn compile(
     }
 }
 
-/// The number in `text` that a version begins with: `(1, 24)` of `go1.24.3`.
+/// Parses the major and minor version in `text`: `(1, 24)` from `go1.24.3`.
 fn version(text: &str) -> Option<(u32, u32)> {
     let mut numbers = text
         .trim_start_matches(|c: char| !c.is_ascii_digit())

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use wit_bindgen_core::wit_parser::{Resolve, WorldId};
 
-/// Where it stands which interfaces a component has.
+/// The location of a component's WIT interfaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interfaces {
     /// The folder of a WIT package.
@@ -21,7 +21,7 @@ pub(crate) struct WitError {
     why: String,
 }
 
-/// The world of a component, and the packages that it is described with.
+/// Reads a component's world and the packages that it depends on.
 pub(crate) fn read(interfaces: &Interfaces) -> Result<(Resolve, WorldId), WitError> {
     let failed = |why: String| WitError { folder: interfaces.folder.clone(), why };
     let mut resolve = Resolve::default();

@@ -1,6 +1,7 @@
-//! What Spin says of the hosts that a component may ask.
+//! Converts Spin's allowed outbound hosts.
 
-/// The host of one entry of `allowed_outbound_hosts` or `allowed_http_hosts`, as a provider has it; or why there is none.
+/// Converts an entry of `allowed_outbound_hosts` or `allowed_http_hosts` to a provider's host
+/// pattern, or returns the reason that it has no equivalent.
 pub(super) fn outbound_host(text: &str) -> Result<String, &'static str> {
     if text == "insecure:allow-all" {
         return Ok("*".into());
@@ -19,7 +20,7 @@ pub(super) fn outbound_host(text: &str) -> Result<String, &'static str> {
         _ => return Err("components reach other hosts over HTTP only"),
     };
     let authority = authority.trim_end_matches('/');
-    // An address of IPv6 has colons within its brackets.
+    // An IPv6 address has colons inside its brackets.
     let port_at =
         authority.rfind(':').filter(|at| !authority.get(*at..).unwrap_or("").contains(']'));
     let (host, port) = match port_at.and_then(|at| authority.split_at_checked(at)) {

@@ -13,13 +13,13 @@ use wattle_contracts::record::HttpRoute;
 use super::outbound_host::outbound_host;
 use super::{Draft, ImportError, Imported, brought_here, named};
 
-/// Settings of a component that say nothing about how it runs.
+/// Component settings that don't affect how it runs.
 const SILENT: &[&str] = &["description", "targets", "tool"];
 
 /// The bucket in which the adapter for `fermyon:spin/redis` has its keys.
 const REDIS_BUCKET: &str = "redis";
 
-/// What else a component may say in Spin, and why it has no match.
+/// Spin's component settings that have no equivalent, each with an explanation.
 const NO_MATCH: &[(&str, &str)] = &[
     ("ai_models", "add a provider of `wattle:inference` that has them, and link it"),
     ("dependencies_inherit_configuration", "an adapter has what its component has"),
@@ -53,23 +53,23 @@ pub(super) fn import(mut manifest: Table) -> Result<Imported, ImportError> {
     Ok(draft.finish())
 }
 
-/// What both versions say.
+/// The contents common to both manifest versions.
 struct App {
     name: String,
     variables: BTreeMap<String, Variable>,
-    /// By name.
+    /// The components with their names.
     components: Vec<(String, Table)>,
-    /// By kind.
+    /// The triggers with their kinds.
     triggers: Vec<(String, Table)>,
 }
 
-/// What an app is given from outside.
+/// An application variable.
 struct Variable {
     default: Option<String>,
     is_secret: bool,
 }
 
-/// Version 2: tables by name, and triggers beside them.
+/// Reads version 2: components keyed by name, with separate triggers.
 fn second(mut details: Table, mut manifest: Table) -> App {
     let base = |kind: &str| {
         let trigger = details.get("trigger")?.get(kind)?;
@@ -118,7 +118,7 @@ fn first(mut manifest: Table) -> App {
     App { name, variables: variables(&mut manifest), components, triggers }
 }
 
-/// Puts a trigger's route below the base of all.
+/// Prefixes a trigger's route with the app's base path.
 fn under(base: Option<&str>, trigger: &mut Table) {
     let base = base.unwrap_or("").trim_end_matches('/');
     if let Some(Value::String(route)) = trigger.get_mut("route") {
@@ -257,7 +257,7 @@ fn build(draft: &mut Draft, name: &LocalName, mut build: Table) {
     }
 }
 
-/// Components that give this one what it imports: its adapters, where they are files here.
+/// Converts a component's dependencies to adapters, if they are local files.
 fn dependencies(draft: &mut Draft, name: &LocalName, dependencies: Table) {
     for (import, dependency) in dependencies {
         let path = dependency.get("path").and_then(Value::as_str).map(PathBuf::from);
@@ -284,7 +284,7 @@ fn trigger(
 ) -> Result<(), ImportError> {
     let component: LocalName = match trigger.remove("component") {
         Some(Value::String(name)) => named(&name, "a component", &mut Vec::new())?,
-        // A component may stand in the place of its name.
+        // The component may be defined inline.
         Some(Value::Table(settings)) => {
             let name = text(&mut trigger, "id").unwrap_or_else(|| format!("{kind}-component"));
             self::component(draft, &name, settings, variables)?
@@ -301,7 +301,7 @@ fn trigger(
         );
         return Ok(());
     }
-    // What is private is reached by links alone.
+    // A private route is reachable only through links.
     let Some(route) = text(&mut trigger, "route") else { return Ok(()) };
     let fixed = route.split('/').take_while(|part| !part.starts_with(':') && *part != "...");
     let path = fixed.collect::<Vec<_>>().join("/");
@@ -328,7 +328,7 @@ struct Unset {
     is_secret: bool,
 }
 
-/// The text of a component's variable, with those of the app in the place of `{{ name }}`.
+/// Expands `{{ name }}` in a component's variable with the app's variables.
 fn resolved(template: &str, variables: &BTreeMap<String, Variable>) -> Result<String, Unset> {
     let (mut out, mut rest) = (String::new(), template);
     while let Some((before, after)) = rest.split_once("{{") {

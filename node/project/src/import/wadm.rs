@@ -83,7 +83,7 @@ struct Link {
     name: Option<String>,
 }
 
-/// What a link leads to.
+/// The target of a link.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum End {
@@ -194,7 +194,7 @@ fn component(draft: &mut Draft, part: &Part) -> Result<LocalName, ImportError> {
     Ok(name)
 }
 
-/// What a component imports.
+/// Converts a link from a component.
 fn link_out(
     draft: &mut Draft,
     from: &LocalName,
@@ -227,7 +227,7 @@ fn link_out(
     providers::link(draft, ToProvider { from, name, target, image, contract, settings })
 }
 
-/// What a provider asks of a component.
+/// Converts a link from a provider to a component.
 fn link_in(
     draft: &mut Draft,
     provider: &str,
@@ -262,7 +262,7 @@ fn link_in(
     });
 }
 
-/// All values of some configurations. Those that wasmCloud keeps elsewhere are told.
+/// Merges the values of some configurations, with a note for each one that wasmCloud stores elsewhere.
 fn values(draft: &mut Draft, about: &str, configs: &[Config]) -> BTreeMap<String, String> {
     for Config { name, .. } in configs.iter().filter(|config| config.properties.is_empty()) {
         draft.note(

@@ -1,4 +1,4 @@
-//! What the templates are made of.
+//! The files of the templates.
 
 mod calls;
 mod http;
@@ -14,9 +14,9 @@ type File = (&'static str, &'static str);
 #[derive(Clone, Copy)]
 struct Group {
     files: &'static [File],
-    /// The folder of the project that they are put in; empty, or with a slash at its end.
+    /// The destination folder in the project: empty, or with a trailing slash.
     folder: &'static str,
-    /// Texts in them with what takes their place.
+    /// Text substitutions, as pairs of old and new text.
     replaced: &'static [(&'static str, &'static str)],
 }
 
@@ -25,12 +25,12 @@ impl Group {
         Self { files, folder: "", replaced: &[] }
     }
 
-    /// The same in a component's folder.
+    /// Moves the files into a component's folder.
     const fn at(self, folder: &'static str) -> Self {
         Self { folder, ..self }
     }
 
-    /// Another template's files, with what is different here.
+    /// Sets the substitutions that adapt another template's files.
     const fn with(self, replaced: &'static [(&'static str, &'static str)]) -> Self {
         Self { replaced, ..self }
     }
@@ -57,7 +57,7 @@ macro_rules! files {
     };
 }
 
-/// Under its own name, cargo would take such a file for a package of this repository.
+/// These files end in `.in`, because cargo would otherwise treat them as packages of this repository.
 macro_rules! cargo_toml {
     ($folder:literal: $($name:literal),* $(,)?) => {
         Group::new(&[$(($name, template!(concat!($folder, "/", $name, ".in")))),*])
@@ -77,10 +77,10 @@ macro_rules! wit {
 
 use {cargo_toml, files, template, wit};
 
-/// The newest WASI that the JavaScript engine in `componentize-js` speaks.
+/// The newest WASI version that the JavaScript engine in `componentize-js` supports.
 const WASI_OF_JAVASCRIPT: &str = "0.2.10";
 
-/// The files of a new project, by their names; none if this template is not there in this language.
+/// The files of a new project, by name; `None` if the template is not available in this language.
 pub(super) fn of(template: Template, language: Language) -> Option<Vec<(String, String)>> {
     let groups = match template {
         Template::Http => http::of(language),

@@ -1,4 +1,4 @@
-//! C: zig's clang, which brings a C library for WASI, or the machine's own clang with Debian's.
+//! C: zig's clang, which includes a C library for WASI, or the system's clang with Debian's WASI library.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,8 +28,8 @@ pub(super) fn compile(
     Ok(made)
 }
 
-/// Writes the C side of the component's interfaces, and gives back the files to compile and link, relative to the component's
-/// folder.
+/// Generates the C bindings of the component's interfaces. Returns the files to compile and link,
+/// relative to the component's folder.
 fn generate(interfaces: &Interfaces, folder: &Path) -> Result<Vec<PathBuf>, BuildError> {
     let no_component = |why: String| BuildError::NoComponent { why };
     let (mut resolve, world) =
@@ -45,7 +45,7 @@ fn generate(interfaces: &Interfaces, folder: &Path) -> Result<Vec<PathBuf>, Buil
             false => fs::create_dir_all(folder).and_then(|()| fs::write(&path, content)),
         };
         write().map_err(|why| BuildError::File { path: path.clone(), why })?;
-        // An object file has the types of the interfaces in it.
+        // The object file contains the type information of the interfaces.
         if name.ends_with(".c") || name.ends_with(".o") {
             sources.push(Path::new("build/bindings").join(name));
         }
@@ -65,7 +65,7 @@ fn c_files(part: &Path, folder: &str) -> Result<Vec<PathBuf>, BuildError> {
 }
 
 fn compiler(folder: &Path) -> Option<Command> {
-    // The Python package calls it otherwise.
+    // The Python package uses a different name.
     for name in ["zig", "python-zig"] {
         if process::is_there(folder, name) {
             let mut zig = process::command(folder, name);
@@ -74,7 +74,7 @@ fn compiler(folder: &Path) -> Option<Command> {
         }
     }
     let knows = process::ask(folder, "clang", &["--print-targets"])?.contains("wasm32");
-    // Where Debian's `wasi-libc` is.
+    // The location of Debian's `wasi-libc`.
     (knows && Path::new("/usr/include/wasm32-wasi").is_dir()).then(|| {
         let mut clang = process::command(folder, "clang");
         clang.arg("--target=wasm32-wasi");

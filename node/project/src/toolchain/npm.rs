@@ -14,7 +14,7 @@ const NPM: Tool = Tool { name: "npm", install: "sudo apt install npm" };
 /// The oldest Node.js that the tools run on.
 const OLDEST: u32 = 20;
 
-/// Settings of jco's bundler, which knows that `wasi:` is no package. Neither is any other interface.
+/// The configuration of jco's bundler. It treats every WIT interface as external, not only `wasi:` ones.
 const BUNDLER: &str = r"export default { external: /^(?!node:)[\w-]+:[\w-]+\// };";
 
 pub(super) fn javascript(
@@ -52,7 +52,7 @@ pub(super) fn assemblyscript(
     Ok(made)
 }
 
-/// Fetches what the project's `package.json` names, if that was not done yet.
+/// Installs the dependencies in the project's `package.json`, unless they are already installed.
 fn install(
     part: &Part,
     program: &str,

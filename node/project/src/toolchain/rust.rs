@@ -37,7 +37,7 @@ pub(super) fn compile(
     })
 }
 
-/// Macros and build scripts run here, not in WebAssembly: a machine with Rust and nothing else can't link them.
+/// Explains a missing linker. Macros and build scripts run on the host, so they need a native one.
 fn explained(error: BuildError) -> BuildError {
     match &error {
         BuildError::Failed { output, .. }
@@ -56,7 +56,7 @@ fn wasm_file(message: &Value) -> Option<PathBuf> {
     files.find(|file| file.ends_with(".wasm")).map(PathBuf::from)
 }
 
-/// Says what is missing before cargo complains about a crate called `std`.
+/// Reports a missing toolchain or target before cargo fails to find the crate `std`.
 fn check(part: &Part) -> Result<(), BuildError> {
     let ask = ["--print", "target-libdir", "--target", TARGET];
     let rustup = |what: String, install| Tool { name: "rustc", install }.lacks(what);

@@ -1,10 +1,10 @@
-//! What Spin says of the files that a component may read.
+//! Converts Spin's file mounts.
 
 use std::path::PathBuf;
 
 use toml::Value;
 
-/// The folder that a component sees as `/`, where its `files` come to one; else what to do.
+/// The folder that a component sees as `/`, if its `files` are a single root mount. Otherwise returns advice.
 pub(super) fn folder(files: &Value) -> Result<Option<PathBuf>, &'static str> {
     let root = |mount: &Value| {
         let is_root = matches!(mount.get("destination")?.as_str()?, "/" | "." | "./");

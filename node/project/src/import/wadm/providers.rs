@@ -1,4 +1,4 @@
-//! What the providers of wasmCloud are in a mesh.
+//! Maps wasmCloud's providers to Wattle's.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ pub(super) struct ToProvider<'a> {
     pub(super) from: &'a LocalName,
     pub(super) name: LinkName,
     pub(super) target: LocalName,
-    /// Where the file of the provider is.
+    /// The provider's image reference.
     pub(super) image: &'a str,
     pub(super) contract: String,
     pub(super) settings: BTreeMap<String, String>,
 }
 
-/// Declares what a node has in the place of the provider, and links the component to that.
+/// Declares the equivalent Wattle provider, and links the component to it.
 pub(super) fn link(draft: &mut Draft, link: ToProvider<'_>) -> Result<(), ImportError> {
     let ToProvider { from, name, target, image, contract, settings } = link;
     let about = format!("component `{from}`");
@@ -35,7 +35,7 @@ pub(super) fn link(draft: &mut Draft, link: ToProvider<'_>) -> Result<(), Import
                 url if url.contains("://") => url.to_owned(),
                 address => format!("redis://{address}"),
             };
-            // Examples name this machine by the address at which Redis listens.
+            // Examples use Redis's listen address to mean the local machine.
             let url = url.replace("//0.0.0.0", "//127.0.0.1");
             let settings = BTreeMap::from([("url".into(), url)]);
             ProviderKind::Backend(Box::new(Backend {
@@ -97,7 +97,7 @@ fn postgres(
     ProviderKind::Backend(Box::new(Backend { contract, name, settings, secrets: BTreeMap::new() }))
 }
 
-/// The URL of a server, if all of it is there and can stand in one as it is.
+/// The server's URL, if all its parts are present and need no escaping.
 fn postgres_url(settings: &BTreeMap<String, String>) -> Option<String> {
     let is_plain = |text: &&String| {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -112,7 +112,7 @@ fn postgres_url(settings: &BTreeMap<String, String>) -> Option<String> {
     Some(format!("postgres://{user}@{host}:{port}/{database}{mode}"))
 }
 
-/// Subscribes a component to the subjects whose messages a provider has given it.
+/// Subscribes a component to the subjects that a provider delivered to it.
 pub(super) fn subscribe(
     draft: &mut Draft,
     component: LocalName,
@@ -122,7 +122,7 @@ pub(super) fn subscribe(
     let mut subjects: Vec<SubjectPattern> = Vec::new();
     let all = settings.get("subscriptions").map_or("", String::as_str);
     for one in all.split(',').filter(|one| !one.trim().is_empty()) {
-        // Behind a `|` stands who shares the messages. In a mesh, that is the component.
+        // The queue group follows a `|`. In a mesh, the component is the group.
         let subject = one.split_once('|').map_or(one, |(subject, _)| subject).trim();
         match subject.parse() {
             Ok(subject) => subjects.push(subject),

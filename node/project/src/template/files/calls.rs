@@ -8,8 +8,8 @@ use crate::Language;
 const GREETER: &str = "greeter/";
 const WEB: &str = "web/";
 
-/// What is different from the service that answers HTTP requests: the component's name, the function that it exports, and
-/// that it passes on a greeting without the end of a line.
+/// The substitutions that adapt the HTTP template: the component's name, its exported function, and
+/// a greeting without a trailing newline.
 const GREETS: &[(&str, &str)] = &[
     ("service", "greeter"),
     (
@@ -20,10 +20,10 @@ const GREETS: &[(&str, &str)] = &[
     INSTALLED,
 ];
 const ANSWERS: &[(&str, &str)] = &[("service", "web"), INSTALLED];
-/// Packages lie in the project's folder, above the component's.
+/// Packages are installed in the project's folder, above the component's.
 const INSTALLED: (&str, &str) = ("./node_modules", "../node_modules");
 
-/// Both components are built with what is installed once.
+/// Both components share one installation of the packages.
 const NPM_WORKSPACE: Group = files!("calls": "package.json");
 const ASSEMBLYSCRIPT_PACKAGE: &[(&str, &str)] =
     &[("service", "{{name}}"), ("asc assembly/", "cd greeter && asc assembly/")];

@@ -1,4 +1,4 @@
-//! A service that answers HTTP requests, and what other templates take from it.
+//! The HTTP service template, and the files that other templates reuse.
 
 use super::{Group, cargo_toml, files, template, wit};
 use crate::Language;
@@ -20,7 +20,7 @@ pub(super) const ASSEMBLYSCRIPT: Group =
 pub(super) const ASSEMBLYSCRIPT_PACKAGE: Group = files!("http/assemblyscript": "package.json");
 pub(super) const ASSEMBLYSCRIPT_HTTP: Group = files!("http/assemblyscript": "assembly/http.ts");
 
-/// What is said to a name, with its test.
+/// The greeting function and its test.
 pub(super) const PYTHON_GREETING: Group = files!("http/python": "greeting.py", "test_greeting.py");
 pub(super) const GO_GREETING: Group =
     files!("http/go": "greeting/greeting.go", "greeting/greeting_test.go");
@@ -29,7 +29,7 @@ pub(super) const C_GREETING: Group =
 pub(super) const ASSEMBLYSCRIPT_GREETING: Group =
     files!("http/assemblyscript": "assembly/greeting.ts", "test/greeting.test.js");
 
-/// `wasi:http`, and what that is described with.
+/// `wasi:http` and its dependencies.
 pub(super) const WASI_HTTP: Group = wit!(
     "wasi-cli-0.2.12" "cli.wit",
     "wasi-clocks-0.2.12" "clocks.wit",
@@ -39,7 +39,7 @@ pub(super) const WASI_HTTP: Group = wit!(
     "wasi-random-0.2.12" "random.wit",
     "wasi-sockets-0.2.12" "sockets.wit",
 );
-/// That of WASI's interfaces.
+/// The licence of the WASI interfaces.
 pub(super) const LICENSE: Group = Group::new(&[(
     "wit/LICENSE",
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../contracts/wit/LICENSE-wasi")),
@@ -82,7 +82,7 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
         Language::Other => return None,
     };
     groups.push(files!("http": "app.toml"));
-    // In Rust, a library brings them.
+    // In Rust, a library provides the interfaces.
     if language != Language::Rust {
         let service = Group::new(&[("wit/service.wit", template!("http/service.wit"))]);
         groups.extend([GITIGNORE, service, WASI_HTTP, LICENSE]);

@@ -1,4 +1,4 @@
-//! A service that answers HTTP requests, with a key-value store.
+//! The template of an HTTP service with a key-value store.
 
 use super::http::{self, GITIGNORE, LICENSE, RUST_GITIGNORE, WASI_HTTP};
 use super::{Group, cargo_toml, files, template, wit};
@@ -12,7 +12,7 @@ const WASI_KEY_VALUE: Group = wit!(
     "wasi-keyvalue-0.2.0-draft" "world.wit",
 );
 
-/// What is tested here is not the greeting.
+/// This template tests `report` instead of `greeting`.
 const REPORT: &[(&str, &str)] = &[("greeting", "report")];
 
 pub(super) fn of(language: Language) -> Option<Vec<Group>> {

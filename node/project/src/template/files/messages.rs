@@ -6,8 +6,8 @@ use crate::Language;
 
 const WATTLE_MESSAGING: Group = wit!("wattle-messaging-0.1.0" "messaging.wit");
 
-/// What is different from the service that answers HTTP requests: the component's name, the function that it exports, and
-/// what is tested.
+/// The substitutions that adapt the HTTP template: the component's name, its exported function, and
+/// the tested module.
 const HANDLER: &[(&str, &str)] = &[
     ("service", "handler"),
     ("wasi:http/incoming-handler@0.2.12", "wattle:messaging/incoming-handler@0.1.0"),
