@@ -1,4 +1,4 @@
-//! A key-value store in the memory of a process: what it keeps is gone with it.
+//! An in-memory key-value store. Its data is lost when the process exits.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -6,13 +6,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use wattle_provider::{KeyValue, KeysOfAll, Page, serve};
 
-/// How many keys a page has.
+/// The number of keys in a page.
 const PAGE: usize = 1000;
 
 #[derive(Default)]
 struct Memory(Mutex<Entries>);
 
-/// Each entry has a number of its own, by which listings go on however many others are deleted meanwhile.
+/// Each entry has a unique number, so a listing's cursor stays valid when entries are deleted.
 #[derive(Default)]
 struct Entries {
     last: u64,
@@ -47,7 +47,7 @@ impl Entries {
         self.entries.insert(*number, Entry { bucket, key, value });
     }
 
-    /// The entries behind `cursor`.
+    /// The entries after `cursor`.
     fn after(&self, cursor: u64) -> impl Iterator<Item = (u64, &Entry)> {
         let behind = (Bound::Excluded(cursor), Bound::Unbounded);
         self.entries.range(behind).map(|(number, entry)| (*number, entry))

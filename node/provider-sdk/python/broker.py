@@ -11,12 +11,12 @@ import time
 from wattle_provider import Broker, Error, Message, Subscription, serve
 
 KEPT_SECONDS = 7 * 24 * 3600
-# What another node has received and not acknowledged for so long is taken over.
+# A message that another node has received and not acknowledged for this long is taken over.
 ABANDONED_MILLIS = 30_000
 
 
 class Redis:
-    """One connection, made when it is needed."""
+    """One connection, opened on demand."""
 
     def __init__(self, settings: dict):
         self.address = (settings.get("host", "localhost"), int(settings.get("port", 6379)))
@@ -93,7 +93,7 @@ class Idle(Subscription):
 
 class Group(Subscription):
     def __init__(self, stream: Stream, name: str):
-        # A connection that waits for an entry does nothing else.
+        # A blocking read occupies its connection, so use a separate one.
         self.redis, self.reading = stream.redis, Redis(stream.settings)
         self.key, self.name, self.open, self.next_claim = stream.key, name, set(), 0.0
 

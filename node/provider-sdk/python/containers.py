@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Containers in memory: a mock for the tests of an app. Whatever it has is gone when it ends."""
+"""In-memory containers: a mock for the tests of an app. The data is lost when the process exits."""
 
 import itertools
 import time
@@ -12,7 +12,7 @@ VERSIONS = itertools.count()
 
 class Memory(Containers):
     def __init__(self):
-        # By container: when it was made, and its objects, each with what is known of it and its bytes.
+        # For each container: its creation time, and its objects with their metadata and data.
         self.made = {}
         self.objects = {}
 

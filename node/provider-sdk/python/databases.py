@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""SQL databases over a driver of Python's DB-API. This one is `sqlite3`; those of other databases are used alike."""
+"""SQL databases over a Python DB-API driver. This example uses `sqlite3`; other drivers work the same way."""
 
 import os
 import re
@@ -7,10 +7,10 @@ import sqlite3
 
 from wattle_provider import Databases, Error, Transaction, serve
 
-# One more than an answer may have: the node says so then.
+# One more than the limit, so that the node reports an oversized result.
 MAX_ROWS = 100_001
 
-# Texts, names in quotes, and parameters.
+# String literals, quoted names, and parameters.
 TOKENS = re.compile(r"""'[^']*'|"([^"]*)"|\$(\d+)""")
 
 sqlite3.register_converter("boolean", lambda value: value != b"0")
@@ -21,7 +21,7 @@ class Files(Databases):
         self.folder = folder
 
     def begin(self, database: str) -> "Open":
-        # The node lets no name through that could be a path.
+        # The node rejects names that could be paths.
         path = os.path.join(self.folder, database + ".sqlite")
         return Open(sqlite3.connect(path, detect_types=sqlite3.PARSE_DECLTYPES, check_same_thread=False))
 
@@ -56,7 +56,7 @@ def in_sqlite(token) -> str:
     name, number = token.groups()
     if number:
         return "?" + number
-    # In double quotes, SQLite takes a name that it does not know for a text.
+    # SQLite treats an unknown name in double quotes as a string literal.
     return "`%s`" % name.replace("`", "``") if name else token[0]
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A model that counts words: a mock for the tests of an app. One of PyTorch would stand in the same three methods."""
+"""A model that counts words: a mock for the tests of an app. A PyTorch model would have the same three methods."""
 
 import math
 import re

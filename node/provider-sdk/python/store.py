@@ -12,11 +12,11 @@ MAX_NUMBER = 2**64 - 1
 
 class Store(KeyValue):
     def __init__(self, path):
-        # Each statement is a transaction of its own, and on the disk when it is done.
+        # Each statement is its own transaction, and is durable when it returns.
         self.database = sqlite3.connect(path, isolation_level=None)
         self.database.execute("PRAGMA journal_mode = WAL")
         self.database.execute("PRAGMA synchronous = FULL")
-        # Entries keep their number, by which listings go on however many others are deleted meanwhile.
+        # Entries keep their number, so a listing's cursor stays valid when entries are deleted.
         self.database.execute(
             "CREATE TABLE IF NOT EXISTS entries (number INTEGER PRIMARY KEY AUTOINCREMENT, "
             "bucket TEXT NOT NULL, key TEXT NOT NULL, value BLOB NOT NULL, UNIQUE (bucket, key))"
@@ -38,7 +38,7 @@ class Store(KeyValue):
         self.database.execute("DELETE FROM entries WHERE bucket = ? AND key = ?", (bucket, key))
 
     def increment(self, bucket, key, delta):
-        # One request is answered after the other, so nothing comes between reading and writing.
+        # Requests are handled one at a time, so this read and write are atomic.
         value = self.get(bucket, key)
         if value is not None and not value.isdigit():
             raise ValueError("the value of `%s` is not a number" % key)
@@ -67,7 +67,7 @@ class Store(KeyValue):
             super().delete_many(bucket, keys)
 
     def together(self):
-        """All statements until its end are done, or none."""
+        """Opens a transaction, for use in a `with` block."""
         self.database.execute("BEGIN")
         return self.database
 

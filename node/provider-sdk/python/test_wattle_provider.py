@@ -1,4 +1,4 @@
-"""What a node would say, and what it would be answered."""
+"""Tests the provider protocol from the node's side."""
 
 import json
 import os

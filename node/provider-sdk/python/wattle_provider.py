@@ -1,4 +1,4 @@
-"""Providers of Wattle in Python. A node starts the program, and asks it over a socket.
+"""Providers of Wattle in Python. A node starts the program and sends it requests over a socket.
 
 A key-value store has the methods of `KeyValue`, and its program calls `serve`:
 
@@ -12,7 +12,7 @@ A key-value store has the methods of `KeyValue`, and its program calls `serve`:
 
 The other contracts have `Databases`, `Containers`, `Broker` and `Models`.
 
-Python 3.8 or later, and nothing else.
+Requires Python 3.8 or later, and has no dependencies.
 """
 
 import base64
@@ -27,12 +27,12 @@ PROTOCOL = 1
 MAX_HEAD = 32 << 20
 MAX_DATA = 16 << 20
 
-# Requests are answered one after the other, but for those to databases and brokers. So many may wait in the socket meanwhile.
+# Requests are handled one at a time, except for databases and brokers. This many may wait in the socket.
 REQUESTS = 16
 
 
 class Error(Exception):
-    """An error of a kind that the contract has, as WIT names it: `Error("constraint", "the key is there")`."""
+    """An error of one of the contract's kinds, by its WIT name: `Error("constraint", "duplicate key")`."""
 
     def __init__(self, kind: str, why: str):
         super().__init__(why)
@@ -42,31 +42,31 @@ class Error(Exception):
 class KeyValue:
     """A key-value store with the semantics of `wasi:keyvalue`. Keys are text, values bytes.
 
-    What a method raises is an error for the component that asks.
+    An exception in a method becomes an error for the calling component.
     """
 
     def get(self, bucket, key):
-        """The value, or None."""
+        """Returns the value, or None."""
         raise NotImplementedError
 
     def set(self, bucket, key, value):
-        """Puts a value, in the place of another one if there is one."""
+        """Sets a value, replacing any existing one."""
         raise NotImplementedError
 
     def delete(self, bucket, key):
-        """A key that is not there is no error."""
+        """Deletes a key. A missing key is not an error."""
         raise NotImplementedError
 
     def increment(self, bucket, key, delta):
-        """Adds to the number that is the value, written in digits, and returns it; one that is not there is 0."""
+        """Adds `delta` to the value, a number in decimal digits, and returns the sum. A missing value counts as 0."""
         raise NotImplementedError
 
     def list_keys(self, bucket, cursor):
-        """At most 1,000 keys behind `cursor` (None at first), and the next cursor, a whole number, or None."""
+        """Returns at most 1,000 keys after `cursor` (None at first), and the next cursor: an integer or None."""
         raise NotImplementedError
 
     def all_keys(self, start):
-        """At most 1,000 pairs of bucket and key from `start` on (None at first), and the next start, text or None."""
+        """Returns at most 1,000 (bucket, key) pairs from `start` (None at first), and the next start: text or None."""
         raise NotImplementedError
 
     def exists(self, bucket, key):
@@ -84,32 +84,32 @@ class KeyValue:
             self.delete(bucket, key)
 
     def health(self):
-        """Raises an error when it can't serve. Asked every few seconds."""
+        """Raises an error if the provider is unhealthy. Called every few seconds."""
 
 
 class Databases:
     """SQL databases with the semantics of `wattle:sql`. Values are None, bool, int, float, str and bytes.
 
-    Each request has a thread of its own: a statement may wait for a transaction that another request ends.
+    Each request runs in its own thread, because a statement may wait for a transaction that another request ends.
     """
 
     def begin(self, database: str) -> "Transaction":
-        """Begins a transaction. A statement by itself gets one of its own."""
+        """Begins a transaction. A standalone statement gets its own."""
         raise NotImplementedError
 
     def health(self) -> None:
-        """Raises an error when it can't serve. Asked every few seconds."""
+        """Raises an error if the provider is unhealthy. Called every few seconds."""
 
 
 class Transaction:
     """An open transaction. One thread at a time uses it. A statement that raises an error ends it."""
 
     def query(self, statement: str, parameters: list) -> tuple:
-        """The names of the columns, and the rows. Parameters are `$1`, `$2` and so on."""
+        """Returns the column names and the rows. Parameters are `$1`, `$2` and so on."""
         raise NotImplementedError
 
     def execute(self, statement: str, parameters: list) -> int:
-        """How many rows it has inserted, changed or deleted."""
+        """Returns the number of rows inserted, changed or deleted."""
         raise NotImplementedError
 
     def commit(self) -> None:
@@ -120,48 +120,48 @@ class Transaction:
 
 
 class Containers:
-    """Containers with the semantics of `wasi:blobstore`. The node asks whether one is there before it asks for objects."""
+    """Containers with the semantics of `wasi:blobstore`. The node checks that one exists before using its objects."""
 
     def create(self, container: str) -> None:
-        """Makes it, unless it is there."""
+        """Creates the container, unless it exists."""
         raise NotImplementedError
 
     def created(self, container: str):
-        """When it was made, in whole seconds since the Unix epoch (0 if that is unknown); None if it is not there."""
+        """Returns the creation time in whole seconds since the Unix epoch (0 if unknown), or None if it is missing."""
         raise NotImplementedError
 
     def remove(self, container: str) -> None:
-        """Deletes it with its objects. That it is not there is no error."""
+        """Deletes the container and its objects. A missing container is not an error."""
         raise NotImplementedError
 
     def list(self, container: str, start) -> tuple:
-        """At most 1,000 names behind `start` (None at first), and the next start, text or None."""
+        """Returns at most 1,000 names after `start` (None at first), and the next start: text or None."""
         raise NotImplementedError
 
     def info(self, container: str, name: str):
-        """A dict of `size`, `created` and `version`, a text that changes with the object; None if it is not there."""
+        """Returns a dict of `size`, `created` and `version` (text that changes with the object), or None."""
         raise NotImplementedError
 
     def read(self, container: str, name: str, version: str, start: int, length: int) -> bytes:
-        """So many bytes, which the object has. Raises an error if it is no more in this version."""
+        """Returns `length` bytes, which are within the object. Raises an error if its version has changed."""
         raise NotImplementedError
 
     def delete(self, container: str, name: str) -> None:
-        """An object that is not there is no error."""
+        """Deletes an object. A missing object is not an error."""
         raise NotImplementedError
 
     def upload(self, container: str, name: str):
-        """What has `append(bytes)`, and then `finish()` or `cancel()`. Readers see the object once it is finished."""
+        """Returns an upload with `append(bytes)`, `finish()` and `cancel()`. Readers see the object once finished."""
         raise NotImplementedError
 
     def health(self) -> None:
-        """Raises an error when it can't serve. Asked every few seconds."""
+        """Raises an error if the provider is unhealthy. Called every few seconds."""
 
 
 class Models:
-    """Models with the semantics of `wattle:inference`; `default` is the one for who wants none in particular.
+    """Models with the semantics of `wattle:inference`. Callers that need no particular model use `default`.
 
-    Each method returns a dict with the `model`'s name, the number of tokens that it has `read`, and what is said there.
+    Each method returns a dict with the `model`'s name, the number of tokens `read`, and the keys in its docstring.
     """
 
     def embed(self, model: str, texts: list) -> dict:
@@ -177,62 +177,65 @@ class Models:
         raise Error("unsupported", "the models of this provider can't `generate`")
 
     def health(self) -> None:
-        """Raises an error when it can't serve. Asked every few seconds."""
+        """Raises an error if the provider is unhealthy. Called every few seconds."""
 
 
 class Message(NamedTuple):
     """A message to a broker, or from it."""
 
-    # With dots between its tokens.
+    # The subject, with dots between its tokens.
     subject: str
     body: bytes
-    # None for a live message. To a broker, its name; from one, the receipt by which it is acknowledged.
+    # None for a live message. The message id when publishing; the receipt for the acknowledgement when receiving.
     id: Optional[str] = None
-    # To be given back with the message: by it, a mesh knows what its own bridges have taken out.
+    # Must be returned with the message. A mesh uses it to recognize messages that its own bridges sent out.
     mark: Optional[str] = None
 
 
 class Broker:
-    """A broker for `wattle:messaging`. Each request has a thread of its own."""
+    """A broker for `wattle:messaging`. Each request runs in its own thread."""
 
     def publish(self, message: Message) -> None:
-        """Returns when a durable message is kept.
+        """Publishes a message, and returns once a durable one is stored.
 
-        An `Error` of the kind `bad-subject`, `not-allowed` or `too-large` is about this message; after any other, the
-        node tries again for as long as it takes.
+        An `Error` of the kind `bad-subject`, `not-allowed` or `too-large` rejects this message; after any other, the
+        node retries indefinitely.
         """
         raise NotImplementedError
 
     def subscribe(self, name: str, subjects: list) -> "Subscription":
-        """`name` is the same on all nodes and after each restart: subscriptions of one name share their messages, and
-        the next one gets what the last has not acknowledged. The node passes over what fits none of `subjects`. If
-        that is empty, the provider has no subscriber, and what is kept under `name` can be deleted."""
+        """Starts a subscription.
+
+        `name` is the same on all nodes and across restarts: subscriptions with the same name share their messages,
+        and a new one receives those that the last did not acknowledge. The node skips messages that match none of
+        `subjects`. If that is empty, the provider has no subscriber, and the state kept under `name` can be deleted.
+        """
         raise NotImplementedError
 
     def health(self) -> None:
-        """Raises an error when it can't serve. Asked every few seconds."""
+        """Raises an error if the provider is unhealthy. Called every few seconds."""
 
 
 class Subscription:
-    """Messages for one node. Some are acknowledged while the next is waited for."""
+    """One node's subscription. Messages may be acknowledged while `receive` is waiting."""
 
     def receive(self, wait: float) -> Optional[Message]:
-        """The next message; None if there is none for so many seconds. After an error, the node subscribes again."""
+        """Returns the next message, or None after `wait` seconds. After an error, the node subscribes again."""
         raise NotImplementedError
 
     def acknowledge(self, receipt: str) -> None:
-        """The message with this `id` is on the node's disk."""
+        """Acknowledges the message with this `id`, which is now on the node's disk."""
 
     def close(self) -> None:
-        """The node asks for no more."""
+        """Called when the node unsubscribes."""
 
 
 def serve(open_store, connection=None):
-    """Serves the node that has started this program, until that has no more requests.
+    """Serves the node that started this program, until the node has no more requests.
 
-    `open_store` gets what the node says first: `provider`, `settings` (with secrets) and `folder`.
+    `open_store` receives the node's first message: `provider`, `settings` (with secrets) and `folder`.
     """
-    # The node's socket is in the place of standard input.
+    # The node passes its socket as standard input.
     connection = connection or socket.socket(fileno=sys.stdin.fileno())
     reader = connection.makefile("rb")
     first = _read(reader)
@@ -270,7 +273,7 @@ def serve(open_store, connection=None):
 
 
 def _answered(store, perform, head, data):
-    """The frame that answers a request."""
+    """Handles a request and returns the response frame."""
     try:
         if head["do"] == "health":
             store.health()
@@ -282,8 +285,8 @@ def _answered(store, perform, head, data):
 
 
 def _performer(store):
-    """What does the requests of its contract."""
-    # By their numbers: uploads, subscriptions, and transactions while no request is about them.
+    """Returns the request handler for the provider's contract."""
+    # Open uploads, subscriptions and idle transactions, by number.
     begun = {}
     if isinstance(store, Databases):
         return lambda head, data: (_perform_sql(store, begun, head), [])
@@ -333,7 +336,7 @@ def _run(transaction, head):
 def _sql_value(value):
     if isinstance(value, (bytes, bytearray, memoryview)):
         return {"blob": base64.b64encode(value).decode()}
-    # Decimals, dates and whatever else has no kind of its own is text.
+    # Decimals, dates and all other types are sent as text.
     return value if value is None or isinstance(value, (int, float)) else str(value)
 
 
@@ -406,7 +409,7 @@ def _unknown(what):
 
 
 def _perform(store, head, data):
-    """The answer of a key-value store, and the values that go with it."""
+    """Handles a key-value request. Returns the response and its values."""
     what, bucket, key = head["do"], head.get("bucket"), head.get("key")
     if what == "get":
         return _values([store.get(bucket, key)])
@@ -449,7 +452,7 @@ def _text(error):
 
 
 def _read(reader):
-    """The head and the data of the next frame; None where the node has ended the connection."""
+    """Returns the head and data of the next frame, or None if the node has closed the connection."""
     prefix = reader.read(8)
     if len(prefix) < 8:
         return None

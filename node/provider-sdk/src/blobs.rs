@@ -1,6 +1,7 @@
-//! A provider of `wasi:blobstore`: what it is asked, and what it does.
+//! The requests and traits of a `wasi:blobstore` provider.
 //!
-//! The node asks whether a container is there before it asks about its objects, and clears and copies by these requests.
+//! The node checks that a container exists before it accesses its objects. It implements clearing
+//! and copying with these requests.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +12,7 @@ use crate::Error;
 use crate::protocol::{self, Answer};
 use crate::serve::{Answered, Service, unknown};
 
-/// What to do with a container. The node numbers uploads.
+/// A request for a container. The node assigns upload numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the fields are the arguments of the methods of `Containers`")]
@@ -36,46 +37,47 @@ pub enum Request {
     Append { upload: u64 },
     /// [`Upload::finish`].
     FinishUpload { upload: u64 },
-    /// Drops an upload. That there is none of this number is no error.
+    /// Cancels an upload. An unknown number is not an error.
     CancelUpload { upload: u64 },
 }
 
-/// What is known of an object without reading it.
+/// The metadata of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
-    /// In bytes.
+    /// The size, in bytes.
     pub size: u64,
-    /// When it was written, in seconds since the Unix epoch.
+    /// The time of writing, in seconds since the Unix epoch.
     pub created: u64,
     /// Changes whenever the object is replaced, as an ETag does: a reader never gets parts of two objects.
     pub version: String,
 }
 
-/// Containers of objects. They are asked from several threads. An error is text for the component that asks.
+/// Containers of objects. Methods are called from several threads. An error is a message for the calling component.
 pub trait Containers: Send + Sync {
-    /// Objects that are being written.
+    /// The type of an upload in progress.
     type Upload: Upload;
 
-    /// Makes a container, unless it is there.
+    /// Creates a container, unless it exists.
     fn create(&self, container: &str) -> Result<(), String>;
 
-    /// When a container was made, in seconds since the Unix epoch, or 0 if the provider does not know; `None` if there is none.
+    /// Returns a container's creation time in seconds since the Unix epoch (0 if unknown), or
+    /// `None` if it does not exist.
     fn created(&self, container: &str) -> Result<Option<u64>, String>;
 
-    /// Deletes a container with all that is in it. That it is not there is no error.
+    /// Deletes a container and its objects. A missing container is not an error.
     fn remove(&self, container: &str) -> Result<(), String>;
 
-    /// At most 1,000 names: the first ones, or those from where an earlier page ended; and where this one ends.
+    /// Returns at most 1,000 object names, from the start or from the cursor `from`, and the cursor of the next page.
     fn list(
         &self,
         container: &str,
         from: Option<&str>,
     ) -> Result<(Vec<String>, Option<String>), String>;
 
-    /// `None` if there is no such object.
+    /// Returns an object's metadata, or `None` if it does not exist.
     fn info(&self, container: &str, object: &str) -> Result<Option<Object>, String>;
 
-    /// So many bytes of an object, which it has; an error if it is no more in this version.
+    /// Reads `length` bytes from `start`, a range within the object. Fails if the object no longer has this version.
     fn read(
         &self,
         container: &str,
@@ -85,28 +87,29 @@ pub trait Containers: Send + Sync {
         length: u64,
     ) -> Result<Vec<u8>, String>;
 
-    /// An object that is not there is no error.
+    /// Deletes an object. A missing object is not an error.
     fn delete(&self, container: &str, object: &str) -> Result<(), String>;
 
-    /// Begins to write an object. Readers see nothing of it before it is finished.
+    /// Starts writing an object. Readers don't see it until the upload is finished.
     fn upload(&self, container: &str, object: &str) -> Result<Self::Upload, String>;
 
-    /// Whether they can be used now; why not, for an operator. Asked every few seconds, and to be answered at once.
+    /// Checks the provider's health; an error is shown to operators. Called every few seconds, and
+    /// must return at once.
     fn health(&self) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// An object that is being written. Dropped, it leaves everything as it was.
+/// An upload in progress. Dropping it cancels the upload and changes nothing.
 pub trait Upload: Send {
-    /// Its next bytes.
+    /// Appends bytes to the object.
     fn append(&mut self, bytes: &[u8]) -> Result<(), String>;
 
-    /// Puts it in its place.
+    /// Completes the upload and makes the object visible.
     fn finish(self) -> Result<(), String>;
 }
 
-/// Containers, with the uploads that wait for more.
+/// Containers with their uploads in progress.
 pub(crate) struct Served<C: Containers> {
     containers: C,
     uploads: Mutex<HashMap<u64, C::Upload>>,
@@ -175,7 +178,7 @@ mod tests {
     use super::*;
     use crate::serve::tests::ask;
 
-    /// Has one object, whatever it is called; and as an upload, its next bytes.
+    /// A store with one object under any name. As an upload, it buffers the object's next contents.
     struct One<'a>(&'a Mutex<Vec<u8>>, Vec<u8>);
 
     impl Containers for One<'_> {

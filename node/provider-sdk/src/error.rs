@@ -1,19 +1,19 @@
-//! Why a request has failed.
+//! The error type of requests.
 
 use std::fmt;
 
-/// An error for the component that asks.
+/// An error for the calling component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// What failed, and what to do.
+    /// A message that says what failed and what to do.
     pub why: String,
-    /// Its case among the errors of the contract, as WIT names it: `constraint`, `no-such-model`. Without one, it is the
-    /// case for anything else.
+    /// The WIT name of the case in the contract's error type: `constraint`, `no-such-model`. `None`
+    /// selects the catch-all case.
     pub kind: Option<String>,
 }
 
 impl Error {
-    /// One of this kind.
+    /// Creates an error of this kind.
     pub fn new(kind: &str, why: impl Into<String>) -> Self {
         Self { why: why.into(), kind: Some(kind.into()) }
     }

@@ -1,4 +1,4 @@
-//! A provider of `wattle:inference`: what it is asked, and what it does.
+//! The requests and traits of a `wattle:inference` provider.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use crate::Error;
 use crate::protocol::{self, Answer};
 use crate::serve::{Answered, Service, unknown};
 
-/// What to do with a model. Each is answered with `inferred`.
+/// A request for a model. Each is answered with `inferred`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the fields are the arguments of the methods of `Models`")]
@@ -24,48 +24,48 @@ pub enum Request {
     },
 }
 
-/// A part of a conversation.
+/// A message in a conversation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     /// `system`, `user` or `assistant`.
     pub role: String,
-    /// What is said.
+    /// The text of the message.
     pub text: String,
 }
 
-/// What a model has come to. What does not belong to the request stays empty.
+/// The output of a model. Fields that don't apply to the request stay empty.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inferred {
     /// The model's name.
     pub model: String,
-    /// How many tokens it has read.
+    /// The number of input tokens.
     pub read: u32,
-    /// One for each text. The node gives them the length 1.
+    /// One embedding for each text. The node normalizes them to length 1.
     pub vectors: Vec<Vec<f32>>,
-    /// For each text, labels with their scores from 0 to 1. The node puts the surest first.
+    /// For each text, labels with their scores from 0 to 1. The node sorts them by descending score.
     pub labels: Vec<Vec<(String, f32)>>,
-    /// What it has written.
+    /// The generated text.
     pub text: String,
-    /// How many tokens that has.
+    /// The number of output tokens.
     pub written: u32,
-    /// Why it ends: `stop` or `length`.
+    /// The reason that generation stopped: `stop` or `length`.
     pub finish: String,
 }
 
-/// Models by name; `default` is the one for components that want none in particular. They are asked from several threads.
+/// Named models. Components that need no particular model use `default`. Methods are called from several threads.
 pub trait Models: Send + Sync {
-    /// What texts mean.
+    /// Computes the embeddings of texts.
     fn embed(&self, _model: &str, _texts: &[String]) -> Result<Inferred, Error> {
         Err(unsupported("embed"))
     }
 
-    /// What texts are.
+    /// Classifies texts.
     fn classify(&self, _model: &str, _texts: &[String]) -> Result<Inferred, Error> {
         Err(unsupported("classify"))
     }
 
-    /// An answer to the last of the messages.
+    /// Generates a response to the last message.
     fn generate(
         &self,
         _model: &str,
@@ -76,7 +76,8 @@ pub trait Models: Send + Sync {
         Err(unsupported("generate"))
     }
 
-    /// Whether they can be used now; why not, for an operator. Asked every few seconds, and to be answered at once.
+    /// Checks the provider's health; an error is shown to operators. Called every few seconds, and
+    /// must return at once.
     fn health(&self) -> Result<(), String> {
         Ok(())
     }

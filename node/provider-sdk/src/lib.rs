@@ -1,4 +1,5 @@
-//! Providers of Wattle that are processes of their own: a node starts the program, and asks it over a socket.
+//! The SDK for Wattle providers that run as separate processes. A node starts the program and sends
+//! it requests over a socket.
 //!
 //! A key-value store implements [`KeyValue`], and its program calls [`serve`]:
 //!
@@ -23,7 +24,7 @@
 //!
 //! The other contracts have [`serve_databases`], [`serve_containers`], [`serve_broker`] and [`serve_models`].
 //!
-//! The node speaks the same [`protocol`], which needs no more than JSON and a socket: a program in any language can.
+//! The [`protocol`] needs only JSON and a socket, so a program in any language can implement it.
 
 pub mod blobs;
 mod error;

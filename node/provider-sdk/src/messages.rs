@@ -1,4 +1,4 @@
-//! A provider of `wattle:messaging`: what it is asked, and what it does.
+//! The requests and traits of a `wattle:messaging` provider.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ use crate::Error;
 use crate::protocol::{self, Answer};
 use crate::serve::{Answered, Service, unknown};
 
-/// What to do with a broker. The node numbers subscriptions.
+/// A request for a broker. The node assigns subscription numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the fields are the arguments of the methods that are named")]
@@ -19,66 +19,69 @@ pub enum Request {
     Publish { subject: String, message_id: Option<String>, mark: Option<String> },
     /// [`Broker::subscribe`].
     Subscribe { subscription: u64, name: String, subjects: Vec<String> },
-    /// [`Subscription::receive`], for so many milliseconds. Answered with a `message` and its body as data, or with nothing.
+    /// [`Subscription::receive`], waiting up to `wait` milliseconds. Answered with a `message` and
+    /// its body as data, or with nothing.
     Receive { subscription: u64, wait: u64 },
     /// [`Subscription::acknowledge`].
     Acknowledge { subscription: u64, receipt: String },
-    /// The subscription is dropped. One that is not there is no error.
+    /// Drops the subscription. An unknown number is not an error.
     Unsubscribe { subscription: u64 },
 }
 
 /// A message for the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outgoing<'a> {
-    /// What it is about, with dots between its tokens.
+    /// The subject, with dots between its tokens.
     pub subject: &'a str,
-    /// What it says.
+    /// The body.
     pub body: &'a [u8],
-    /// Names a durable message, which may come more than once; none for a live one.
+    /// The id of a durable message, which may be published more than once; `None` for a live one.
     pub id: Option<&'a str>,
-    /// To be given back with the message: by it, a mesh knows what its own bridges have taken out.
+    /// Must be returned with the message. A mesh uses it to recognize messages that its own bridges sent out.
     pub mark: Option<&'a str>,
 }
 
-/// A message of the broker, without its body.
+/// A message from the broker, without its body.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Received {
-    /// What it is about, with dots between its tokens.
+    /// The subject, with dots between its tokens.
     pub subject: String,
-    /// What it was published with.
+    /// The mark that it was published with.
     #[serde(default)]
     pub mark: Option<String>,
-    /// By which a durable message is acknowledged, in words of the provider's own; none for a live one.
+    /// The provider's opaque receipt for acknowledging a durable message; `None` for a live one.
     #[serde(default)]
     pub receipt: Option<String>,
 }
 
-/// A broker of messages. It is asked from several threads.
+/// A message broker. Methods are called from several threads.
 pub trait Broker: Send + Sync {
-    /// What [`Broker::subscribe`] gives.
+    /// The type that [`Broker::subscribe`] returns.
     type Subscription: Subscription;
 
-    /// Takes a message, and returns when a durable one is kept. An error of the kind `bad-subject`, `not-allowed` or
-    /// `too-large` is about this message; after any other, the node tries again for as long as it takes.
+    /// Publishes a message, and returns once a durable one is stored. An error of the kind `bad-subject`,
+    /// `not-allowed` or `too-large` rejects this message; after any other, the node retries indefinitely.
     fn publish(&self, message: Outgoing<'_>) -> Result<(), Error>;
 
-    /// Begins to receive. `name` is the same on all nodes and after each restart: subscriptions of one name share their
-    /// messages, and the next one gets what the last has not acknowledged. The node passes over what fits none of
-    /// `subjects`. If that is empty, the provider has no subscriber, and what is kept under `name` can be deleted.
+    /// Starts a subscription. `name` is the same on all nodes and across restarts: subscriptions
+    /// with the same name share their messages, and a new one receives those that the last did not
+    /// acknowledge. The node skips messages that match none of `subjects`. If that is empty, the
+    /// provider has no subscriber, and the state kept under `name` can be deleted.
     fn subscribe(&self, name: &str, subjects: &[String]) -> Result<Self::Subscription, Error>;
 
-    /// Whether it can be used now; why not, for an operator. Asked every few seconds, and to be answered at once.
+    /// Checks the provider's health; an error is shown to operators. Called every few seconds, and
+    /// must return at once.
     fn health(&self) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// Messages for one node. Some are acknowledged while the next is waited for.
+/// One node's subscription. Messages may be acknowledged while `receive` is waiting.
 pub trait Subscription: Send + Sync {
-    /// The next message with its body; none if there is none for so long. After an error, the node subscribes again.
+    /// Returns the next message with its body, or `None` after `wait`. After an error, the node subscribes again.
     fn receive(&self, wait: Duration) -> Result<Option<(Received, Vec<u8>)>, Error>;
 
-    /// The message of this receipt is on the node's disk.
+    /// Acknowledges the message with this receipt, which is now on the node's disk.
     fn acknowledge(&self, receipt: &str) -> Result<(), Error>;
 }
 
@@ -122,7 +125,7 @@ impl<B: Broker> Service for Served<B> {
                 self.one(subscription)?.acknowledge(&receipt)?;
             }
             Request::Unsubscribe { subscription } => {
-                // Not under the lock: it may wait for the broker.
+                // Drop it outside the lock, since it may wait for the broker.
                 let ended = self.all().remove(&subscription);
                 drop(ended);
             }
@@ -142,7 +145,7 @@ mod tests {
 
     type Kept = (Received, Vec<u8>);
 
-    /// Gives its first message until that is acknowledged.
+    /// Returns its first message until that is acknowledged.
     #[derive(Clone, Default)]
     struct Queue(Arc<Mutex<Vec<Kept>>>);
 

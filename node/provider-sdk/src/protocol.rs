@@ -1,7 +1,7 @@
-//! What a node and a provider say to each other: frames with a head in JSON, and values behind it as they are.
+//! The protocol between a node and a provider: frames with a JSON head, followed by raw data.
 //!
-//! A frame is the length of its head and that of its data, four bytes each with the highest first, then the head,
-//! then the data. What a later version adds to a head, an earlier one passes over.
+//! A frame consists of the lengths of the head and of the data, each a big-endian `u32`, then the
+//! head, then the data. Earlier versions ignore fields that later versions add to a head.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -11,16 +11,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{blobs, inference, messages, sql};
 
-/// The version that is described here. A node says the one that it speaks first.
+/// The protocol version described here. The node announces its version first.
 pub const VERSION: u32 = 1;
 
-/// The longest head, in bytes: so long are the names of 1,000 keys, however JSON has to write them.
+/// The maximum length of a head, in bytes. It fits 1,000 keys with any JSON escaping.
 pub const MAX_HEAD: usize = 32 << 20;
 
-/// The most data of one frame, in bytes.
+/// The maximum data in one frame, in bytes.
 pub const MAX_DATA: usize = 16 << 20;
 
-/// How long the two lengths are, in bytes.
+/// The size of the two length fields, in bytes.
 pub const PREFIX: usize = 8;
 
 /// The node's first frame.
@@ -28,25 +28,25 @@ pub const PREFIX: usize = 8;
 pub struct Welcome {
     /// [`VERSION`].
     pub protocol: u32,
-    /// The contract that it is asked for, such as `wasi:keyvalue`.
+    /// The contract to serve, such as `wasi:keyvalue`.
     pub contract: String,
     /// The provider's name in the mesh: `shop/carts`.
     pub provider: String,
-    /// What is set of it, its secrets included.
+    /// The provider's settings, including its secrets.
     pub settings: BTreeMap<String, String>,
-    /// A folder for its files. It is also where it is started.
+    /// A folder for the provider's files, which is also its working directory.
     pub folder: String,
 }
 
 /// The provider's first frame, once it is ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Greeting {
-    /// The version that it speaks: at most that of the node.
+    /// The provider's protocol version, at most that of the node.
     pub protocol: u32,
-    /// How many requests it takes at once.
+    /// The number of concurrent requests that it accepts.
     #[serde(default = "one")]
     pub requests: u32,
-    /// Why it can't serve, if it can't.
+    /// The error, if the provider can't serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -55,17 +55,17 @@ fn one() -> u32 {
     1
 }
 
-/// A request of the node.
+/// A request from the node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Call {
-    /// The answer has the same number.
+    /// The request id, which the answer repeats.
     pub id: u64,
-    /// What to do.
+    /// The request.
     #[serde(flatten)]
     pub request: Request,
 }
 
-/// What to do. A provider gets the requests of its contract, which are those of `wasi:keyvalue` unless it is said.
+/// A request. A provider receives only those of its contract. Variants belong to `wasi:keyvalue` unless noted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
 pub enum Request {
@@ -83,7 +83,7 @@ pub enum Request {
         /// The key.
         key: String,
     },
-    /// A key that is not there is no error.
+    /// Deletes a key. A missing key is not an error.
     Delete {
         /// The bucket.
         bucket: String,
@@ -101,16 +101,16 @@ pub enum Request {
     ListKeys {
         /// The bucket.
         bucket: String,
-        /// That of the page before.
+        /// The cursor from the previous page.
         cursor: Option<u64>,
     },
-    /// Answered with the `number` after it. A value is the number in digits.
+    /// Answered with the new `number`. The value is stored as decimal digits.
     Increment {
         /// The bucket.
         bucket: String,
         /// The key.
         key: String,
-        /// What is added.
+        /// The amount to add.
         delta: u64,
     },
     /// Answered with the size of each value, and all values as data.
@@ -129,7 +129,7 @@ pub enum Request {
         /// The size of each value.
         sizes: Vec<usize>,
     },
-    /// As with one key.
+    /// Deletes several keys. Missing keys are not an error.
     DeleteMany {
         /// The bucket.
         bucket: String,
@@ -138,72 +138,72 @@ pub enum Request {
     },
     /// Keys of all buckets: answered with at most 1,000 `pairs`, and `next` if there are more.
     AllKeys {
-        /// The `next` of the page before.
+        /// The `next` from the previous page.
         from: Option<String>,
     },
-    /// Whether it can serve, to be answered at once.
+    /// A health check, which must be answered at once.
     Health,
-    /// The last request: it is answered after all others, and the program ends.
+    /// The last request. It is answered after all others, and then the program exits.
     Drain,
-    /// Of `wattle:sql`.
+    /// A request of `wattle:sql`.
     #[serde(untagged)]
     Sql(sql::Request),
-    /// Of `wasi:blobstore`.
+    /// A request of `wasi:blobstore`.
     #[serde(untagged)]
     Blobs(blobs::Request),
-    /// Of `wattle:inference`.
+    /// A request of `wattle:inference`.
     #[serde(untagged)]
     Inference(inference::Request),
-    /// Of `wattle:messaging`.
+    /// A request of `wattle:messaging`.
     #[serde(untagged)]
     Messages(messages::Request),
 }
 
-/// An answer. What does not belong to the request is left out.
+/// The response to a request. Fields that don't apply to the request are omitted.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Answer {
-    /// That of the request.
+    /// The id of the request.
     pub id: u64,
-    /// Why it failed.
+    /// The error message, if the request failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Of which [kind](crate::Error::kind) that is.
+    /// The [kind](crate::Error::kind) of the error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// Of each value in the data, in bytes; `null` where there is none under a key.
+    /// The size of each value in the data, in bytes; `null` for a missing key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sizes: Option<Vec<Option<usize>>>,
-    /// Whether a key is there.
+    /// Whether a key exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exists: Option<bool>,
     /// Keys of a bucket, or objects of a container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<String>>,
-    /// Where the next keys begin.
+    /// The cursor for the next page of keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<u64>,
-    /// After an increment; or of the rows that a statement has changed.
+    /// The value after an increment, or the number of rows that a statement changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
-    /// Buckets with keys.
+    /// Pairs of bucket and key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pairs: Option<Vec<(String, String)>>,
-    /// Where the next pairs or objects begin, in words of the provider's own.
+    /// The provider's opaque cursor for the next page of pairs or objects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
-    /// What a query has found.
+    /// The result of a query.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows: Option<sql::Rows>,
-    /// When a container was made, if it is there.
+    /// A container's creation time, if it exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<u64>,
-    /// About an object, if it is there.
+    /// An object's metadata, if it exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<blobs::Object>,
-    /// What a model has come to.
+    /// The output of a model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inferred: Option<inference::Inferred>,
-    /// What a broker has brought.
+    /// A message from a broker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<messages::Received>,
 }
@@ -222,7 +222,7 @@ pub fn frame<T: Serialize>(head: &T, data: &[&[u8]]) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
-/// How long the head and the data are of a frame that begins so.
+/// Parses the lengths of the head and the data from a frame's prefix.
 pub fn lengths(prefix: [u8; PREFIX]) -> io::Result<(usize, usize)> {
     let both = u64::from_be_bytes(prefix);
     let length = |bits: u64| usize::try_from(bits & u64::from(u32::MAX)).map_err(invalid);
@@ -236,7 +236,7 @@ pub fn head<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     serde_json::from_slice(bytes).map_err(invalid)
 }
 
-/// Cuts data into values of these sizes, which must be all of it.
+/// Splits data into values of these sizes, which must add up to its length.
 pub fn values(data: &[u8], sizes: &[Option<usize>]) -> io::Result<Vec<Option<Vec<u8>>>> {
     let mut rest = data;
     let take = |size: &Option<usize>| -> io::Result<Option<Vec<u8>>> {

@@ -1,4 +1,4 @@
-//! Answers the requests of a node, on several threads.
+//! Serves the requests of a node, on several threads.
 
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::fd::AsFd as _;
@@ -10,26 +10,26 @@ use crate::protocol::{self, Answer, Call, Greeting, Request, Welcome};
 use crate::store::{self, KeyValue};
 use crate::{Error, blobs, inference, messages, sql};
 
-/// How many requests are answered at once.
+/// The number of requests handled concurrently.
 const THREADS: u32 = 8;
 
-/// An answer without its number, and the values that go with it.
+/// An answer without its id, and its values.
 pub(crate) type Answered = (Answer, Vec<Option<Vec<u8>>>);
 
-/// What answers the requests of one contract.
+/// The request handler for one contract.
 pub(crate) trait Service: Sync {
     fn perform(&self, request: Request, data: &[u8]) -> Result<Answered, Error>;
 
     fn health(&self) -> Result<(), String>;
 }
 
-/// The request is one of another contract.
+/// The error for a request of another contract.
 pub(crate) fn unknown() -> Error {
     "this provider serves another contract than its manifest says".to_owned().into()
 }
 
-/// Serves `wasi:keyvalue` for the node that has started this program, until that has no more requests. `open` gets what is
-/// set of the provider.
+/// Serves `wasi:keyvalue` for the node that started this program, until the node has no more
+/// requests. `open` receives the provider's settings.
 pub fn serve<S: KeyValue>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Result<()> {
     run(|welcome| open(welcome).map(store::Served))
 }
@@ -63,7 +63,7 @@ pub fn serve_broker<B: messages::Broker>(
 }
 
 fn run<S: Service>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Result<()> {
-    // The node's socket is in the place of standard input.
+    // The node passes its socket as standard input.
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut reader = BufReader::new(socket.try_clone()?);
     let writer = Mutex::new(socket);
@@ -74,7 +74,7 @@ fn run<S: Service>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Resu
     let greeting = Greeting { protocol, requests: THREADS, error };
     write(&writer, &greeting, &[])?;
     let service = opened.map_err(io::Error::other)?;
-    // The node sends no more than that at once, so the reader never waits for a place.
+    // The node sends no more concurrent requests than this, so the reader never blocks on the queue.
     let (jobs, waiting) = mpsc::sync_channel::<(Call, Vec<u8>)>(THREADS as usize);
     let waiting = Mutex::new(waiting);
     let work = || -> io::Result<()> {
@@ -88,7 +88,7 @@ fn run<S: Service>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Resu
         for _ in 0..THREADS {
             scope.spawn(work);
         }
-        // Dropped at its end, by which the threads end when everything is answered.
+        // Dropping the sender at the end of the scope stops the threads once everything is answered.
         let queue = jobs;
         while let Some((call, data)) = read::<Call>(&mut reader)? {
             if call.request == Request::Drain {
@@ -97,7 +97,8 @@ fn run<S: Service>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Resu
             if call.request == Request::Health {
                 answer(&service, &writer, call, &data)?;
             } else if matches!(call.request, Request::Sql(_) | Request::Messages(_)) {
-                // All other threads may wait for the transaction that this one ends, or the message that it brings.
+                // Use a new thread, since all others may be waiting for the transaction that this
+                // request ends, or for the message that it publishes.
                 let (service, writer) = (&service, &writer);
                 scope.spawn(move || answer(service, writer, call, &data));
             } else if queue.send((call, data)).is_err() {
@@ -131,7 +132,7 @@ fn answered(
         Request::Health => service.health().map(|()| Answered::default()).map_err(Error::from),
         request => service.perform(request, data),
     };
-    // What is too long for one answer is an error of this request, and not of the connection.
+    // An oversized answer fails only this request, not the connection.
     let frame = performed.and_then(|(answer, values)| {
         let values: Vec<&[u8]> = values.iter().flatten().map(Vec::as_slice).collect();
         let frame = protocol::frame(&Answer { id, ..answer }, &values);
@@ -142,7 +143,7 @@ fn answered(
     })
 }
 
-/// The next frame; `None` where the node has ended the connection.
+/// Reads the next frame. Returns `None` if the node has closed the connection.
 fn read<T: serde::de::DeserializeOwned>(
     reader: &mut impl Read,
 ) -> io::Result<Option<(T, Vec<u8>)>> {

@@ -1,4 +1,4 @@
-//! A provider of `wattle:sql`: what it is asked, and what it does.
+//! The requests and traits of a `wattle:sql` provider.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use crate::Error;
 use crate::protocol::{self, Answer};
 use crate::serve::{Answered, Service, unknown};
 
-/// What to do with a database. The node numbers transactions.
+/// A request for a database. The node assigns transaction numbers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
 pub enum Request {
@@ -23,15 +23,15 @@ pub enum Request {
     Begin {
         /// The database.
         database: String,
-        /// Its number from now on.
+        /// The number assigned to the transaction.
         transaction: u64,
     },
-    /// Has all of a transaction done.
+    /// Commits a transaction.
     Commit {
         /// Its number.
         transaction: u64,
     },
-    /// Has nothing of it done. That there is none of this number is no error.
+    /// Rolls back a transaction. An unknown number is not an error.
     RollBack {
         /// Its number.
         transaction: u64,
@@ -43,27 +43,27 @@ pub enum Request {
 pub struct Statement {
     /// The database.
     pub database: String,
-    /// The transaction that it is in; without one it is done by itself.
+    /// The transaction to run it in. Without one, it runs in its own.
     pub transaction: Option<u64>,
     /// Its text, with `$1`, `$2` and so on.
     pub statement: String,
-    /// In their order.
+    /// The parameters, in order.
     pub parameters: Vec<Value>,
 }
 
-/// A parameter, or a part of a row.
+/// The value of a parameter or a column.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Value {
-    /// None.
+    /// SQL `NULL`.
     Null,
     /// True or false.
     Boolean(bool),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
     /// A finite number that is written with a fraction or an exponent.
     Real(f64),
-    /// A text, and whatever has no kind of its own.
+    /// Text, also used for every type that has no variant here.
     Text(String),
     /// Bytes.
     Blob {
@@ -81,7 +81,7 @@ fn from_base64<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> 
     STANDARD.decode(String::deserialize(from)?).map_err(serde::de::Error::custom)
 }
 
-/// What a query has found.
+/// The result of a query.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Rows {
     /// The names of the columns.
@@ -89,37 +89,38 @@ pub struct Rows {
     /// Their types, as the database calls them; may be left out.
     #[serde(default)]
     pub types: Vec<String>,
-    /// Of each row, a value for each column.
+    /// The rows, each with a value for every column.
     pub values: Vec<Vec<Value>>,
 }
 
-/// SQL databases by name. They are asked from several threads.
+/// Named SQL databases. Methods are called from several threads.
 pub trait Databases: Send + Sync {
-    /// Their transactions.
+    /// The type of an open transaction.
     type Transaction: Transaction;
 
-    /// Begins a transaction. A statement by itself gets one of its own.
+    /// Begins a transaction. A standalone statement gets its own.
     fn begin(&self, database: &str) -> Result<Self::Transaction, Error>;
 
-    /// Whether they can be used now; why not, for an operator. Asked every few seconds, and to be answered at once.
+    /// Checks the provider's health; an error is shown to operators. Called every few seconds, and
+    /// must return at once.
     fn health(&self) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// An open transaction. Dropped, it is rolled back.
+/// An open transaction. Dropping it rolls it back.
 pub trait Transaction: Send {
-    /// Runs a statement, and gives its rows.
+    /// Runs a statement and returns its rows.
     fn query(&mut self, statement: &str, parameters: &[Value]) -> Result<Rows, Error>;
 
-    /// Runs a statement, and says how many rows it has inserted, changed or deleted.
+    /// Runs a statement and returns the number of rows inserted, changed or deleted.
     fn execute(&mut self, statement: &str, parameters: &[Value]) -> Result<u64, Error>;
 
-    /// Has all of it done.
+    /// Commits the transaction.
     fn commit(self) -> Result<(), Error>;
 }
 
-/// Databases, with the transactions in which no statement runs at the moment.
+/// Databases with their idle transactions.
 pub(crate) struct Served<D: Databases> {
     databases: D,
     open: Mutex<HashMap<u64, D::Transaction>>,

@@ -1,49 +1,50 @@
-//! What a key-value store does.
+//! The trait of a key-value provider.
 
 use crate::Error;
 use crate::protocol::{self, Answer, Request};
 use crate::serve::{Answered, Service, unknown};
 
-/// Some keys of a bucket, and where the next ones begin.
+/// A page of a bucket's keys, with the cursor of the next page.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Page {
-    /// At most 1,000.
+    /// The keys, at most 1,000.
     pub keys: Vec<String>,
-    /// `None` after the last. It must count for longer than any key: pages are deleted one by one.
+    /// The cursor of the next page; `None` after the last. It must stay valid when keys are
+    /// deleted, because callers delete page by page.
     pub cursor: Option<u64>,
 }
 
-/// Some keys of all buckets, each with its bucket, and where the next ones begin.
+/// A page of the keys of all buckets, each with its bucket, and the cursor of the next page.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KeysOfAll {
-    /// At most 1,000.
+    /// The keys, at most 1,000.
     pub keys: Vec<(String, String)>,
-    /// `None` after the last.
+    /// The cursor of the next page; `None` after the last.
     pub next: Option<String>,
 }
 
-/// A key-value store with the semantics of `wasi:keyvalue`. It is asked from several threads. An error is text for the
-/// component that asks.
+/// A key-value store with the semantics of `wasi:keyvalue`. Methods are called from several
+/// threads. An error is a message for the calling component.
 pub trait KeyValue: Send + Sync {
     /// The value, if there is one.
     fn get(&self, bucket: &str, key: &str) -> Result<Option<Vec<u8>>, String>;
 
-    /// Puts a value, in the place of another one if there is one.
+    /// Sets a value, replacing any existing one.
     fn set(&self, bucket: &str, key: &str, value: &[u8]) -> Result<(), String>;
 
-    /// A key that is not there is no error.
+    /// Deletes a key. A missing key is not an error.
     fn delete(&self, bucket: &str, key: &str) -> Result<(), String>;
 
-    /// Adds to the number that is the value, written in digits, in one step; one that is not there is 0.
+    /// Atomically adds `delta` to the value, a number in decimal digits. A missing value counts as 0.
     fn increment(&self, bucket: &str, key: &str, delta: u64) -> Result<u64, String>;
 
-    /// Some keys of a bucket: the first ones, or those from `cursor` on.
+    /// Lists a page of a bucket's keys, from the start or from `cursor`.
     fn list_keys(&self, bucket: &str, cursor: Option<u64>) -> Result<Page, String>;
 
-    /// Some keys of all buckets: the first ones, or those from `next` on. Operators copy stores so.
+    /// Lists a page of the keys of all buckets, from the start or from `next`. Operators use this to copy stores.
     fn all_keys(&self, next: Option<&str>) -> Result<KeysOfAll, String>;
 
-    /// Whether a key is there.
+    /// Whether a key exists.
     fn exists(&self, bucket: &str, key: &str) -> Result<bool, String> {
         Ok(self.get(bucket, key)?.is_some())
     }
@@ -53,17 +54,18 @@ pub trait KeyValue: Send + Sync {
         keys.iter().map(|key| self.get(bucket, key)).collect()
     }
 
-    /// Puts several values. If one fails, others may be there.
+    /// Sets several values. If one fails, others may have been set.
     fn set_many(&self, bucket: &str, pairs: &[(String, Vec<u8>)]) -> Result<(), String> {
         pairs.iter().try_for_each(|(key, value)| self.set(bucket, key, value))
     }
 
-    /// Deletes several keys. If one fails, others may be gone.
+    /// Deletes several keys. If one fails, others may have been deleted.
     fn delete_many(&self, bucket: &str, keys: &[String]) -> Result<(), String> {
         keys.iter().try_for_each(|key| self.delete(bucket, key))
     }
 
-    /// Whether it can serve now; why not, for an operator. Asked every few seconds, and to be answered at once.
+    /// Checks the provider's health; an error is shown to operators. Called every few seconds, and
+    /// must return at once.
     fn health(&self) -> Result<(), String> {
         Ok(())
     }

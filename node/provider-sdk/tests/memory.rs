@@ -1,4 +1,4 @@
-//! The example, as a node speaks to it.
+//! Tests the example provider from the node's side.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
@@ -83,7 +83,7 @@ fn a_program_serves_until_it_is_drained() {
     let keys = vec!["a".to_owned(), "c".to_owned()];
     let set = Request::SetMany { bucket: bucket.clone(), keys, sizes: vec![1, 2] };
     assert_eq!(example.ask(set.clone(), &[b"1", b"23"]).0.error, None);
-    // The data is not what its sizes say: an error of this request alone.
+    // Data that does not match its sizes fails only this request.
     assert!(example.ask(set, &[b"1"]).0.error.is_some());
     let page = example.ask(Request::ListKeys { bucket, cursor: None }, &[]).0;
     assert_eq!(page.keys.unwrap(), ["k", "a", "c"]);

@@ -1,4 +1,4 @@
-//! The module for Python, tested in its own language.
+//! Runs the tests of the Python module.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
