@@ -107,10 +107,7 @@ impl KeyValueRequest {
 
     /// Checks the total size of the values in one operation.
     pub fn check_values(bytes: usize) -> Result<(), RequestError> {
-        match bytes <= Self::MAX_VALUES {
-            true => Ok(()),
-            false => Err(RequestError::ValuesTooLarge),
-        }
+        if bytes <= Self::MAX_VALUES { Ok(()) } else { Err(RequestError::ValuesTooLarge) }
     }
 }
 

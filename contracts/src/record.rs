@@ -275,9 +275,10 @@ impl Record {
     pub fn verify(&self) -> Result<(), RecordError> {
         let bytes = self.signed_bytes()?;
         self.check_shape(bytes.len())?;
-        match self.signature.verifies(self.version.writer.as_bytes(), Purpose::Record, &bytes) {
-            true => Ok(()),
-            false => Err(RecordError::BadSignature(self.key.clone())),
+        if self.signature.verifies(self.version.writer.as_bytes(), Purpose::Record, &bytes) {
+            Ok(())
+        } else {
+            Err(RecordError::BadSignature(self.key.clone()))
         }
     }
 

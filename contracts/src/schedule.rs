@@ -60,9 +60,10 @@ impl Schedule {
 
     /// At each multiple of `interval` since 1970, in UTC.
     pub fn every(interval: Duration) -> Result<Self, ScheduleError> {
-        match (Self::MIN_INTERVAL..=Self::MAX_INTERVAL).contains(&interval) {
-            true => Ok(Self(Kind::Every(u64::try_from(interval.as_millis()).unwrap_or(u64::MAX)))),
-            false => Err(ScheduleError::Interval),
+        if (Self::MIN_INTERVAL..=Self::MAX_INTERVAL).contains(&interval) {
+            Ok(Self(Kind::Every(u64::try_from(interval.as_millis()).unwrap_or(u64::MAX))))
+        } else {
+            Err(ScheduleError::Interval)
         }
     }
 

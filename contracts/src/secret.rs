@@ -271,10 +271,7 @@ mod tests {
         ) {
             let mut secret = seal(&about(), &value, &[node(1)]).unwrap();
             prop_assert_eq!(&**open(&about(), &secret, &key(1)).unwrap(), &value);
-            let bytes = match in_key {
-                true => &mut secret.keys[0].sealed,
-                false => &mut secret.sealed,
-            };
+            let bytes = if in_key { &mut secret.keys[0].sealed } else { &mut secret.sealed };
             let at = at.index(bytes.len());
             bytes[at] ^= 1;
             // The last bit of an X25519 public key does not count (RFC 7748, section 5).

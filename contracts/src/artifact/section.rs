@@ -71,9 +71,10 @@ impl SignatureSection {
         let malformed = |why: &str| ArtifactError::Malformed(why.into());
         let section = Self::parse(payload)
             .ok_or_else(|| malformed("it is not Ed25519 over SHA-256 of the whole file"))?;
-        match section.payload() == payload {
-            true => Ok(section),
-            false => Err(malformed("it is written in an unusual way")),
+        if section.payload() == payload {
+            Ok(section)
+        } else {
+            Err(malformed("it is written in an unusual way"))
         }
     }
 

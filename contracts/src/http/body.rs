@@ -70,9 +70,10 @@ pub fn encode_data(data: &[u8]) -> Bytes {
 
 /// Produces the same bytes as [`encode_data`], but does not copy data that is large enough to send separately.
 pub fn encode_data_in_parts(data: Bytes) -> Vec<Bytes> {
-    match (MIN_UNCOPIED..=MAX_RECORD).contains(&data.len()) {
-        true => vec![Bytes::copy_from_slice(&header(DATA, data.len())), data],
-        false => vec![encode_data(&data)],
+    if (MIN_UNCOPIED..=MAX_RECORD).contains(&data.len()) {
+        vec![Bytes::copy_from_slice(&header(DATA, data.len())), data]
+    } else {
+        vec![encode_data(&data)]
     }
 }
 

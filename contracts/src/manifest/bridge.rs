@@ -87,15 +87,14 @@ fn outlet(
         let message = format!("messages wait for this bridge under a name of its own: {error}");
         names.at.error(place.clone(), message)
     })?;
-    match names.components.contains(&name) || names.providers.contains_key(&name) {
-        true => {
-            let message = format!(
-                "messages wait for this bridge under the name `{name}`, which something else has: \
+    if names.components.contains(&name) || names.providers.contains_key(&name) {
+        let message = format!(
+            "messages wait for this bridge under the name `{name}`, which something else has: \
                  give that another one"
-            );
-            Err(names.at.error(place, message))
-        }
-        false => Ok(name),
+        );
+        Err(names.at.error(place, message))
+    } else {
+        Ok(name)
     }
 }
 

@@ -73,12 +73,11 @@ fn texts(at: Text<'_>, raw: Option<&Texts>, what: &str) -> Result<Vec<String>, M
 
 /// Rejects an empty list, which could be read as granting either nothing or everything.
 fn some(at: Text<'_>, raw: &Texts, what: &str) -> Result<(), ManifestError> {
-    match raw.get_ref().is_empty() {
-        false => Ok(()),
-        true => {
-            let why = format!("`{what}` is empty: leave it out to grant all of them");
-            Err(at.error(raw.span(), why))
-        }
+    if raw.get_ref().is_empty() {
+        let why = format!("`{what}` is empty: leave it out to grant all of them");
+        Err(at.error(raw.span(), why))
+    } else {
+        Ok(())
     }
 }
 

@@ -29,10 +29,7 @@ pub fn quoted_pairs<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)
     let pairs =
         pairs.into_iter().map(|(key, value)| format!("{} = {}", quoted(key), quoted(value)));
     let pairs: Vec<String> = pairs.collect();
-    match pairs.is_empty() {
-        true => "{}".into(),
-        false => format!("{{ {} }}", pairs.join(", ")),
-    }
+    if pairs.is_empty() { "{}".into() } else { format!("{{ {} }}", pairs.join(", ")) }
 }
 
 fn list(texts: impl IntoIterator<Item: Display>) -> String {
@@ -141,10 +138,7 @@ impl Manifest {
 }
 
 fn labels(out: &mut String, key: &str, labels: &Labels) -> fmt::Result {
-    match labels.is_empty() {
-        true => Ok(()),
-        false => writeln!(out, "{key} = {}", quoted_pairs(labels)),
-    }
+    if labels.is_empty() { Ok(()) } else { writeln!(out, "{key} = {}", quoted_pairs(labels)) }
 }
 
 fn limits(out: &mut String, limits: &LimitSpec) -> fmt::Result {
@@ -155,10 +149,7 @@ fn limits(out: &mut String, limits: &LimitSpec) -> fmt::Result {
     parts.extend(limits.time.map(|time| format!("time = \"{}ms\"", millis(time))));
     parts.extend(limits.concurrency.map(|count| format!("concurrency = {count}")));
     parts.extend(limits.reuse.map(|count| format!("reuse = {count}")));
-    match parts.is_empty() {
-        true => Ok(()),
-        false => writeln!(out, "limits = {{ {} }}", parts.join(", ")),
-    }
+    if parts.is_empty() { Ok(()) } else { writeln!(out, "limits = {{ {} }}", parts.join(", ")) }
 }
 
 /// Formats a size in KiB if that is exact, and otherwise in bytes.

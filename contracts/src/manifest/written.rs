@@ -44,10 +44,7 @@ pub fn decode(file: &str, bytes: &[u8]) -> Result<String, ManifestError> {
     }?;
     // TOML allows a carriage return only before a line feed.
     let has_alone = text.matches('\r').count() > text.matches("\r\n").count();
-    Ok(match has_alone {
-        true => text.replace("\r\n", "\n").replace('\r', "\n"),
-        false => text,
-    })
+    Ok(if has_alone { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
 }
 
 fn utf8(file: &str, bytes: &[u8]) -> Result<String, ManifestError> {
@@ -69,9 +66,10 @@ fn utf16(file: &str, bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, M
 /// Normalizes the text to TOML, preserving line numbers.
 pub fn as_toml(text: &str) -> Cow<'_, str> {
     let text = unfenced(text);
-    match text.contains(|c| BLANKS.contains(&c) || QUOTES.contains(&c)) {
-        true => Cow::Owned(straightened(&text)),
-        false => text,
+    if text.contains(|c| BLANKS.contains(&c) || QUOTES.contains(&c)) {
+        Cow::Owned(straightened(&text))
+    } else {
+        text
     }
 }
 

@@ -132,19 +132,19 @@ impl BlobRequest {
             | BlobOperation::DeleteObject(object) => check_object(object),
             BlobOperation::GetData { object, start, end } => {
                 check_object(object)?;
-                match start <= end {
-                    true => Ok(()),
-                    false => Err(RequestError::Range {
-                        object: object.clone(),
-                        start: *start,
-                        end: *end,
-                    }),
+                if start <= end {
+                    Ok(())
+                } else {
+                    Err(RequestError::Range { object: object.clone(), start: *start, end: *end })
                 }
             }
-            BlobOperation::DeleteObjects(objects) => match objects.len() <= Self::MAX_OBJECTS {
-                true => objects.iter().try_for_each(|object| check_object(object)),
-                false => Err(RequestError::TooManyObjects),
-            },
+            BlobOperation::DeleteObjects(objects) => {
+                if objects.len() <= Self::MAX_OBJECTS {
+                    objects.iter().try_for_each(|object| check_object(object))
+                } else {
+                    Err(RequestError::TooManyObjects)
+                }
+            }
             BlobOperation::CopyObject { object, to } | BlobOperation::MoveObject { object, to } => {
                 check_object(object)?;
                 check_object(&to.object)

@@ -183,11 +183,12 @@ impl SqlStatement {
             )));
         }
         let most = SqlRows::MAX_BYTES;
-        match self.parameters.iter().map(SqlValue::size).sum::<usize>() <= most {
-            true => Ok(()),
-            false => Err(SqlError::too_large(format!(
+        if self.parameters.iter().map(SqlValue::size).sum::<usize>() <= most {
+            Ok(())
+        } else {
+            Err(SqlError::too_large(format!(
                 "the parameters have more than {most} bytes together: write fewer rows at a time"
-            ))),
+            )))
         }
     }
 }
@@ -219,15 +220,14 @@ impl SqlRequest {
     /// Checks that `name` is a valid database name.
     pub fn check_name(name: &str) -> Result<(), SqlError> {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        match (1..=Self::MAX_NAME).contains(&name.len()) && name.bytes().all(fits) {
-            true => Ok(()),
-            false => {
-                let (name, most): (String, _) = (name.chars().take(80).collect(), Self::MAX_NAME);
-                let why = format!(
-                    "`{name}` is not the name of a database: it has 1 to {most} letters, digits, `-` and `_`"
-                );
-                Err(SqlError::new(SqlErrorKind::Refused, why))
-            }
+        if (1..=Self::MAX_NAME).contains(&name.len()) && name.bytes().all(fits) {
+            Ok(())
+        } else {
+            let (name, most): (String, _) = (name.chars().take(80).collect(), Self::MAX_NAME);
+            let why = format!(
+                "`{name}` is not the name of a database: it has 1 to {most} letters, digits, `-` and `_`"
+            );
+            Err(SqlError::new(SqlErrorKind::Refused, why))
         }
     }
 
@@ -235,10 +235,7 @@ impl SqlRequest {
     pub fn function(&self) -> &'static str {
         match &self.operation {
             SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement) => {
-                match statement.returns_rows {
-                    true => "query",
-                    false => "execute",
-                }
+                if statement.returns_rows { "query" } else { "execute" }
             }
             SqlOperation::Begin => "begin",
             SqlOperation::Commit(_) => "commit",

@@ -41,9 +41,10 @@ const BRIDGE: &str = "-bridge";
 impl Outlet<'_> {
     /// The name by which outboxes and nodes refer to the outlet. Nothing else in the app may have this name.
     pub fn name(&self) -> Result<LocalName, IdError> {
-        match self.is_bridge {
-            true => format!("{}{BRIDGE}", self.provider).parse(),
-            false => Ok(self.provider.clone()),
+        if self.is_bridge {
+            format!("{}{BRIDGE}", self.provider).parse()
+        } else {
+            Ok(self.provider.clone())
         }
     }
 }

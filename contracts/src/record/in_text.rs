@@ -7,9 +7,10 @@ pub(super) fn serialize<T: Serialize, S: Serializer>(
     value: &T,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    match serializer.is_human_readable() {
-        true => value.serialize(serializer),
-        false => serializer.serialize_unit(),
+    if serializer.is_human_readable() {
+        value.serialize(serializer)
+    } else {
+        serializer.serialize_unit()
     }
 }
 
@@ -18,8 +19,5 @@ where
     T: Deserialize<'de> + Default,
     D: Deserializer<'de>,
 {
-    match deserializer.is_human_readable() {
-        true => T::deserialize(deserializer),
-        false => Ok(T::default()),
-    }
+    if deserializer.is_human_readable() { T::deserialize(deserializer) } else { Ok(T::default()) }
 }

@@ -75,17 +75,19 @@ impl OtherKey {
     /// Checks the name and the size of the payload.
     pub fn check(&self, open: &Open) -> Result<(), BoundsError> {
         check_name(&self.name).map_err(BoundsError::OpenName)?;
-        match self.right == Right::Member && open.bytes.len() > Self::MAX_BYTES_BY_MEMBER {
-            true => Err(BoundsError::OpenTooLarge),
-            false => open.check(),
+        if self.right == Right::Member && open.bytes.len() > Self::MAX_BYTES_BY_MEMBER {
+            Err(BoundsError::OpenTooLarge)
+        } else {
+            open.check()
         }
     }
 }
 
 fn check_name(name: &str) -> Result<(), &'static str> {
-    match (1..=OtherKey::MAX_NAME).contains(&name.len()) && !name.chars().any(char::is_control) {
-        true => Ok(()),
-        false => Err("its name must have 1 to 256 bytes, without control characters"),
+    if (1..=OtherKey::MAX_NAME).contains(&name.len()) && !name.chars().any(char::is_control) {
+        Ok(())
+    } else {
+        Err("its name must have 1 to 256 bytes, without control characters")
     }
 }
 
@@ -102,10 +104,7 @@ impl Open {
 
     /// Checks the number of apps in `also`.
     pub fn check(&self) -> Result<(), BoundsError> {
-        match self.also.len() <= Self::MAX_ALSO {
-            true => Ok(()),
-            false => Err(BoundsError::TooManyOtherApps),
-        }
+        if self.also.len() <= Self::MAX_ALSO { Ok(()) } else { Err(BoundsError::TooManyOtherApps) }
     }
 }
 

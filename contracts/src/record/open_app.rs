@@ -166,10 +166,7 @@ impl App {
             || !self.bridges.is_empty()
             || !self.timers.is_empty()
             || self.update.is_some();
-        match is_new {
-            true => Err(BoundsError::NotPlain),
-            false => Ok(()),
-        }
+        if is_new { Err(BoundsError::NotPlain) } else { Ok(()) }
     }
 }
 
@@ -222,9 +219,12 @@ impl TryFrom<OpenApp> for App {
         } = app;
         let links = links.into_iter().map(LinkSpec::try_from).collect::<Result<_, _>>()?;
         let providers = providers.into_iter().map(|(name, spec)| (name, spec.into())).collect();
-        let previous = |app: OpenApp| match app.name == name {
-            true => Self::try_from(OpenApp { update: None, ..app }),
-            false => Err(UnreadableApp::ForeignVersion(app.name)),
+        let previous = |app: OpenApp| {
+            if app.name == name {
+                Self::try_from(OpenApp { update: None, ..app })
+            } else {
+                Err(UnreadableApp::ForeignVersion(app.name))
+            }
         };
         let update = update.map(|update| update.try_map(previous)).transpose()?.map(Box::new);
         Ok(Self {

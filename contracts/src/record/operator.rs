@@ -84,10 +84,7 @@ impl Admin {
 
 fn check_name(name: &str) -> Result<(), BoundsError> {
     let bad = name.is_empty() || name.chars().any(char::is_control);
-    match bad || name.len() > Operator::MAX_NAME {
-        true => Err(BoundsError::OperatorName),
-        false => Ok(()),
-    }
+    if bad || name.len() > Operator::MAX_NAME { Err(BoundsError::OperatorName) } else { Ok(()) }
 }
 
 impl Operator {
@@ -96,9 +93,10 @@ impl Operator {
 
     pub(super) fn check(&self) -> Result<(), BoundsError> {
         check_name(&self.name)?;
-        match self.apps.len() > Invitation::MAX_NAMED {
-            true => Err(BoundsError::TooManyOperatorApps),
-            false => Ok(()),
+        if self.apps.len() > Invitation::MAX_NAMED {
+            Err(BoundsError::TooManyOperatorApps)
+        } else {
+            Ok(())
         }
     }
 

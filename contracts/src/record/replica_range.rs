@@ -51,9 +51,10 @@ impl ReplicaRange {
 impl ComponentSpec {
     /// This specification with the given number of replicas.
     pub fn with_replicas(&self, replicas: u32) -> Cow<'_, Self> {
-        match self.replicas == replicas {
-            true => Cow::Borrowed(self),
-            false => Cow::Owned(Self { replicas, ..self.clone() }),
+        if self.replicas == replicas {
+            Cow::Borrowed(self)
+        } else {
+            Cow::Owned(Self { replicas, ..self.clone() })
         }
     }
 

@@ -78,9 +78,10 @@ impl Revocation {
     pub const MAX_REASON: usize = 200;
 
     pub(super) fn check(&self) -> Result<(), BoundsError> {
-        match self.reason.len() > Self::MAX_REASON || self.reason.chars().any(char::is_control) {
-            true => Err(BoundsError::RevocationReason),
-            false => Ok(()),
+        if self.reason.len() > Self::MAX_REASON || self.reason.chars().any(char::is_control) {
+            Err(BoundsError::RevocationReason)
+        } else {
+            Ok(())
         }
     }
 }

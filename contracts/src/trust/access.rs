@@ -104,9 +104,10 @@ impl AccessToken {
 
     fn check_signature(&self) -> Result<(), AccessError> {
         let (key, bytes) = (self.body.key, signed_bytes(&self.body)?);
-        match self.signature.verifies(key.as_bytes(), Purpose::Access, &bytes) {
-            true => Ok(()),
-            false => Err(AccessError::BadSignature(key)),
+        if self.signature.verifies(key.as_bytes(), Purpose::Access, &bytes) {
+            Ok(())
+        } else {
+            Err(AccessError::BadSignature(key))
         }
     }
 

@@ -112,9 +112,10 @@ impl Invitation {
         check(&self.body)?;
         let bytes = signed_bytes(&self.body)?;
         let authority = self.key_rotations.authority(mesh)?;
-        match self.signature.verifies(authority.as_bytes(), Purpose::Invitation, &bytes) {
-            true => Ok(()),
-            false => Err(InvitationError::BadSignature(mesh)),
+        if self.signature.verifies(authority.as_bytes(), Purpose::Invitation, &bytes) {
+            Ok(())
+        } else {
+            Err(InvitationError::BadSignature(mesh))
         }
     }
 }

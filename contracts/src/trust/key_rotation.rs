@@ -248,9 +248,10 @@ impl Authority {
         let bytes = bytes.map_err(|error| malformed(format!("bad base58: {error}")))?;
         let (mesh, key_rotations): (MeshId, KeyRotationChain) = wire::decode(&bytes)?;
         let leads_to = key_rotations.authority(mesh)?;
-        match leads_to.as_bytes() == &key.public() {
-            true => Ok(Self { mesh, key, key_rotations }),
-            false => Err(KeyRotationError::OtherKey(leads_to)),
+        if leads_to.as_bytes() == &key.public() {
+            Ok(Self { mesh, key, key_rotations })
+        } else {
+            Err(KeyRotationError::OtherKey(leads_to))
         }
     }
 }

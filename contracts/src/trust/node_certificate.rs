@@ -253,9 +253,10 @@ impl NodeCertificate {
     pub fn with_rotation(&self, rotation: NodeKeyRotation) -> Result<Self, NodeCertificateError> {
         let mut node_key_rotations = self.node_key_rotations.clone();
         node_key_rotations.push(rotation);
-        match node_key_rotations.len() > Self::MAX_NODE_KEY_ROTATIONS {
-            true => Err(NodeCertificateError::TooManyKeyRotations),
-            false => Ok(Self { node_key_rotations, ..self.clone() }),
+        if node_key_rotations.len() > Self::MAX_NODE_KEY_ROTATIONS {
+            Err(NodeCertificateError::TooManyKeyRotations)
+        } else {
+            Ok(Self { node_key_rotations, ..self.clone() })
         }
     }
 

@@ -86,18 +86,20 @@ impl Delegation {
         self.body.check()?;
         let bytes = self.body.signed_bytes()?;
         let authority = self.key_rotations.authority(mesh)?;
-        match self.signature.verifies(authority.as_bytes(), Purpose::Delegation, &bytes) {
-            true => Ok(()),
-            false => Err(DelegationError::BadSignature(mesh)),
+        if self.signature.verifies(authority.as_bytes(), Purpose::Delegation, &bytes) {
+            Ok(())
+        } else {
+            Err(DelegationError::BadSignature(mesh))
         }
     }
 }
 
 impl DelegationBody {
     fn check(&self) -> Result<(), DelegationError> {
-        match self.certificate_lifetime < Duration::from_secs(1) {
-            true => Err(DelegationError::NoTime),
-            false => Ok(()),
+        if self.certificate_lifetime < Duration::from_secs(1) {
+            Err(DelegationError::NoTime)
+        } else {
+            Ok(())
         }
     }
 

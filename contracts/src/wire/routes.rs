@@ -51,9 +51,10 @@ impl WrittenRoutes {
     /// only when it is passed to [`WrittenRoutes::wrote`], after the header is written.
     pub(super) fn shorten(&mut self, header: CallHeader) -> (WireHeader, Option<Arc<CallRoute>>) {
         let CallHeader { time_left, trace, route, hops, relay } = header;
-        let place = match self.places.get(usize::from(self.last)) == Some(&route) {
-            true => Some(self.last),
-            false => self.known.get(&route).copied(),
+        let place = if self.places.get(usize::from(self.last)) == Some(&route) {
+            Some(self.last)
+        } else {
+            self.known.get(&route).copied()
         };
         self.last = place.unwrap_or(self.last);
         let (route, new) = match place {

@@ -35,9 +35,10 @@ pub fn componentize<'a>(
         embed_component_metadata(module.to_mut(), &resolve, world, StringEncoding::UTF8)
             .map_err(chained)?;
     }
-    let adapter = match is_command {
-        true => preview1::WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER,
-        false => preview1::WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER,
+    let adapter = if is_command {
+        preview1::WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER
+    } else {
+        preview1::WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER
     };
     let encode = || {
         ComponentEncoder::default()

@@ -86,9 +86,10 @@ impl Part {
                 folder: source.clone(),
             })?,
         };
-        let shared = match source == folder {
-            true => Vec::new(),
-            false => SHARED.iter().map(|name| folder.join(name)).filter(|at| at.exists()).collect(),
+        let shared = if source == folder {
+            Vec::new()
+        } else {
+            SHARED.iter().map(|name| folder.join(name)).filter(|at| at.exists()).collect()
         };
         Ok(Some(Self {
             shared,
@@ -179,11 +180,12 @@ impl Part {
         let mut shell = process::command(&self.folder, "sh");
         shell.args(["-c", command]);
         process::run(shell, SHELL, on_line)?;
-        match self.wasm.is_file() {
-            true => Ok(self.wasm.clone()),
-            false => Err(BuildError::NoComponent {
+        if self.wasm.is_file() {
+            Ok(self.wasm.clone())
+        } else {
+            Err(BuildError::NoComponent {
                 why: format!("`{command}` succeeded, and did not write {}", self.wasm.display()),
-            }),
+            })
         }
     }
 

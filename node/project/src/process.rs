@@ -64,11 +64,11 @@ fn path(folder: &Path) -> OsString {
 pub(crate) fn typed(command: &Command) -> String {
     let quoted = |word: &OsStr| {
         let word = word.to_string_lossy();
-        match word.is_empty()
-            || word.contains(|c: char| c.is_whitespace() || "'\"$&;|<>*".contains(c))
+        if word.is_empty() || word.contains(|c: char| c.is_whitespace() || "'\"$&;|<>*".contains(c))
         {
-            true => format!("'{}'", word.replace('\'', "'\\''")),
-            false => word.into_owned(),
+            format!("'{}'", word.replace('\'', "'\\''"))
+        } else {
+            word.into_owned()
         }
     };
     let set = command

@@ -247,18 +247,16 @@ pub fn values(data: &[u8], sizes: &[Option<usize>]) -> io::Result<Vec<Option<Vec
         Ok(Some(value.to_vec()))
     };
     let values = sizes.iter().map(take).collect::<io::Result<_>>()?;
-    match rest.is_empty() {
-        true => Ok(values),
-        false => Err(invalid("there is more data than its sizes say")),
-    }
+    if rest.is_empty() { Ok(values) } else { Err(invalid("there is more data than its sizes say")) }
 }
 
 fn check(head: usize, data: usize) -> io::Result<()> {
-    match head <= MAX_HEAD && data <= MAX_DATA {
-        true => Ok(()),
-        false => Err(invalid(format!(
+    if head <= MAX_HEAD && data <= MAX_DATA {
+        Ok(())
+    } else {
+        Err(invalid(format!(
             "a frame has {head} bytes in its head and {data} of data, where {MAX_HEAD} and {MAX_DATA} are allowed"
-        ))),
+        )))
     }
 }
 

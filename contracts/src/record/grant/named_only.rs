@@ -17,8 +17,9 @@ pub(super) fn serialize<S: Serializer>(list: &[String], serializer: S) -> Result
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<String>, D::Error> {
-    match deserializer.is_human_readable() {
-        true => Vec::deserialize(deserializer),
-        false => <()>::deserialize(deserializer).map(|()| Vec::new()),
+    if deserializer.is_human_readable() {
+        Vec::deserialize(deserializer)
+    } else {
+        <()>::deserialize(deserializer).map(|()| Vec::new())
     }
 }

@@ -49,9 +49,10 @@ impl NodeCertificate {
                 *invitation.body.key.as_bytes()
             }
         };
-        match self.signature.verifies(&signer, Purpose::NodeCertificate, &signed_bytes(body)?) {
-            true => self.prove_renewal(),
-            false => Err(NodeCertificateError::BadSignature(mesh)),
+        if self.signature.verifies(&signer, Purpose::NodeCertificate, &signed_bytes(body)?) {
+            self.prove_renewal()
+        } else {
+            Err(NodeCertificateError::BadSignature(mesh))
         }
     }
 
@@ -91,9 +92,10 @@ impl NodeCertificate {
             return Err(beyond("it was renewed before the renewer had that right"));
         }
         let bytes = self.renewal_bytes(&renewal.delegation, renewal.issued)?;
-        match renewal.signature.verifies(body.renewer.as_bytes(), Purpose::Renewal, &bytes) {
-            true => Ok(()),
-            false => Err(beyond("the renewer that it names did not sign it")),
+        if renewal.signature.verifies(body.renewer.as_bytes(), Purpose::Renewal, &bytes) {
+            Ok(())
+        } else {
+            Err(beyond("the renewer that it names did not sign it"))
         }
     }
 
@@ -102,9 +104,10 @@ impl NodeCertificate {
         let (node, bytes) = (self.body.node, accepted_bytes(&self.body, invitation)?);
         let by_node =
             |accepted: &Signature| accepted.verifies(node.as_bytes(), Purpose::Acceptance, &bytes);
-        match self.accepted.as_ref().is_some_and(by_node) {
-            true => Ok(()),
-            false => Err(NodeCertificateError::NotAccepted(node)),
+        if self.accepted.as_ref().is_some_and(by_node) {
+            Ok(())
+        } else {
+            Err(NodeCertificateError::NotAccepted(node))
         }
     }
 
@@ -122,11 +125,12 @@ impl NodeCertificate {
         if issued.plus(Self::CLOCK_TOLERANCE) < invitation.issued {
             return Err(beyond("it was signed before the invitation was made"));
         }
-        match self.body.expires
+        if self.body.expires
             == invitation.certificate_lifetime.map(|lifetime| issued.plus(lifetime))
         {
-            true => Ok(()),
-            false => Err(beyond("it expires at another time than the invitation says")),
+            Ok(())
+        } else {
+            Err(beyond("it expires at another time than the invitation says"))
         }
     }
 

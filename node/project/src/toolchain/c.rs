@@ -40,9 +40,12 @@ fn generate(interfaces: &Interfaces, folder: &Path) -> Result<Vec<PathBuf>, Buil
     let mut sources = Vec::new();
     for (name, content) in files.iter() {
         let path = folder.join(name);
-        let write = || match fs::read(&path).is_ok_and(|old| old == content) {
-            true => Ok(()),
-            false => fs::create_dir_all(folder).and_then(|()| fs::write(&path, content)),
+        let write = || {
+            if fs::read(&path).is_ok_and(|old| old == content) {
+                Ok(())
+            } else {
+                fs::create_dir_all(folder).and_then(|()| fs::write(&path, content))
+            }
         };
         write().map_err(|why| BuildError::File { path: path.clone(), why })?;
         // The object file contains the type information of the interfaces.

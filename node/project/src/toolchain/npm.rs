@@ -72,13 +72,14 @@ fn install(
     let mut npm = process::command(&part.folder, "npm");
     npm.args(["install", "--no-fund", "--no-audit"]);
     process::run(npm, NPM, on_line)?;
-    match process::is_there(&part.folder, program) {
-        true => Ok(()),
-        false => Err(BuildError::NoComponent {
+    if process::is_there(&part.folder, program) {
+        Ok(())
+    } else {
+        Err(BuildError::NoComponent {
             why: format!(
                 "package.json does not bring `{program}`; `wattle new` makes one that does"
             ),
-        }),
+        })
     }
 }
 

@@ -129,16 +129,15 @@ pub(super) fn subscribe(
             Err(error) => draft.note(&about, format!("a subscription is left out: {error}")),
         }
     }
-    match subjects.is_empty() {
-        true => draft.note(&about, "name the subjects of its messages in [[subscribe]]"),
-        false => {
-            let group = component.clone();
-            draft.manifest.subscriptions.push(SubscriptionSpec {
-                component,
-                subjects,
-                group,
-                provider: None,
-            });
-        }
+    if subjects.is_empty() {
+        draft.note(&about, "name the subjects of its messages in [[subscribe]]");
+    } else {
+        let group = component.clone();
+        draft.manifest.subscriptions.push(SubscriptionSpec {
+            component,
+            subjects,
+            group,
+            provider: None,
+        });
     }
 }
