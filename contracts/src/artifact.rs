@@ -92,7 +92,7 @@ fn expected(trusted: &[PublisherKey]) -> String {
 /// one by the same key is replaced.
 pub fn sign(component: &[u8], key: &SigningKey) -> Result<Vec<u8>, ArtifactError> {
     let (found, rest) = split(component)?;
-    joined(&signed(found, rest, key)?, rest)
+    assemble(&signed(found, rest, key)?, rest)
 }
 
 /// Signs `component` and returns only the signatures, for a separate file ("detached" in the tool conventions).
@@ -105,7 +105,7 @@ pub fn sign_detached(component: &[u8], key: &SigningKey) -> Result<Vec<u8>, Arti
 /// in the component are dropped.
 pub fn attach(component: &[u8], detached: &[u8]) -> Result<Vec<u8>, ArtifactError> {
     let (_, rest) = split(component)?;
-    joined(&SignatureSection::read(detached)?, rest)
+    assemble(&SignatureSection::read(detached)?, rest)
 }
 
 fn signed(
@@ -132,7 +132,7 @@ fn signed(
     Ok(section)
 }
 
-fn joined(section: &SignatureSection, rest: &[u8]) -> Result<Vec<u8>, ArtifactError> {
+fn assemble(section: &SignatureSection, rest: &[u8]) -> Result<Vec<u8>, ArtifactError> {
     let file = [COMPONENT_HEADER.as_slice(), &section.to_bytes(), rest].concat();
     match file.len() {
         size if size > MAX_ARTIFACT => Err(ArtifactError::TooLarge { size }),

@@ -69,7 +69,7 @@ pub fn seal(about: &ConfigKey, value: &[u8], nodes: &[NodeId]) -> Result<Secret,
     SystemRandom::new().fill(key.as_mut()).map_err(|_| SecretError::NoRandomness)?;
     let name = about.to_string();
     let mut sealed = value.to_vec();
-    once(&key)?
+    single_use_key(&key)?
         .seal_in_place_append_tag(nonce(), Aad::from(name.as_bytes()), &mut sealed)
         .map_err(|_| SecretError::Damaged)?;
     Ok(Secret { sealed, keys: seal_key(about, &key, nodes)? })
@@ -122,7 +122,7 @@ fn value(
 ) -> Result<Zeroizing<Vec<u8>>, SecretError> {
     let name = about.to_string();
     let mut value = Zeroizing::new(secret.sealed.clone());
-    let length = once(key)?
+    let length = single_use_key(key)?
         .open_in_place(nonce(), Aad::from(name.as_bytes()), &mut value)
         .map_err(|_| SecretError::Damaged)?
         .len();
@@ -180,7 +180,7 @@ fn private(key: &SigningKey) -> Result<<Kem as KemTrait>::PrivateKey, SecretErro
 }
 
 /// A key that encrypts exactly one value.
-fn once(key: &[u8; 32]) -> Result<LessSafeKey, SecretError> {
+fn single_use_key(key: &[u8; 32]) -> Result<LessSafeKey, SecretError> {
     let key = UnboundKey::new(&AES_256_GCM, key).map_err(|_| SecretError::Damaged)?;
     Ok(LessSafeKey::new(key))
 }

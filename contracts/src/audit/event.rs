@@ -235,7 +235,7 @@ impl AuditEvent {
             Self::ApiUsed { operator, status: status @ 400.., .. } => {
                 Some(format!("api-used {operator} {status}"))
             }
-            Self::ApiUsed { operator, request, .. } if Self::is_passing(request) => {
+            Self::ApiUsed { operator, request, .. } if Self::is_transient(request) => {
                 Some(format!("api-used {operator} {request}"))
             }
             Self::SecretUsed { component, name, .. } => {
@@ -260,7 +260,7 @@ impl AuditEvent {
     }
 
     /// Whether an API request makes no lasting change. These are calls and messages, which can be very frequent.
-    fn is_passing(request: &str) -> bool {
+    fn is_transient(request: &str) -> bool {
         matches!(request, "POST /v1/calls" | "POST /v1/messages")
     }
 }

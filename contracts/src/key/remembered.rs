@@ -17,10 +17,10 @@ thread_local! {
 /// Verified signatures with their keys and messages, indexed by the first bytes of the signature,
 /// which encode a random point.
 #[derive(Debug, Default)]
-pub struct Remembered(HashMap<u64, Good>);
+pub struct Remembered(HashMap<u64, Verified>);
 
 #[derive(Debug, PartialEq, Eq)]
-struct Good {
+struct Verified {
     signature: [u8; 64],
     public: [u8; 32],
     message: Vec<u8>,
@@ -30,15 +30,15 @@ impl Remembered {
     /// Runs `act` with this cache enabled on the current thread.
     pub fn during<T>(&mut self, act: impl FnOnce() -> T) -> T {
         /// Restores the previous cache, even on a panic.
-        struct Back<'a>(&'a mut Remembered, Option<Remembered>);
-        impl Drop for Back<'_> {
+        struct RestoreGuard<'a>(&'a mut Remembered, Option<Remembered>);
+        impl Drop for RestoreGuard<'_> {
             fn drop(&mut self) {
                 let ours = REMEMBERED.replace(self.1.take());
                 *self.0 = ours.unwrap_or_default();
             }
         }
         let before = REMEMBERED.replace(Some(std::mem::take(self)));
-        let _back = Back(self, before);
+        let _back = RestoreGuard(self, before);
         act()
     }
 }
@@ -53,7 +53,7 @@ pub(super) fn or_check(
     REMEMBERED.with_borrow_mut(|remembered| {
         let Some(Remembered(good)) = remembered else { return check() };
         let first = signature.first_chunk().map_or(0, |first| u64::from_le_bytes(*first));
-        let is_this = |known: &Good| {
+        let is_this = |known: &Verified| {
             (known.signature, known.public) == (*signature, *public) && known.message == message
         };
         if good.get(&first).is_some_and(is_this) {
@@ -65,7 +65,7 @@ pub(super) fn or_check(
                 good.clear();
             }
             let (signature, public) = (*signature, *public);
-            good.insert(first, Good { signature, public, message: message.to_vec() });
+            good.insert(first, Verified { signature, public, message: message.to_vec() });
         }
         is_good
     })

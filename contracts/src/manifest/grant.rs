@@ -20,7 +20,7 @@ pub(super) fn grant(
 ) -> Result<Grant, ManifestError> {
     let subjects = match &raw.subjects {
         Some(subjects) => {
-            some(at, subjects, "subjects")?;
+            check_not_empty(at, subjects, "subjects")?;
             subjects.get_ref().iter().map(|text| parsed(at, text)).collect::<Result<_, _>>()?
         }
         None => Vec::new(),
@@ -67,12 +67,12 @@ fn place(raw: &RawLink, rule: Rule) -> Range<usize> {
 
 fn texts(at: Text<'_>, raw: Option<&Texts>, what: &str) -> Result<Vec<String>, ManifestError> {
     let Some(raw) = raw else { return Ok(Vec::new()) };
-    some(at, raw, what)?;
+    check_not_empty(at, raw, what)?;
     Ok(raw.get_ref().iter().map(|text| text.get_ref().clone()).collect())
 }
 
 /// Rejects an empty list, which could be read as granting either nothing or everything.
-fn some(at: Text<'_>, raw: &Texts, what: &str) -> Result<(), ManifestError> {
+fn check_not_empty(at: Text<'_>, raw: &Texts, what: &str) -> Result<(), ManifestError> {
     if raw.get_ref().is_empty() {
         let why = format!("`{what}` is empty: leave it out to grant all of them");
         Err(at.error(raw.span(), why))

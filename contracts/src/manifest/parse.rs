@@ -243,7 +243,7 @@ impl Names<'_> {
     }
 
     fn options(&self, raw: &RawLink, to: &LocalName) -> Result<LinkOptions, ManifestError> {
-        let (idempotent, hedge_millis) = self.repeats(raw, to)?;
+        let (idempotent, hedge_millis) = self.retry_options(raw, to)?;
         let contract = parsed(self.at, &raw.contract)?;
         let in_place = ProviderKind::in_whose_place(&contract, raw.subjects.is_some());
         let kind = self.providers.get(to).copied().or(in_place.as_ref());
@@ -263,7 +263,7 @@ impl Names<'_> {
     }
 
     /// Parses a link's idempotent functions and its hedge delay.
-    fn repeats(
+    fn retry_options(
         &self,
         raw: &RawLink,
         to: &LocalName,

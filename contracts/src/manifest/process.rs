@@ -96,20 +96,20 @@ impl Process {
     fn read(backend: &Backend) -> Result<Self, ProcessError> {
         let contract = ProcessContract::named(&backend.contract)
             .ok_or_else(|| ProcessError::Contract(backend.contract.clone()))?;
-        let said = |name: &str| backend.settings.get(name).map(String::as_str);
-        let program = said(Self::PROGRAM).filter(|program| !program.is_empty());
+        let setting = |name: &str| backend.settings.get(name).map(String::as_str);
+        let program = setting(Self::PROGRAM).filter(|program| !program.is_empty());
         let program = program.ok_or(ProcessError::NoProgram)?;
-        let memory = said("memory").map(|text| {
+        let memory = setting("memory").map(|text| {
             parse_size(text).map_err(|why| ProcessError::Setting("memory", why.to_string()))
         });
-        let time = said("time").map(|text| {
+        let time = setting("time").map(|text| {
             let time = parse_millis(text, LimitSpec::MAX_TIME).map(Duration::from_millis);
             time.map_err(|why| ProcessError::Setting("time", why.to_string()))
         });
         Ok(Self {
             contract,
             program: program.to_owned(),
-            arguments: said("arguments")
+            arguments: setting("arguments")
                 .map(|text| text.split_whitespace().map(str::to_owned).collect())
                 .unwrap_or_default(),
             memory_bytes: memory.transpose()?.unwrap_or(Self::DEFAULT_MEMORY_BYTES),

@@ -12,7 +12,7 @@ use crate::quantity::format_size;
 pub const MAX_TEXT_FILE: usize = 8 << 20;
 
 /// Space characters that TOML does not accept as whitespace.
-const BLANKS: [char; 7] =
+const SPACES: [char; 7] =
     ['\u{a0}', '\u{2007}', '\u{202f}', '\u{3000}', '\u{feff}', '\u{200b}', '\u{2003}'];
 
 /// Typographic quotation marks.
@@ -66,8 +66,8 @@ fn utf16(file: &str, bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, M
 /// Normalizes the text to TOML, preserving line numbers.
 pub fn as_toml(text: &str) -> Cow<'_, str> {
     let text = unfenced(text);
-    if text.contains(|c| BLANKS.contains(&c) || QUOTES.contains(&c)) {
-        Cow::Owned(straightened(&text))
+    if text.contains(|c| SPACES.contains(&c) || QUOTES.contains(&c)) {
+        Cow::Owned(normalize_punctuation(&text))
     } else {
         text
     }
@@ -90,24 +90,24 @@ fn unfenced(text: &str) -> Cow<'_, str> {
 /// The TOML context of a character.
 #[derive(Clone, Copy, PartialEq)]
 enum At {
-    HostServices,
+    Code,
     Comment,
     /// A string with this closing delimiter.
     String(&'static str),
 }
 
-fn straightened(text: &str) -> String {
+fn normalize_punctuation(text: &str) -> String {
     const ENDS: [&str; 4] = ["\"\"\"", "'''", "\"", "'"];
-    let (mut out, mut at, mut rest) = (String::with_capacity(text.len()), At::HostServices, text);
+    let (mut out, mut at, mut rest) = (String::with_capacity(text.len()), At::Code, text);
     while let Some(next) = rest.chars().next() {
         let mut taken = next.len_utf8();
         match at {
-            At::HostServices => {
+            At::Code => {
                 if let Some(end) = ENDS.into_iter().find(|end| rest.starts_with(end)) {
                     (at, taken) = (At::String(end), end.len());
                 } else if next == '#' {
                     at = At::Comment;
-                } else if BLANKS.contains(&next) {
+                } else if SPACES.contains(&next) {
                     out.push(' ');
                     rest = rest.get(taken..).unwrap_or("");
                     continue;
@@ -119,11 +119,11 @@ fn straightened(text: &str) -> String {
                     continue;
                 }
             }
-            At::Comment if next == '\n' => at = At::HostServices,
+            At::Comment if next == '\n' => at = At::Code,
             At::Comment => {}
-            At::String(end) if rest.starts_with(end) => (at, taken) = (At::HostServices, end.len()),
+            At::String(end) if rest.starts_with(end) => (at, taken) = (At::Code, end.len()),
             // A string that is not triple-quoted ends with its line.
-            At::String("\"" | "'") if next == '\n' => at = At::HostServices,
+            At::String("\"" | "'") if next == '\n' => at = At::Code,
             At::String("\"" | "\"\"\"") if next == '\\' => {
                 taken += rest.chars().nth(1).map_or(0, char::len_utf8);
             }

@@ -67,14 +67,14 @@ pub struct Hello {
 impl MeshIdProof {
     /// Creates the proof that `from` sends to `to` in `mesh`.
     pub fn new(mesh: MeshId, from: NodeId, to: NodeId) -> Self {
-        let tag = hmac::sign(&key(mesh), &said(from, to));
+        let tag = hmac::sign(&key(mesh), &proof_input(from, to));
         let token = tag.as_ref().first_chunk().copied().unwrap_or_default();
         Self { version: super::VERSION, token }
     }
 
     /// Whether this is a valid proof from `from` to `to` for `mesh`. Runs in constant time.
     pub fn is_of(&self, mesh: MeshId, from: NodeId, to: NodeId) -> bool {
-        hmac::verify(&key(mesh), &said(from, to), &self.token).is_ok()
+        hmac::verify(&key(mesh), &proof_input(from, to), &self.token).is_ok()
     }
 }
 
@@ -89,7 +89,7 @@ fn key(mesh: MeshId) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, mesh.as_bytes())
 }
 
-fn said(from: NodeId, to: NodeId) -> Vec<u8> {
+fn proof_input(from: NodeId, to: NodeId) -> Vec<u8> {
     [DOMAIN, from.as_bytes().as_slice(), to.as_bytes()].concat()
 }
 

@@ -8,7 +8,7 @@ use wattle_contracts::wire;
 use super::{flipped, member, mesh, node};
 
 /// The operator's key. It is the member's key, which signs everything here.
-fn person() -> OperatorKey {
+fn operator_key() -> OperatorKey {
     OperatorKey::from_bytes(member().public())
 }
 
@@ -19,16 +19,16 @@ pub fn holds(data: &[u8]) {
     let token = AccessToken::from_text(&text).ok();
     let fits = text.len() <= AccessToken::MAX_TEXT;
     assert_eq!(token, wire::decode::<AccessToken>(data).ok().filter(|_| fits));
-    token.iter().for_each(is_shown);
+    token.iter().for_each(check_token);
     if let Ok(text) = str::from_utf8(data) {
-        AccessToken::from_text(text).iter().for_each(is_shown);
+        AccessToken::from_text(text).iter().for_each(check_token);
     }
     if let Ok((proof, arguments)) = OperatorCallProof::read(data) {
         let written = proof.with(arguments).unwrap();
         assert!(written.len() <= data.len());
         assert_eq!(OperatorCallProof::read(&written).as_ref(), Ok(&(proof.clone(), arguments)));
         assert_eq!(proof.with(arguments).as_ref(), Ok(&written));
-        is_asked(&proof, &call().asks(arguments));
+        check_proof(&proof, &call().asks(arguments));
     }
     issued(data);
     asked(data);
@@ -41,7 +41,7 @@ fn other(id: &[u8; 32]) -> [u8; 32] {
     other
 }
 
-fn is_shown(token: &AccessToken) {
+fn check_token(token: &AccessToken) {
     let text = token.to_text().unwrap();
     assert!(text.len() <= AccessToken::MAX_TEXT);
     assert_eq!(AccessToken::from_text(&text).as_ref(), Ok(token));
@@ -64,14 +64,14 @@ fn is_shown(token: &AccessToken) {
 /// Issues the token that the input describes, if it is valid.
 fn issued(data: &[u8]) {
     let Ok(body) = wire::decode::<AccessBody>(data) else { return };
-    let body = AccessBody { key: person(), ..body };
+    let body = AccessBody { key: operator_key(), ..body };
     let (issued, expires) = (body.issued, body.expires);
     let token = match AccessToken::sign(&member(), body) {
         Ok(token) => token,
         Err(AccessError::TooLong(life)) => return assert!(life > AccessToken::MAX_LIFE),
         Err(error) => panic!("{error}"),
     };
-    is_shown(&token);
+    check_token(&token);
     let at = |token: &AccessToken| token.body.node.unwrap_or(node());
     let good = token.verify(token.body.mesh, at(&token), issued);
     assert_eq!(good.is_ok(), expires > issued, "{good:?}");
@@ -120,7 +120,7 @@ fn call() -> Call {
     }
 }
 
-fn is_asked(proof: &OperatorCallProof, asks: &OperatorCall<'_>) {
+fn check_proof(proof: &OperatorCallProof, asks: &OperatorCall<'_>) {
     if proof.proves(asks) {
         let own = OperatorCallProof::sign(&member(), proof.nonce, proof.at, asks);
         assert_eq!(own.as_ref(), Ok(proof), "nobody else has signed anything");
@@ -157,7 +157,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let issued = UnixMillis(1_800_000_000_000);
     let body = AccessBody {
         mesh: mesh(),
-        key: person(),
+        key: operator_key(),
         issued,
         expires: UnixMillis(issued.0 + 3_600_000),
         read_only: false,

@@ -23,14 +23,14 @@ pub fn holds(data: &[u8]) {
             let written = manifest.to_string();
             let again = Manifest::parse(FILE, &written);
             let again = again.unwrap_or_else(|error| panic!("{error}\n{written}"));
-            assert_eq!(anywhere(again), anywhere(manifest), "{written}");
+            assert_eq!(without_positions(again), without_positions(manifest), "{written}");
         }
         Err(error) => is_placed(text, &error),
     }
 }
 
 /// Clears the manifest's positions.
-fn anywhere(mut manifest: Manifest) -> Manifest {
+fn without_positions(mut manifest: Manifest) -> Manifest {
     manifest.components.values_mut().for_each(|component| component.position = (0, 0));
     manifest.providers.values_mut().for_each(|provider| provider.position = (0, 0));
     manifest

@@ -19,38 +19,38 @@ const MAX_ERROR: usize = 1000;
 /// A parsed value survives a round trip, and invalid text gives a short error.
 pub fn holds(data: &[u8]) {
     let Ok(text) = str::from_utf8(data) else { return };
-    only_so::<AppName>(text);
-    only_so::<LocalName>(text);
-    only_so::<LinkName>(text);
-    only_so::<CellName>(text);
-    only_so::<ComponentId>(text);
-    only_so::<ConfigName>(text);
-    only_so::<ConfigKey>(text);
-    only_so::<NodeId>(text);
-    only_so::<MeshId>(text);
-    only_so::<PublisherKey>(text);
-    only_so::<OperatorKey>(text);
-    only_so::<InviteKey>(text);
-    only_so::<Revoked>(text);
-    only_so::<LinkKey>(text);
-    only_so::<RecordKey>(text);
+    check_canonical::<AppName>(text);
+    check_canonical::<LocalName>(text);
+    check_canonical::<LinkName>(text);
+    check_canonical::<CellName>(text);
+    check_canonical::<ComponentId>(text);
+    check_canonical::<ConfigName>(text);
+    check_canonical::<ConfigKey>(text);
+    check_canonical::<NodeId>(text);
+    check_canonical::<MeshId>(text);
+    check_canonical::<PublisherKey>(text);
+    check_canonical::<OperatorKey>(text);
+    check_canonical::<InviteKey>(text);
+    check_canonical::<Revoked>(text);
+    check_canonical::<LinkKey>(text);
+    check_canonical::<RecordKey>(text);
     in_json::<AppName>(text);
     in_json::<NodeId>(text);
     in_json::<Digest>(text);
     in_json::<ComponentId>(text);
     in_json::<Group>(text);
-    survives::<Digest>(text);
-    survives::<Group>(text);
-    survives::<Header>(text);
-    if let Some(contract) = survives::<ContractId>(text) {
+    check_round_trip::<Digest>(text);
+    check_round_trip::<Group>(text);
+    check_round_trip::<Header>(text);
+    if let Some(contract) = check_round_trip::<ContractId>(text) {
         assert!(contract.covers(&contract) && contract.unversioned().covers(&contract));
         in_json::<ContractId>(text);
     }
-    if let Some(subject) = only_so::<Subject>(text) {
-        assert!(only_so::<SubjectPattern>(text).unwrap().matches(&subject));
+    if let Some(subject) = check_canonical::<Subject>(text) {
+        assert!(check_canonical::<SubjectPattern>(text).unwrap().matches(&subject));
         in_json::<Subject>(text);
     }
-    only_so::<SubjectPattern>(text);
+    check_canonical::<SubjectPattern>(text);
     if let Ok(node) = text.parse::<NodeId>() {
         assert!(node.to_string().ends_with(&node.short()));
         assert_eq!(NodeId::from_peer_id_bytes(&node.to_peer_id_bytes()), Some(node));
@@ -58,16 +58,16 @@ pub fn holds(data: &[u8]) {
 }
 
 /// Checks that the value has exactly one text form.
-fn only_so<T>(text: &str) -> Option<T>
+fn check_canonical<T>(text: &str) -> Option<T>
 where
     T: FromStr<Err: Display> + Display + PartialEq + Debug,
 {
-    let read = survives::<T>(text)?;
+    let read = check_round_trip::<T>(text)?;
     assert_eq!(read.to_string(), text);
     Some(read)
 }
 
-fn survives<T>(text: &str) -> Option<T>
+fn check_round_trip<T>(text: &str) -> Option<T>
 where
     T: FromStr<Err: Display> + Display + PartialEq + Debug,
 {

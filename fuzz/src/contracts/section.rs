@@ -27,7 +27,7 @@ pub fn holds(data: &[u8]) {
         assert_eq!(artifact::sign(&signed, &member()).as_ref(), Ok(&signed));
         let detached = artifact::sign_detached(&component, &member()).unwrap();
         assert_eq!(artifact::attach(&component, &detached).as_ref(), Ok(&signed));
-        is_worthless(&flipped(&signed, data), &signed);
+        check_corrupted(&flipped(&signed, data), &signed);
         let Ok(both) = artifact::sign(&signed, &authority()) else { continue };
         let all = artifact::verify_all(&both, &[by_authority(), publisher()]).unwrap();
         assert_eq!(all.len(), 2);
@@ -44,7 +44,7 @@ fn by_authority() -> PublisherKey {
 
 /// Checks a file with one bit flipped. If it has other publishers' signatures, the bit may be in
 /// one of those or in its key id, which leaves the signed contents intact.
-fn is_worthless(changed: &[u8], signed: &[u8]) {
+fn check_corrupted(changed: &[u8], signed: &[u8]) {
     let section = |file| artifact::sign_detached(file, &member()).unwrap().len();
     if section(signed) == section(&HEADER) {
         assert!(artifact::verify(changed, &[publisher()]).is_err());

@@ -223,7 +223,7 @@ impl Draft {
 }
 
 /// The local path for a remote component, to which the user has to download it.
-fn brought_here(name: &str) -> PathBuf {
+fn download_path(name: &str) -> PathBuf {
     Path::new(name).with_extension("wasm")
 }
 

@@ -38,12 +38,12 @@ pub(crate) fn command(folder: &Path, program: impl AsRef<OsStr>) -> Command {
 }
 
 /// Whether a program is installed.
-pub(crate) fn is_there(folder: &Path, program: &str) -> bool {
+pub(crate) fn is_installed(folder: &Path, program: &str) -> bool {
     env::split_paths(&path(folder)).any(|place| place.join(program).is_file())
 }
 
 /// A program's standard output, if it is installed and succeeds.
-pub(crate) fn ask(folder: &Path, program: &str, arguments: &[&str]) -> Option<String> {
+pub(crate) fn output_of(folder: &Path, program: &str, arguments: &[&str]) -> Option<String> {
     let output = command(folder, program).args(arguments).stderr(Stdio::null()).output().ok()?;
     let answer = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     output.status.success().then_some(answer)

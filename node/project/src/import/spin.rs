@@ -11,7 +11,7 @@ use wattle_contracts::id::{ConfigName, LocalName};
 use wattle_contracts::record::HttpRoute;
 
 use super::outbound_host::outbound_host;
-use super::{Draft, ImportError, Imported, brought_here, named};
+use super::{Draft, ImportError, Imported, download_path, named};
 
 /// Component settings that don't affect how it runs.
 const SILENT: &[&str] = &["description", "targets", "tool"];
@@ -29,8 +29,8 @@ const NO_MATCH: &[(&str, &str)] = &[
 
 pub(super) fn import(mut manifest: Table) -> Result<Imported, ImportError> {
     let App { name, variables, components, triggers } = match manifest.remove("application") {
-        Some(Value::Table(details)) => second(details, manifest),
-        _ => first(manifest),
+        Some(Value::Table(details)) => read_v2(details, manifest),
+        _ => read_v1(manifest),
     };
     let mut draft = Draft::new(&name)?;
     for (name, component) in components {
@@ -70,7 +70,7 @@ struct Variable {
 }
 
 /// Reads version 2: components keyed by name, with separate triggers.
-fn second(mut details: Table, mut manifest: Table) -> App {
+fn read_v2(mut details: Table, mut manifest: Table) -> App {
     let base = |kind: &str| {
         let trigger = details.get("trigger")?.get(kind)?;
         trigger.get("base")?.as_str().map(str::to_owned)
@@ -80,7 +80,7 @@ fn second(mut details: Table, mut manifest: Table) -> App {
         let base = base(&kind);
         let Value::Array(all) = all else { continue };
         for mut trigger in all.into_iter().filter_map(as_table) {
-            under(base.as_deref(), &mut trigger);
+            prefix_route(base.as_deref(), &mut trigger);
             triggers.push((kind.clone(), trigger));
         }
     }
@@ -94,7 +94,7 @@ fn second(mut details: Table, mut manifest: Table) -> App {
 }
 
 /// Version 1: a list of components, each with its trigger, all of one kind.
-fn first(mut manifest: Table) -> App {
+fn read_v1(mut manifest: Table) -> App {
     let mut common = table(&mut manifest, "trigger");
     let kind = text(&mut common, "type").unwrap_or_default();
     let base = text(&mut common, "base");
@@ -106,7 +106,7 @@ fn first(mut manifest: Table) -> App {
     for mut component in all.into_iter().filter_map(as_table) {
         let name = text(&mut component, "id").unwrap_or_default();
         let mut trigger = table(&mut component, "trigger");
-        under(base.as_deref(), &mut trigger);
+        prefix_route(base.as_deref(), &mut trigger);
         trigger.insert("component".into(), Value::String(name.clone()));
         triggers.push((kind.clone(), trigger));
         if let Some(config) = component.remove("config") {
@@ -119,7 +119,7 @@ fn first(mut manifest: Table) -> App {
 }
 
 /// Prefixes a trigger's route with the app's base path.
-fn under(base: Option<&str>, trigger: &mut Table) {
+fn prefix_route(base: Option<&str>, trigger: &mut Table) {
     let base = base.unwrap_or("").trim_end_matches('/');
     if let Some(Value::String(route)) = trigger.get_mut("route") {
         *route = format!("{base}/{}", route.trim_start_matches('/'));
@@ -145,7 +145,7 @@ fn component(
     let source = settings.remove("source");
     let wasm = match &source {
         Some(Value::String(path)) => PathBuf::from(path),
-        _ => brought_here(spin_name),
+        _ => download_path(spin_name),
     };
     let name = draft.component(spin_name, wasm.clone())?;
     let about = format!("component `{name}`");
@@ -181,7 +181,7 @@ fn component(
             }
         }
     }
-    surroundings(draft, &name, &mut settings);
+    files_and_environment(draft, &name, &mut settings);
     let (mut hosts, mut buckets) = (Vec::new(), texts(&mut settings, "key_value_stores"));
     let mut publishes = false;
     for key in ["allowed_outbound_hosts", "allowed_http_hosts"] {
@@ -228,7 +228,7 @@ fn component(
 }
 
 /// The files of a component, and its environment.
-fn surroundings(draft: &mut Draft, name: &LocalName, settings: &mut Table) {
+fn files_and_environment(draft: &mut Draft, name: &LocalName, settings: &mut Table) {
     let folder = settings.remove("files").map_or(Ok(None), |all| files::folder(&all));
     let folder = folder.unwrap_or_else(|why| {
         draft.note(format!("component `{name}`"), format!("`files` is left out: {why}"));

@@ -11,7 +11,7 @@ use wattle_contracts::id::{ContractId, LinkName, LocalName};
 use wattle_contracts::record::{HttpRoute, LinkOptions, LinkSpec};
 
 use self::providers::ToProvider;
-use super::{Draft, ImportError, Imported, brought_here, named, parsed};
+use super::{Draft, ImportError, Imported, download_path, named, parsed};
 
 #[derive(Deserialize)]
 struct Application {
@@ -146,7 +146,7 @@ fn component(draft: &mut Draft, part: &Part) -> Result<LocalName, ImportError> {
     let file = part.properties.image.strip_prefix("file://").map(Path::new);
     let wasm = match file {
         Some(file) => file.strip_prefix(".").unwrap_or(file).to_path_buf(),
-        None => brought_here(&part.name),
+        None => download_path(&part.name),
     };
     let name = draft.component(&part.name, wasm.clone())?;
     let about = format!("component `{name}`");

@@ -70,13 +70,13 @@ fn c_files(part: &Path, folder: &str) -> Result<Vec<PathBuf>, BuildError> {
 fn compiler(folder: &Path) -> Option<Command> {
     // The Python package uses a different name.
     for name in ["zig", "python-zig"] {
-        if process::is_there(folder, name) {
+        if process::is_installed(folder, name) {
             let mut zig = process::command(folder, name);
             zig.args(["cc", "--target=wasm32-wasi"]);
             return Some(zig);
         }
     }
-    let knows = process::ask(folder, "clang", &["--print-targets"])?.contains("wasm32");
+    let knows = process::output_of(folder, "clang", &["--print-targets"])?.contains("wasm32");
     // The location of Debian's `wasi-libc`.
     (knows && Path::new("/usr/include/wasm32-wasi").is_dir()).then(|| {
         let mut clang = process::command(folder, "clang");

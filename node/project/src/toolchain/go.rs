@@ -17,7 +17,7 @@ pub(super) fn compile(
     scratch: &Path,
     on_line: &mut dyn FnMut(BuildLine),
 ) -> Result<PathBuf, BuildError> {
-    let Some(found) = process::ask(&part.folder, "go", &["env", "GOVERSION"]) else {
+    let Some(found) = process::output_of(&part.folder, "go", &["env", "GOVERSION"]) else {
         return Err(GO.missing());
     };
     if version(&found).is_some_and(|version| version < OLDEST) {

@@ -58,7 +58,7 @@ fn install(
     program: &str,
     on_line: &mut dyn FnMut(BuildLine),
 ) -> Result<(), BuildError> {
-    let Some(node) = process::ask(&part.folder, "node", &["--version"]) else {
+    let Some(node) = process::output_of(&part.folder, "node", &["--version"]) else {
         return Err(NPM.lacks("Node.js is missing"));
     };
     if version(&node).is_some_and(|(major, _)| major < OLDEST) {
@@ -66,13 +66,13 @@ fn install(
         let what = format!("Node.js {node} is too old: {OLDEST} or later is needed");
         return Err(Tool { install, ..NPM }.lacks(what));
     }
-    if process::is_there(&part.folder, program) {
+    if process::is_installed(&part.folder, program) {
         return Ok(());
     }
     let mut npm = process::command(&part.folder, "npm");
     npm.args(["install", "--no-fund", "--no-audit"]);
     process::run(npm, NPM, on_line)?;
-    if process::is_there(&part.folder, program) {
+    if process::is_installed(&part.folder, program) {
         Ok(())
     } else {
         Err(BuildError::NoComponent {

@@ -60,13 +60,13 @@ fn wasm_file(message: &Value) -> Option<PathBuf> {
 fn check(part: &Part) -> Result<(), BuildError> {
     let ask = ["--print", "target-libdir", "--target", TARGET];
     let rustup = |what: String, install| Tool { name: "rustc", install }.lacks(what);
-    match process::ask(&part.folder, "rustc", &ask) {
+    match process::output_of(&part.folder, "rustc", &ask) {
         Some(folder) if Path::new(&folder).is_dir() => Ok(()),
         Some(_) => Err(rustup(
             format!("Rust's standard library for `{TARGET}` is missing"),
             "rustup target add wasm32-wasip2",
         )),
-        None if process::is_there(&part.folder, "rustc") => {
+        None if process::is_installed(&part.folder, "rustc") => {
             Err(rustup(format!("this Rust is too old to know `{TARGET}`"), "rustup update"))
         }
         None => Err(CARGO.missing()),
