@@ -59,10 +59,10 @@ pub enum ArtifactError {
         trusted: Vec<PublisherKey>,
     },
     /// The file was modified after a trusted publisher signed it.
-    #[error("the signature by {0} does not fit: the file was changed after it was signed")]
+    #[error("the signature by {0} does not match: the file was changed after it was signed")]
     Altered(PublisherKey),
     /// The component already has the maximum number of signatures.
-    #[error("the component carries {MAX_SIGNATURES} signatures already, as many as it may")]
+    #[error("the component already has the maximum of {MAX_SIGNATURES} signatures")]
     Full,
     /// The signature section can't be read.
     #[error("the component's signature can't be read: {0}")]
@@ -83,7 +83,7 @@ fn first(keys: &[PublisherKey]) -> String {
 
 fn expected(trusted: &[PublisherKey]) -> String {
     match trusted {
-        [] => "a publisher that is trusted (none is)".into(),
+        [] => "a trusted publisher (none is configured)".into(),
         keys => listed(keys),
     }
 }
@@ -205,9 +205,9 @@ fn split(component: &[u8]) -> Result<(Option<SignatureSection>, &[u8]), Artifact
     }
     let body = component.strip_prefix(&COMPONENT_HEADER).ok_or_else(|| {
         ArtifactError::NotAComponent(if component.starts_with(&MODULE_HEADER) {
-            "it is a core module; `wattle sign FILE` makes a component of it".into()
+            "it is a core module; `wattle sign FILE` converts it to a component".into()
         } else {
-            "it does not start like one".into()
+            "it has no component header".into()
         })
     })?;
     section::take(body)

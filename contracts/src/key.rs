@@ -76,7 +76,7 @@ impl Purpose {
 #[non_exhaustive]
 pub enum KeyError {
     /// The operating system's random source failed.
-    #[error("the system's random source gave no bytes for a new key")]
+    #[error("failed to generate a key: the system's random source is unavailable")]
     NoRandomness,
     /// The text or bytes are not a key.
     #[error("not a key: {0}")]
@@ -211,7 +211,7 @@ impl<'de> Deserialize<'de> for Signature {
         };
         <[u8; 64]>::try_from(bytes.as_slice())
             .map(Signature)
-            .map_err(|_| D::Error::custom("a signature has 64 bytes"))
+            .map_err(|_| D::Error::custom("a signature must have 64 bytes"))
     }
 }
 

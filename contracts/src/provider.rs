@@ -142,7 +142,7 @@ impl KeyValueReply {
     /// Replaces a reply that exceeds the limits common to all stores with a failure. Used for third-party stores.
     #[must_use]
     pub fn within_bounds(self) -> Self {
-        let wrong = |why: String| Self::Failed(format!("the store's answer is not taken: {why}"));
+        let wrong = |why: String| Self::Failed(format!("the store's response was rejected: {why}"));
         let values = match &self {
             Self::Value(value) => value.as_ref().map_or(0, Vec::len),
             Self::Values(values) => values.iter().flatten().map(|(_, value)| value.len()).sum(),

@@ -14,7 +14,7 @@ pub enum QuantityError {
     #[error("expected a size such as \"500B\", \"64KiB\", \"64MiB\" or \"1.5GB\"")]
     Size,
     /// Not a percentage.
-    #[error("expected a share from \"0%\" to \"100%\"")]
+    #[error("expected a percentage from \"0%\" to \"100%\"")]
     Share,
 }
 

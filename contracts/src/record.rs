@@ -194,7 +194,7 @@ pub enum RecordError {
     #[error("the record of {0} is not signed by the writer that it names")]
     BadSignature(RecordKey),
     /// Its key and its body don't match.
-    #[error("the record of {0} speaks of something else")]
+    #[error("the record of {0} has a body that does not match its key")]
     Mismatched(RecordKey),
     /// Its ancestry is impossible.
     #[error("the record of {key} {why}")]

@@ -1,7 +1,7 @@
 //! Removes secrets from errors and log lines.
 //!
-//! Errors are written not to contain secrets. This is the safety net for one that was given in the wrong place, such as
-//! a key instead of the name of its file, and that an error then repeats.
+//! Errors are written not to contain secrets. This is the safety net for one that was given in the wrong place,
+//! such as a key instead of the name of its file, and that an error then repeats.
 
 use std::borrow::Cow;
 use std::ops::Range;

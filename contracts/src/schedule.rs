@@ -36,17 +36,18 @@ pub enum ScheduleError {
     Interval,
     /// The cron pattern is invalid, with the parser's message.
     #[error(
-        "this is no cron pattern ({0}): expected minute, hour, day, month and weekday, such as \"0 3 * * 1-5\""
+        "this is not a valid cron pattern ({0}): expected minute, hour, day, month and weekday, \
+         such as \"0 3 * * 1-5\""
     )]
     Pattern(String),
     /// The time zone is unknown.
-    #[error("no time zone is called so: expected a name such as \"Europe/Berlin\" or \"UTC\"")]
+    #[error("unknown time zone: expected a name such as \"Europe/Berlin\" or \"UTC\"")]
     Zone,
     /// This key of a timer has a value from a later version.
-    #[error("this version of Wattle does not know what its `{0}` says")]
+    #[error("this version of Wattle does not support its value of `{0}`")]
     UnknownValue(&'static str),
     /// The timer has a kind of schedule from a later version.
-    #[error("this version of Wattle does not know when it is due")]
+    #[error("this version of Wattle does not support its kind of schedule")]
     UnknownKind,
 }
 

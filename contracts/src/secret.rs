@@ -38,7 +38,7 @@ pub enum SecretError {
         limit: usize,
     },
     /// The list of nodes is empty or too long.
-    #[error("a secret is sealed to 1 to {limit} nodes, not to {nodes}")]
+    #[error("a secret must be sealed to between 1 and {limit} nodes, not {nodes}")]
     Nodes {
         /// The number of nodes.
         nodes: usize,
@@ -46,7 +46,7 @@ pub enum SecretError {
         limit: usize,
     },
     /// The system's random source failed.
-    #[error("the system's random source gave no bytes")]
+    #[error("the system's random source is unavailable")]
     NoRandomness,
     /// A node's id is not a valid public key.
     #[error("nothing can be sealed to node {0}: its id is not a point of the curve")]
@@ -55,7 +55,7 @@ pub enum SecretError {
     #[error("it is not sealed to this node")]
     NotForUs,
     /// The secret was modified, or was sealed under another name.
-    #[error("it was changed after it had been sealed, or is the secret of another name")]
+    #[error("it was changed after it was sealed, or was sealed under another name")]
     Damaged,
 }
 

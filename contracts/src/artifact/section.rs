@@ -74,7 +74,7 @@ impl SignatureSection {
         if section.payload() == payload {
             Ok(section)
         } else {
-            Err(malformed("it is written in an unusual way"))
+            Err(malformed("its encoding is not canonical"))
         }
     }
 
@@ -122,7 +122,7 @@ pub(super) fn take(sections: &[u8]) -> Result<(Option<SignatureSection>, &[u8]),
     let Some(mut rest) = sections.strip_prefix(&[0]) else {
         return Ok((None, sections));
     };
-    let cut = || ArtifactError::NotAComponent("it is cut short".into());
+    let cut = || ArtifactError::NotAComponent("it is truncated".into());
     let mut content = leb::read_slice(&mut rest).ok_or_else(cut)?;
     if leb::read_slice(&mut content).ok_or_else(cut)? != NAME {
         return Ok((None, sections));
@@ -131,7 +131,7 @@ pub(super) fn take(sections: &[u8]) -> Result<(Option<SignatureSection>, &[u8]),
     // The length prefixes must be canonical too.
     match sections.strip_prefix(section.to_bytes().as_slice()) {
         Some(after) => Ok((Some(section), after)),
-        None => Err(ArtifactError::Malformed("it is written in an unusual way".into())),
+        None => Err(ArtifactError::Malformed("its encoding is not canonical".into())),
     }
 }
 

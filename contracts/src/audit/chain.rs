@@ -65,7 +65,7 @@ pub struct Chain {
 #[non_exhaustive]
 pub enum Broken {
     /// The line is not a valid entry.
-    #[error("what should be entry {number} is no entry: {why}")]
+    #[error("entry {number} is malformed: {why}")]
     NoEntry {
         /// The expected entry number.
         number: u64,
@@ -73,13 +73,13 @@ pub enum Broken {
         why: String,
     },
     /// The hash does not match the entry's contents and the previous entry.
-    #[error("entry {number} was changed, or the one before it was: its hash does not fit")]
+    #[error("entry {number} was changed, or the one before it was: its hash does not match")]
     Changed {
         /// The expected entry number.
         number: u64,
     },
     /// The entry's number does not follow that of the previous entry.
-    #[error("entry {expected} is missing: entry {found} stands in its place")]
+    #[error("entry {expected} is missing: found entry {found} instead")]
     Missing {
         /// The expected entry number.
         expected: u64,
@@ -192,7 +192,7 @@ impl fmt::Display for Header {
 
 /// The first line of an audit log is not a [`Header`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("it does not begin as an audit log does (`# wattle audit log v1, node …`)")]
+#[error("it does not start with an audit log header (`# wattle audit log v1, node …`)")]
 pub struct HeaderError;
 
 impl FromStr for Header {
@@ -259,7 +259,7 @@ mod tests {
     fn what_is_no_entry_is_refused_in_few_words() {
         let line = format!("aa {{\"n\":\"{}\",\"at\":1}}", "x".repeat(10_000));
         let refused = Chain::begin(node()).follow(&line).unwrap_err().to_string();
-        assert!(refused.contains("no entry") && refused.len() < 400, "{} bytes", refused.len());
+        assert!(refused.contains("is malformed") && refused.len() < 400, "{} bytes", refused.len());
     }
 
     #[test]

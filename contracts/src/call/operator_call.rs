@@ -82,9 +82,9 @@ impl OperatorCallProof {
         let length = usize::from(u16::from_le_bytes(*length));
         let (proof, arguments) = rest
             .split_at_checked(length)
-            .ok_or_else(|| malformed("a call whose signature is cut short"))?;
-        let arguments =
-            str::from_utf8(arguments).map_err(|_| malformed("arguments that are no text"))?;
+            .ok_or_else(|| malformed("a call with a truncated signature"))?;
+        let arguments = str::from_utf8(arguments)
+            .map_err(|_| malformed("arguments that are not valid UTF-8"))?;
         Ok((wire::decode(proof)?, arguments))
     }
 }

@@ -39,7 +39,7 @@ impl FromStr for ConfigName {
             return error(&format!("it has {} bytes, where at most 256 are allowed", text.len()));
         }
         if text.contains(|c: char| c == '=' || c.is_control()) {
-            return error("neither `=` nor a control character may stand in it");
+            return error("it must not contain `=` or control characters");
         }
         if text.trim() != text {
             return error("it must not begin or end with a space");

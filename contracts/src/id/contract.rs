@@ -114,7 +114,7 @@ impl FromStr for ContractId {
         let (path, version) = match text.split_once('@') {
             Some((path, version)) => {
                 let version = Version::parse(version).map_err(|reason| {
-                    error(&format!("its version is no semantic version: {reason}"))
+                    error(&format!("its version is not a semantic version: {reason}"))
                 })?;
                 (path, Some(version))
             }
@@ -127,7 +127,9 @@ impl FromStr for ContractId {
         };
         for part in [Some(namespace), Some(package), interface].into_iter().flatten() {
             if !is_label(part) {
-                return Err(error("each part is a word of letters, digits and `-`"));
+                return Err(error(
+                    "each part must start with a letter and contain only letters, digits and `-`",
+                ));
             }
         }
         Ok(Self(Arc::new(Parts {

@@ -174,7 +174,7 @@ impl FromStr for NodeId {
     fn from_str(text: &str) -> Result<Self, IdError> {
         let error = |why: &str| IdError::new(text, "a node id (12D3KooW…)", why);
         let bytes = bs58::decode(text).into_vec().map_err(|_| error("it is not base58"))?;
-        Self::from_peer_id_bytes(&bytes).ok_or_else(|| error("it is not that of an Ed25519 key"))
+        Self::from_peer_id_bytes(&bytes).ok_or_else(|| error("it does not encode an Ed25519 key"))
     }
 }
 
@@ -189,9 +189,10 @@ impl FromStr for Digest {
 
     fn from_str(text: &str) -> Result<Self, IdError> {
         let error = |why: &str| IdError::new(text, "a digest (sha256:…)", why);
-        let digits = text.strip_prefix("sha256:").ok_or_else(|| error("no `sha256:` in front"))?;
+        let digits =
+            text.strip_prefix("sha256:").ok_or_else(|| error("the prefix `sha256:` is missing"))?;
         let bytes = hex::decode(digits).map_err(|_| error("it is not hexadecimal"))?;
-        bytes.try_into().map(Self).map_err(|_| error("it has not 64 digits"))
+        bytes.try_into().map(Self).map_err(|_| error("it must have 64 digits"))
     }
 }
 
@@ -210,12 +211,12 @@ macro_rules! prefixed_key {
                 let error = |why: &str| IdError::new(text, $expected, why);
                 let body = text
                     .strip_prefix($prefix)
-                    .ok_or_else(|| error(concat!("no `", $prefix, "` in front")))?;
+                    .ok_or_else(|| error(concat!("the prefix `", $prefix, "` is missing")))?;
                 let bytes = bs58::decode(body)
                     .with_check(None)
                     .into_vec()
                     .map_err(|_| error("a character is wrong or missing (its checksum fails)"))?;
-                bytes.try_into().map(Self).map_err(|_| error("it has not 32 bytes"))
+                bytes.try_into().map(Self).map_err(|_| error("it must have 32 bytes"))
             }
         }
     };

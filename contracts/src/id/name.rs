@@ -21,7 +21,7 @@ fn check(text: &str, expected: &'static str) -> Result<Arc<str>, IdError> {
         return error("it must start with a lower-case letter");
     }
     if !text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-') {
-        return error("only lower-case letters, digits and `-` may stand in it");
+        return error("it may contain only lower-case letters, digits and `-`");
     }
     if text.ends_with('-') {
         return error("it must not end with `-`");

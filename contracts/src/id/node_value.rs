@@ -37,7 +37,9 @@ impl FromStr for NodeValueName {
             return error("it has more than 253 characters");
         }
         if !text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
-            return error("only letters, digits, `-`, `_` and `.` may stand in it: it is no path");
+            return error(
+                "it may contain only letters, digits, `-`, `_` and `.`: it is not a path",
+            );
         }
         // Rejects `..` and the entries that Kubernetes keeps next to the values (`..data`).
         if !text.starts_with(|c: char| c.is_ascii_alphanumeric()) {

@@ -66,7 +66,7 @@ fn check_token(token: &str) -> Result<(), String> {
     match token.chars().find(|c| !(c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))) {
         None => Ok(()),
         Some(bad) => Err(format!(
-            "`{}` may not stand in it: only letters, digits, `-` and `_`, in tokens between dots",
+            "`{}` is not allowed: use only letters, digits, `-` and `_`, in tokens between dots",
             bad.escape_default()
         )),
     }
@@ -89,7 +89,9 @@ fn check_subject(text: &str) -> Result<(), String> {
     check_size(text)?;
     for token in text.split('.') {
         if matches!(token, "*" | ">") {
-            return Err(format!("`{token}` stands only in patterns; one subject is meant here"));
+            return Err(format!(
+                "`{token}` is allowed only in patterns; expected a single subject"
+            ));
         }
         check_token(token)?;
     }
@@ -101,7 +103,7 @@ fn check_pattern(text: &str) -> Result<(), String> {
     let mut tokens = text.split('.').peekable();
     while let Some(token) = tokens.next() {
         match token {
-            ">" if tokens.peek().is_some() => return Err("`>` stands only at the end".into()),
+            ">" if tokens.peek().is_some() => return Err("`>` is allowed only at the end".into()),
             "*" | ">" => {}
             _ => check_token(token)?,
         }
@@ -183,17 +185,17 @@ mod tests {
             ("", "empty"),
             ("a..b", "empty"),
             (".a", "empty"),
-            ("a b", "` ` may not"),
+            ("a b", "` ` is not allowed"),
             ("a.*", "only in patterns"),
             ("a.>", "only in patterns"),
-            ("naïve", "may not stand"),
+            ("naïve", "is not allowed"),
             (&"x".repeat(256), "more than 255"),
             (&["t"; 17].join("."), "more than 16"),
         ] {
             let error = bad.parse::<Subject>().unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
-        for (bad, why) in [(">.a", "at the end"), ("a.b*", "may not stand"), ("a..>", "empty")] {
+        for (bad, why) in [(">.a", "at the end"), ("a.b*", "is not allowed"), ("a..>", "empty")] {
             let error = bad.parse::<SubjectPattern>().unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }

@@ -1,8 +1,9 @@
 //! The escape that turns any level of an MQTT topic into a token of a subject.
 //!
-//! A level that is not a valid token is escaped: `x--`, followed by the level with every byte
-//! other than a letter, a digit or `-` written as `_` and two upper-case hex digits. So `spBv1.0` is `x--spBv1_2E0`.
-//! Only the exact result of escaping is an escape; any other token is its own level. That makes the mapping one-to-one.
+//! A level that is not a valid token is escaped: `x--`, followed by the level with every byte other than a
+//! letter, a digit or `-` written as `_` and two upper-case hex digits. So `spBv1.0` is `x--spBv1_2E0`. Only
+//! the exact result of escaping is an escape; any other token is its own level. That makes the mapping
+//! one-to-one.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

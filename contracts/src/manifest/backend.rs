@@ -20,7 +20,7 @@ pub(super) fn provider(
     let named = raw.backend.as_ref().filter(|name| !is_embedded(contract, name.get_ref()));
     let (name, place) = match (&raw.process, named) {
         (Some(program), _) if raw.backend.is_some() => {
-            let why = "a provider that is a process has no `backend`: leave one of the two out";
+            let why = "a provider can't have both `process` and `backend`: remove one of them";
             return Err(at.error(program.span(), why));
         }
         (Some(program), _) => (Process::BACKEND, program.span()),
@@ -28,7 +28,8 @@ pub(super) fn provider(
         (None, None) => {
             return match raw.settings.first_key_value().or(raw.secrets.first_key_value()) {
                 Some((setting, _)) => {
-                    let why = "an embedded provider has no settings or secrets; name a backend that has, such as backend = \"redis\"";
+                    let why = "an embedded provider has no settings or secrets; choose a backend that \
+                         takes them, such as backend = \"redis\"";
                     Err(at.error(setting.span(), why))
                 }
                 None => Ok(None),
@@ -38,7 +39,7 @@ pub(super) fn provider(
     let only_embedded = [(&raw.hosts, "hosts"), (&raw.subjects, "subjects")];
     for (list, what) in only_embedded {
         if let Some(list) = list {
-            let why = format!("the back end `{name}` has no `{what}`");
+            let why = format!("the backend `{name}` has no `{what}`");
             return Err(at.error(list.span(), why));
         }
     }
@@ -62,7 +63,8 @@ pub(super) fn provider(
     Ok(Some(backend))
 }
 
-/// Whether `name` is a name of the embedded backend of `contract`. All of them give the same record, and so the same data.
+/// Whether `name` is a name of the embedded backend of `contract`. All of them give the same record, and so the
+/// same data.
 fn is_embedded(contract: &ContractId, name: &str) -> bool {
     let contract = contract.unversioned().to_string();
     matches!(
@@ -76,7 +78,7 @@ fn text(at: Text<'_>, value: &Spanned<Value>) -> Result<String, ManifestError> {
     match value.get_ref() {
         Value::String(text) => Ok(text.clone()),
         value @ (Value::Integer(_) | Value::Float(_) | Value::Boolean(_)) => Ok(value.to_string()),
-        _ => Err(at.error(value.span(), "expected a text, a number, true or false")),
+        _ => Err(at.error(value.span(), "expected a string, a number, true or false")),
     }
 }
 
@@ -97,7 +99,7 @@ mod tests {
         let manifest = parse(redis).unwrap();
         let ProviderKind::Backend(backend) = &manifest.providers.values().next().unwrap().kind
         else {
-            panic!("a back end is named");
+            panic!("a backend is named");
         };
         assert_eq!((backend.contract.as_str(), backend.name.as_str()), ("wasi:keyvalue", "redis"));
         assert_eq!((&*backend.settings["retries"], &*backend.settings["tls"]), ("3", "true"));
@@ -132,7 +134,7 @@ mod tests {
             ("settings = { url = \"x\" }", "4:14", "backend = \"redis\""),
             ("backend = \"\"", "4:11", "1 to 64 bytes"),
             ("backend = \"redis\"\nhosts = [\"a\"]", "5:9", "no `hosts`"),
-            ("backend = \"redis\"\nsettings = { url = [\"x\"] }", "5:20", "expected a text"),
+            ("backend = \"redis\"\nsettings = { url = [\"x\"] }", "5:20", "expected a string"),
         ] {
             let error = parse(&format!("{store}\n{rest}")).unwrap_err();
             assert!(

@@ -22,7 +22,7 @@ pub(super) fn broker(
     }
     let brokers = names.providers.iter().filter(|(_, kind)| kind.is_broker());
     let message = format!(
-        "`{name}` is no provider of `wattle:messaging` with a `backend`; of these the manifest \
+        "`{name}` is not a `wattle:messaging` provider with a `backend`; of those, the manifest \
          declares {}",
         listed(brokers.map(|(name, _)| *name))
     );
@@ -51,7 +51,7 @@ pub(super) fn bridges(
         if outlets.contains(group) {
             let place = raw.group.as_ref().unwrap_or(&raw.component);
             let message = format!(
-                "`{group}` is the name under which messages wait for a broker: give this \
+                "`{group}` is already the name of a broker's message queue: give this \
                  subscription another `group`"
             );
             return Err(names.at.error(place.span(), message));
@@ -62,8 +62,8 @@ pub(super) fn bridges(
 
 fn bridge(names: &Names<'_>, raw: &RawBridge) -> Result<BridgeSpec, ManifestError> {
     let wrong = |place: Range<usize>| {
-        let message = "expected either `from` or `to`, the provider on the broker: at the other \
-                       end of a bridge are the mesh's own subjects";
+        let message = "expected either `from` or `to`, naming the broker's provider: the other end of a \
+             bridge is always the mesh";
         Err(names.at.error(place, message))
     };
     let (named, direction) = match (&raw.from, &raw.to) {
@@ -84,13 +84,13 @@ fn outlet(
 ) -> Result<LocalName, ManifestError> {
     let place = raw.to.as_ref().map_or(raw.subjects.span(), Spanned::span);
     let name = Outlet { provider, is_bridge: true }.name().map_err(|error| {
-        let message = format!("messages wait for this bridge under a name of its own: {error}");
+        let message = format!("can't derive a name for this bridge's message queue: {error}");
         names.at.error(place.clone(), message)
     })?;
     if names.components.contains(&name) || names.providers.contains_key(&name) {
         let message = format!(
-            "messages wait for this bridge under the name `{name}`, which something else has: \
-                 give that another one"
+            "this bridge's message queue needs the name `{name}`, which a component or provider \
+             already has: rename it"
         );
         Err(names.at.error(place, message))
     } else {
@@ -157,7 +157,11 @@ subjects = ["prices.*"]
                 "either `from` or `to`",
             ),
             ("[[bridge]]\nto = \"own\"\nsubjects = [\"a\"]\n".into(), "12:6", "declares `news`"),
-            ("[[bridge]]\nto = \"news\"\nsubjects = [\"a/b\"]\n".into(), "13:13", "`/` may not"),
+            (
+                "[[bridge]]\nto = \"news\"\nsubjects = [\"a/b\"]\n".into(),
+                "13:13",
+                "`/` is not allowed",
+            ),
             (format!("{subscribe}group = \"news\"\n"), "14:9", "another `group`"),
             (
                 format!(

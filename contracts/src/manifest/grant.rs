@@ -164,7 +164,7 @@ methods = ["GET", "HEAD"]
             (store, "bytes_per_call = \"many\"", 18, "expected a size"),
             (store, "databases = [\"a\"]", 13, "`wasi:keyvalue`, which has no `databases`"),
             (store, "containers = [\"a\"]", 14, "`wasi:keyvalue`, which has no `containers`"),
-            (web, "methods = [\"get\"]", 11, "capitals"),
+            (web, "methods = [\"get\"]", 11, "upper-case"),
             (web, "bytes_per_second = \"1KiB\"", 20, "streamed"),
         ] {
             let error = parse(&format!("{link}{line}\n")).unwrap_err();

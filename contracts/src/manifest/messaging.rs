@@ -24,8 +24,8 @@ pub(super) fn provider(
             Ok(ProviderKind::Messaging { subjects: patterns(at, subjects)? })
         }
         (ProviderKind::Messaging { .. }, None) => {
-            let message = "expected `subjects`, what may be published (`subjects = [\">\"]` for \
-                           everything)";
+            let message = "expected `subjects`, the subjects that may be published to (`subjects = [\">\"]` \
+                 for everything)";
             Err(at.error(raw.contract.span(), message))
         }
         (_, Some(subjects)) => {
@@ -50,7 +50,7 @@ pub(super) fn subscriptions(
         if let Some(other) = taken {
             let place = raw_subscription.group.as_ref().unwrap_or(&raw_subscription.component);
             let message = format!(
-                "the messages of group `{group}` go to `{}` already; give `{component}` a group \
+                "the messages of group `{group}` already go to `{}`; give `{component}` a group \
                  of its own: group = \"{component}\"",
                 other.component
             );

@@ -34,7 +34,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
     for (name, raw) in &raw.provider {
         let local: LocalName = parsed(at, name)?;
         if components.contains_key(&local) {
-            let message = format!("`{local}` is the name of a component already");
+            let message = format!("`{local}` is already the name of a component");
             return Err(at.error(name.span(), message));
         }
         providers.insert(local, provider(at, raw)?);
@@ -51,8 +51,8 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
         });
         if twice && let Some(raw) = raw.link.get(at_index) {
             let message = format!(
-                "`{}` of `{}` is linked twice; which is meant? Several links of one import need a \
-                 `name` each, and share its calls by `weight`",
+                "`{}` of `{}` is linked twice. To use several links for one import, give each a \
+                 `name`; they share its calls by `weight`",
                 link.contract, link.from
             );
             return Err(at.error(raw.contract.span(), message));
@@ -165,8 +165,8 @@ fn embedded(
     let kind = ProviderKind::embedded(&contract.unversioned().to_string()).ok_or_else(|| {
         let message = format!(
             "no provider of `{contract}` is built in; expected `wasi:keyvalue`, `wasi:blobstore`, \
-             `wattle:sql`, `wasi:http/outgoing-handler`, `wattle:messaging`, or `wattle:inference` with a back end: \
-             backend = \"openai\""
+             `wattle:sql`, `wasi:http/outgoing-handler`, `wattle:messaging`, or \
+             `wattle:inference` with a backend: backend = \"openai\""
         );
         at.error(raw.contract.span(), message)
     })?;
@@ -185,7 +185,7 @@ fn embedded(
         }
         (ProviderKind::HttpClient { .. }, None) => {
             let message =
-                "expected `hosts`, the hosts that may be asked (`hosts = [\"*\"]` for all)";
+                "expected `hosts`, the hosts that requests may go to (`hosts = [\"*\"]` for all)";
             Err(at.error(raw.contract.span(), message))
         }
         (_, Some(hosts)) => Err(at.error(hosts.span(), format!("`{contract}` has no `hosts`"))),
@@ -272,7 +272,7 @@ impl Names<'_> {
             || ProviderKind::in_whose_place(&parsed(self.at, &raw.contract)?, false).is_some();
         for function in &raw.idempotent {
             if is_provider {
-                let message = format!("`{to}` is a provider; its calls are never made again");
+                let message = format!("`{to}` is a provider; its calls are never retried");
                 return Err(self.at.error(function.span(), message));
             }
             if function.get_ref().is_empty() || function.get_ref().contains(['#', '/', ' ']) {

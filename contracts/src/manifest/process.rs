@@ -154,7 +154,7 @@ mod tests {
     fn process(manifest: &Manifest) -> Process {
         let ProviderKind::Backend(backend) = &manifest.providers.values().next().unwrap().kind
         else {
-            panic!("a process is a back end");
+            panic!("a process is a backend");
         };
         Process::of(backend).unwrap().unwrap()
     }
@@ -182,7 +182,11 @@ mod tests {
         let store = "contract = \"wasi:keyvalue\"";
         for (rest, place, part) in [
             (format!("{store}\nprocess = \"\""), "4:11", "expected its program"),
-            (format!("{store}\nprocess = \"a\"\nbackend = \"redis\""), "4:11", "no `backend`"),
+            (
+                format!("{store}\nprocess = \"a\"\nbackend = \"redis\""),
+                "4:11",
+                "both `process` and `backend`",
+            ),
             (
                 format!("{store}\nprocess = \"a\"\nsettings = {{ time = \"soon\" }}"),
                 "4:11",

@@ -25,7 +25,7 @@ pub(super) fn replicas(
     match &raw.scaling {
         None if min == max => Ok((min, None)),
         Some(scaling) if min == max => {
-            let message = "`scaling` goes with a range of replicas: replicas = \"1..8\"";
+            let message = "`scaling` requires a range of replicas: replicas = \"1..8\"";
             Err(at.error(scaling.span(), message))
         }
         scaling => {
@@ -49,16 +49,15 @@ fn bounds(at: Text<'_>, value: &Spanned<Value>) -> Result<(u32, u32), ManifestEr
         }
         Value::String(text) if text.contains("..") => range(text).ok_or_else(|| {
             let message = format!(
-                "expected a range of replicas such as \"1..8\", of which the second number is from 1 to {MAX_REPLICAS} \
-                 and not below the first"
+                "expected a range of replicas such as \"1..8\", where the maximum is from 1 to \
+                 {MAX_REPLICAS} and not below the minimum"
             );
             at.error(value.span(), message)
         }),
         other => {
             let found = other.type_str();
-            let message = format!(
-                "invalid type: {found} {other}, expected u32, or a range such as \"1..8\""
-            );
+            let message =
+                format!("invalid type: {found} {other}, expected u32, or a range such as \"1..8\"");
             Err(at.error(value.span(), with_hint(&message)))
         }
     }
@@ -100,7 +99,8 @@ pub(super) fn check_callers(
         let range = called.and_then(|(_, component)| component.range.as_ref());
         if let Some(range) = range.filter(|range| range.min == 0) {
             let message = format!(
-                "{what} only what runs, and `{}` may run nowhere: write replicas = \"1..{}\"",
+                "{what} only running components, and `{}` can scale to zero: write replicas = \
+                 \"1..{}\"",
                 name.get_ref(),
                 range.max
             );
@@ -171,10 +171,10 @@ mod tests {
             ("replicas = \"two\"", "a range such as \"1..8\""),
             ("replicas = true", "expected u32"),
             ("replicas = -1", "from 1 to"),
-            ("replicas = \"8..1\"", "not below the first"),
+            ("replicas = \"8..1\"", "not below the minimum"),
             ("replicas = \"0..0\"", "from 1 to"),
             ("replicas = \"1..\"", "such as \"1..8\""),
-            ("replicas = 2\nscaling = { target = 50 }", "goes with a range"),
+            ("replicas = 2\nscaling = { target = 50 }", "requires a range"),
             ("replicas = \"1..2\"\nscaling = { target = 0 }", "1 to 100 percent"),
             ("replicas = \"1..2\"\nscaling = { cooldown = \"soon\" }", "a time such as"),
             ("replicas = \"1..2\"\nscaling = { cooldown = \"1441min\" }", "at most 1d"),

@@ -19,7 +19,8 @@ pub(super) fn path(at: Text<'_>, raw: &Spanned<String>) -> Result<String, Manife
     }
     if let Some(end) = text.find(['?', '#']) {
         let path = text.get(..end).unwrap_or("/");
-        let message = format!("a route has no query, and is for any: expected \"{path}\"");
+        let message =
+            format!("a route matches any query and can't contain one: expected \"{path}\"");
         return Err(at.error(raw.span(), message));
     }
     let below = ["/*", "/**", "/..."].iter().find_map(|any| text.strip_suffix(any));
@@ -38,12 +39,12 @@ pub(super) fn host(at: Text<'_>, raw: &Spanned<String>) -> Result<Option<String>
         None => ("", text),
     };
     if name.is_empty() || name.contains(['/', ':', ' ', '*']) {
-        let message = "expected a host name without port, such as \"shop.example\", or \"*.example\" for all \
-                       names below one";
+        let message = "expected a host name without port, such as \"shop.example\", or \
+                       \"*.example\" for all subdomains";
         return Err(at.error(raw.span(), message));
     }
     let ascii = idna::domain_to_ascii(name.trim_end_matches('.'));
-    let ascii = ascii.map_err(|_| at.error(raw.span(), "this can't be the name of a host"))?;
+    let ascii = ascii.map_err(|_| at.error(raw.span(), "this is not a valid host name"))?;
     Ok(Some(format!("{any}{ascii}")))
 }
 
@@ -56,8 +57,8 @@ pub(super) fn check_reachable(
     for (raw, route) in raw.iter().zip(routes) {
         if let Some(first) = route.shadowed_by(routes) {
             let message = format!(
-                "the route `{}{}` leads to `{}` already, so `{}` would get no request: give it another `path` or `host` \
-                 (a path covers all paths below it)",
+                "the route `{}{}` already leads to `{}`, so `{}` would get no request: give it \
+                 another `path` or `host` (a path covers all paths below it)",
                 route.host.as_deref().unwrap_or_default(),
                 route.path,
                 first.component,

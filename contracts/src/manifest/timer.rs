@@ -32,13 +32,13 @@ pub(super) fn timers(
         let name: LocalName = parsed(at, named)?;
         if all.iter().any(|other| other.name == name) {
             let message = format!(
-                "another timer is called `{name}` already; give each a name of its own: name = \
+                "another timer is already called `{name}`; give each a name of its own: name = \
                  \"{name}-2\""
             );
             return Err(at.error(named.span(), message));
         }
         if all.len() >= TimerSpec::MAX_PER_APP {
-            let message = format!("an app has at most {} timers", TimerSpec::MAX_PER_APP);
+            let message = format!("an app can have at most {} timers", TimerSpec::MAX_PER_APP);
             return Err(at.error(named.span(), message));
         }
         all.push(timer(at, raw_timer, name, component)?);
@@ -56,16 +56,18 @@ fn timer(
     let every_millis = raw.every.as_ref().map(|text| interval(at, text)).transpose()?;
     match (&raw.every, &raw.cron) {
         (None, None) => {
-            let message = "expected when it is due: every = \"15min\", or cron = \"0 3 * * 1-5\"";
+            let message = "expected a schedule: every = \"15min\", or cron = \"0 3 * * 1-5\"";
             return Err(at.error(raw.component.span(), message));
         }
         (Some(_), Some(cron)) => {
-            let message = "it is due either at intervals (`every`) or by a pattern (`cron`)";
+            let message =
+                "a timer takes either an interval (`every`) or a pattern (`cron`), not both";
             return Err(at.error(cron.span(), message));
         }
         (Some(_), None) => {
             if let Some(zone) = &raw.zone {
-                let message = "an interval is the same in each time zone: `zone` goes with `cron`";
+                let message =
+                    "`zone` applies only to `cron`: an interval is the same in every time zone";
                 return Err(at.error(zone.span(), message));
             }
         }
@@ -119,7 +121,9 @@ fn check_pattern(
         .map_err(|why| at.error(pattern.span(), why))?;
     match schedule.next_after(SOME_TIME) {
         Some(_) => Ok(()),
-        None => Err(at.error(pattern.span(), "no day is like that: it would never be due")),
+        None => Err(
+            at.error(pattern.span(), "no date matches this pattern: the timer would never be due")
+        ),
     }
 }
 
@@ -216,7 +220,12 @@ catch_up = "none"
             ("every = \"90min\"", "every = \"soon\"", (8, 9), "\"15min\""),
             ("every = \"90min\"", "every = \"5ms\"", (8, 9), "from 1 second"),
             ("every = \"90min\"", "every = \"1h\"\ncron = \"0 3 * * *\"", (9, 8), "either"),
-            ("every = \"90min\"", "every = \"1h\"\nzone = \"UTC\"", (9, 8), "goes with `cron`"),
+            (
+                "every = \"90min\"",
+                "every = \"1h\"\nzone = \"UTC\"",
+                (9, 8),
+                "applies only to `cron`",
+            ),
             ("0 3 * * 1-5", "0 3 * *", (13, 8), "minute, hour, day"),
             ("0 3 * * 1-5", "0 3 30 2 *", (13, 8), "never be due"),
             ("0 3 * * 1-5", "0 3 30 2 */2", (13, 8), "never be due"),

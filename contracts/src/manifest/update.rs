@@ -52,8 +52,8 @@ pub(super) fn policy(
     if let Some(text) = raw.healthy_after.as_ref().or(raw.deadline.as_ref())
         && policy.healthy_after_millis >= policy.deadline_millis
     {
-        let message = "no component could be healthy before the deadline: expected a time before \
-                       it as `healthy_after`";
+        let message = "no component could be healthy before the deadline: `healthy_after` must be shorter \
+             than `deadline`";
         return Err(at.error(text.span(), message));
     }
     Ok(policy)
@@ -68,12 +68,16 @@ fn check_probe(
     let text = path.get_ref();
     let is_sent = |byte: u8| byte.is_ascii_graphic() && byte != b'#';
     if !text.starts_with('/') || !text.bytes().all(is_sent) {
-        return Err(at.error(path.span(), "expected a path that starts with `/`, as it is sent"));
+        return Err(at.error(
+            path.span(),
+            "expected a path that starts with `/`, percent-encoded and without `#`",
+        ));
     }
     match policy.probed(routes) {
         Some(_) => Ok(()),
         None => {
-            let message = "no [[http]] route of this app leads to a component that could answer it";
+            let message =
+                "no [[http]] route of this app leads to a component that could answer the probe";
             Err(at.error(path.span(), message))
         }
     }

@@ -50,8 +50,8 @@ pub(super) fn secrets(
     let secret = |(name, value): (&Spanned<String>, &Spanned<Value>)| {
         if !value.get_ref().is_table() {
             let message = format!(
-                "everybody in the mesh can read a manifest: say which value of its node the secret is, \
-                 {{ {FROM_NODE} = \"NAME\" }}, or put it with wattle secret put"
+                "everybody in the mesh can read a manifest: refer to a value on the node with \
+                 {{ {FROM_NODE} = \"NAME\" }}, or store the secret with wattle secret put"
             );
             return Err(at.error(value.span(), message));
         }
@@ -174,7 +174,7 @@ mod tests {
                 "4:16",
                 "{ from_node = \"NAME\" }",
             ),
-            ("config = { a = { from_node = \"/etc/passwd\" } }", "4:16", "it is no path"),
+            ("config = { a = { from_node = \"/etc/passwd\" } }", "4:16", "it is not a path"),
             (
                 "config = { a = { from_node = \"x\", or = \"y\" } }",
                 "4:16",

@@ -50,7 +50,8 @@ pub fn decode(file: &str, bytes: &[u8]) -> Result<String, ManifestError> {
 fn utf8(file: &str, bytes: &[u8]) -> Result<String, ManifestError> {
     std::str::from_utf8(bytes).map(Into::into).map_err(|error| {
         let (text, at) = (String::from_utf8_lossy(bytes), error.valid_up_to());
-        let message = "this is not UTF-8, and in which code page it was saved nobody can tell: save the file as UTF-8";
+        let message =
+            "this is not UTF-8, and its code page can't be detected: save the file as UTF-8";
         Text { file, text: &text }.error(at..at, message)
     })
 }
@@ -151,10 +152,10 @@ pub fn with_hint(message: &str) -> String {
     };
     let hint = match () {
         () if message.contains("map, expected a sequence") => {
-            "; there may be several of these: write two brackets, such as [[http]]".into()
+            "; this is a list of tables: use double brackets, such as [[http]]".into()
         }
         () if message.contains("expected a map") => {
-            "; a label has a name: write { role = \"store\" }".into()
+            "; a label needs a name: write { role = \"store\" }".into()
         }
         () if message.contains("sequence, expected a string") => {
             "; write one value, without brackets".into()

@@ -46,7 +46,7 @@ impl PublishRequest {
     pub fn check(&self) -> Result<(), PublishError> {
         match self.body.len() {
             size if size > MAX_BODY => Err(PublishError::TooLarge(format!(
-                "the message has {size} bytes, where {MAX_BODY} are allowed"
+                "the message has {size} bytes, where at most {MAX_BODY} are allowed"
             ))),
             _ => Ok(()),
         }

@@ -10,7 +10,7 @@ pub enum RequestError {
     BucketTooLong,
     /// The request has this many keys, which is too many.
     #[error(
-        "{0} keys at once, where at most {max} are allowed: name fewer at a time",
+        "{0} keys at once, where at most {max} are allowed: use smaller batches",
         max = KeyValueRequest::MAX_KEYS
     )]
     TooManyKeys(usize),
@@ -22,19 +22,20 @@ pub enum RequestError {
     ValueTooLarge,
     /// The values of one operation are too large together.
     #[error(
-        "the values have more than {} bytes together, which is the most for one operation: name fewer keys at a time",
+        "the values have more than {} bytes together, which is the limit for one operation: use \
+         smaller batches",
         KeyValueRequest::MAX_VALUES
     )]
     ValuesTooLarge,
     /// The name of a container is invalid.
     #[error(
-        "`{0}` is not the name of a container: it has 1 to {max} letters, digits, `-`, `_` and `.`, and does not \
-         begin with `.`",
+        "`{0}` is not the name of a container: it must have 1 to {max} letters, digits, `-`, `_` \
+         and `.`, and must not begin with `.`",
         max = BlobRequest::MAX_CONTAINER
     )]
     ContainerName(String),
     /// The name of an object has this many bytes, which is none or too many.
-    #[error("the name of an object has 1 to {max} bytes, and this one {0}", max = BlobRequest::MAX_OBJECT)]
+    #[error("the name of an object must have 1 to {max} bytes, not {0}", max = BlobRequest::MAX_OBJECT)]
     ObjectNameLength(usize),
     /// The name of an object is invalid.
     #[error(

@@ -225,7 +225,8 @@ impl SqlRequest {
         } else {
             let (name, most): (String, _) = (name.chars().take(80).collect(), Self::MAX_NAME);
             let why = format!(
-                "`{name}` is not the name of a database: it has 1 to {most} letters, digits, `-` and `_`"
+                "`{name}` is not the name of a database: it must have 1 to {most} letters, \
+                 digits, `-` and `_`"
             );
             Err(SqlError::new(SqlErrorKind::Refused, why))
         }

@@ -50,7 +50,7 @@ impl Ancestry {
             return Err("names too many earlier writers");
         }
         if self.seen.iter().any(|(writer, at)| *writer == own.writer || *at >= own.at) {
-            return Err("claims to follow a later one");
+            return Err("claims to follow a later record");
         }
         let in_order = self.seen.is_sorted_by(|(one, _), (next, _)| one < next);
         if in_order { Ok(()) } else { Err("names earlier writers out of order") }

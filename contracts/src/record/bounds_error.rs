@@ -11,19 +11,19 @@ use crate::wire::WireError;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BoundsError {
     /// The app needs a newer form than that of version 0.1.
-    #[error("what it says can't be said in this form")]
+    #[error("its contents can't be represented in the format of version 0.1")]
     NotPlain,
     /// A tombstone for a permanent record.
-    #[error("it is for good, and can't be deleted")]
+    #[error("it is permanent and can't be deleted")]
     Permanent,
     /// The name of a backend is empty or too long.
-    #[error("the name of a back end has 1 to {} bytes", Backend::MAX_NAME)]
+    #[error("the name of a backend must have 1 to {} bytes", Backend::MAX_NAME)]
     BackendName,
     /// A backend has this many settings, which is too many.
-    #[error("it has {0} settings, where {max} may stand", max = Backend::MAX_SETTINGS)]
+    #[error("it has {0} settings, where at most {max} are allowed", max = Backend::MAX_SETTINGS)]
     TooManySettings(usize),
     /// The name of a setting is empty or too long.
-    #[error("the name of a setting has 1 to {max} bytes, unlike `{0}`", max = Backend::MAX_NAME)]
+    #[error("the setting name `{0}` must have 1 to {max} bytes", max = Backend::MAX_NAME)]
     SettingName(String),
     /// The value of this setting is too long.
     #[error("the setting `{0}` has more than {max} bytes", max = Backend::MAX_VALUE)]
@@ -32,10 +32,10 @@ pub enum BoundsError {
     #[error("a value of {0} bytes, where at most {max} are allowed", max = Config::MAX_VALUE)]
     ConfigTooLong(usize),
     /// The weight of a link is too large.
-    #[error("a weight is a number from 0 to {max}, not {0}", max = LinkOptions::MAX_WEIGHT)]
+    #[error("a weight must be a number from 0 to {max}, not {0}", max = LinkOptions::MAX_WEIGHT)]
     Weight(u32),
     /// This option of a link has this many labels, which is too many.
-    #[error("{0} names {1} labels, where at most {max} may stand", max = LinkOptions::MAX_LABELS)]
+    #[error("{0} names {1} labels, where at most {max} are allowed", max = LinkOptions::MAX_LABELS)]
     TooManyLabels(&'static str, usize),
     /// In this option of a link, the key or the value of this label is empty or too long.
     #[error(
@@ -44,7 +44,7 @@ pub enum BoundsError {
     )]
     Label(&'static str, String),
     /// A link lists this many idempotent functions, which is too many.
-    #[error("idempotent names {0} functions, where {max} may stand", max = LinkOptions::MAX_FUNCTIONS)]
+    #[error("idempotent names {0} functions, where at most {max} are allowed", max = LinkOptions::MAX_FUNCTIONS)]
     TooManyIdempotent(usize),
     /// The name of an idempotent function is invalid.
     #[error("idempotent: `{0}` is not the name of a function")]
@@ -53,7 +53,7 @@ pub enum BoundsError {
     #[error(transparent)]
     Grant(#[from] GrantError),
     /// The delay of a hedged call is zero.
-    #[error("a hedge waits at least a millisecond")]
+    #[error("the hedge delay must be at least 1ms")]
     ZeroHedge,
     /// A link hedges calls, but lists no idempotent function.
     #[error(
@@ -61,37 +61,37 @@ pub enum BoundsError {
     )]
     HedgeNotIdempotent,
     /// The retained members of a key rotation don't match the signed digest.
-    #[error("its list of what stays is not the one that was signed")]
+    #[error("its list of retained items does not match the signed one")]
     RetainedNotSigned,
     /// The name of an open record is invalid.
     #[error("{0}")]
     OpenName(&'static str),
     /// An open record that any member may write is too large.
-    #[error("it says more than {} bytes", OtherKey::MAX_BYTES_BY_MEMBER)]
+    #[error("its payload has more than {} bytes", OtherKey::MAX_BYTES_BY_MEMBER)]
     OpenTooLarge,
     /// An open record names too many other apps.
     #[error("it names more than {} other apps", Open::MAX_ALSO)]
     TooManyOtherApps,
     /// The name of an operator or admin is invalid.
-    #[error("the name of an operator has 1 to {} bytes", Operator::MAX_NAME)]
+    #[error("the name of an operator must have 1 to {} bytes", Operator::MAX_NAME)]
     OperatorName,
     /// An operator has too many apps.
-    #[error("an operator is one of at most {} apps", Invitation::MAX_NAMED)]
+    #[error("an operator can have at most {} apps", Invitation::MAX_NAMED)]
     TooManyOperatorApps,
     /// This list of a publisher has this many entries, which is too many.
-    #[error("{0} has {1} entries, where {max} may stand", max = Publisher::MAX_ENTRIES)]
+    #[error("{0} has {1} entries, where at most {max} are allowed", max = Publisher::MAX_ENTRIES)]
     TooManyPublisherEntries(&'static str, usize),
     /// A publisher's pattern for apps or components is invalid.
-    #[error("`{0}` is no name, nor the beginning of one with `*` after it")]
+    #[error("`{0}` is neither a name nor a prefix followed by `*`")]
     PublisherPattern(String),
     /// The reason of a revocation is too long or has control characters.
-    #[error("a reason is one line of at most {} bytes", Revocation::MAX_REASON)]
+    #[error("a reason must be one line of at most {} bytes", Revocation::MAX_REASON)]
     RevocationReason,
     /// A sealed secret has this many bytes, which is too many.
-    #[error("a secret of {0} bytes, where {max} are allowed", max = Secret::MAX_SEALED)]
+    #[error("a secret of {0} bytes, where at most {max} are allowed", max = Secret::MAX_SEALED)]
     SecretTooLong(usize),
     /// A secret has too many sealed keys, or one of the wrong length.
-    #[error("its keys are more than there may be, or of another length")]
+    #[error("it has too many sealed keys, or one of the wrong length")]
     SecretKeys,
     /// The summary of a cell lists too many nodes.
     #[error("it lists more than {} nodes", Summary::MAX_MEMBERS)]
@@ -100,7 +100,7 @@ pub enum BoundsError {
     #[error("it lists a node twice")]
     DuplicateMember,
     /// The summary of a cell does not list its writer.
-    #[error("its writer is not of that cell")]
+    #[error("its writer is not a member of that cell")]
     ForeignWriter,
     /// A node in the summary of a cell has too many addresses.
     #[error("a node has more than {} addresses", Summary::MAX_ADDRESSES)]

@@ -33,7 +33,7 @@ impl FromStr for ConfigKey {
     fn from_str(text: &str) -> Result<Self, IdError> {
         let error = || {
             let expected = "a configuration value (app/component/name)";
-            IdError::new(text, expected, "there are not enough `/`")
+            IdError::new(text, expected, "expected three parts with `/` between them")
         };
         let (app, rest) = text.split_once('/').ok_or_else(error)?;
         let (component, name) = rest.split_once('/').ok_or_else(error)?;

@@ -248,8 +248,8 @@ impl Grant {
         if let Some(kind) = self.unknown.first() {
             let kind: String = kind.chars().take(40).collect();
             let what = format!(
-                "the link grants only some of what it calls `{kind}`, which this version of Wattle does not know: \
-                 bring this node up to date"
+                "the link restricts the resource kind `{kind}`, which this version of Wattle does \
+                 not know: upgrade this node"
             );
             return Err(Denial::new(Rule::Contract, what));
         }
@@ -277,7 +277,9 @@ impl Grant {
         }
         match self.bytes_per_call {
             Some(most) if bytes > most => {
-                let what = format!("the call has {bytes} bytes, and the link grants {most} a call");
+                let what = format!(
+                    "the call has {bytes} bytes, and the link grants at most {most} per call"
+                );
                 Err(Denial::new(Rule::BytesPerCall, what))
             }
             _ => Ok(()),

@@ -135,7 +135,7 @@ impl FromStr for RecordKey {
                 let kinds = "app/, link/, config/, secret/, publisher/, cell/, admitted/, operator/, \
                      admin/, revocation/, renewer/, renewed/, succession/, handover/ or \
                      other/";
-                return Err(error(format!("a key starts with {kinds}")));
+                return Err(error(format!("a key must start with {kinds}")));
             }
         };
         key.map_err(|why| error(why.to_string()))

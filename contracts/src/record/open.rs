@@ -154,7 +154,7 @@ impl FromStr for OtherKey {
             "member" => Right::Member,
             right => match right.strip_prefix("app:") {
                 Some(app) => Right::App(app.parse()?),
-                None => return Err(error("nobody has a right of that name")),
+                None => return Err(error("the right is unknown")),
             },
         };
         let kept = Kept::ALL.iter().find(|(_, name)| *name == kept).map(|(kept, _)| *kept);

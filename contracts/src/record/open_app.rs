@@ -198,7 +198,7 @@ enum UnreadableApp {
     #[error(transparent)]
     Subject(#[from] IdError),
     /// The previous version in an update is of this other app.
-    #[error("the version before is one of `{0}`")]
+    #[error("the previous version belongs to the app `{0}`")]
     ForeignVersion(AppName),
 }
 

@@ -92,7 +92,7 @@ mod tests {
         let writer = NodeId::from_bytes([1; 32]);
         let of = |members: Vec<CellMember>| Summary { members }.check(writer);
         of(vec![member(1), member(2)]).unwrap();
-        assert!(of(vec![member(2)]).unwrap_err().to_string().contains("not of that cell"));
+        assert!(of(vec![member(2)]).unwrap_err().to_string().contains("not a member of that cell"));
         assert!(
             of(vec![member(1), member(2), member(2)]).unwrap_err().to_string().contains("twice")
         );

@@ -26,14 +26,15 @@ pub struct Update<A = App> {
     /// Whether the rollout stops after the nodes that have already started it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
-    /// Components that are on trial although their code and configuration are unchanged: their links, routes or placement
-    /// differ, or they answer the probe. Version 0.2 ignores this field and those below.
+    /// Components that are on trial although their code and configuration are unchanged: their links, routes or
+    /// placement differ, or they answer the probe. Version 0.2 ignores this field and those below.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub affected: BTreeSet<LocalName>,
     /// The only nodes that may take each component while the update is paused.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub canaries: BTreeMap<LocalName, BTreeSet<NodeId>>,
-    /// The mesh against whose operators the signer checked the previous version. Nodes of any other mesh refuse the record.
+    /// The mesh against whose operators the signer checked the previous version. Nodes of any other mesh refuse
+    /// the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshId>,
 }

@@ -37,8 +37,8 @@ pub struct UpdateVerdict {
     /// The components that ran on the node before the update and are not yet proven there in the new version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub held: BTreeSet<LocalName>,
-    /// The [component versions](super::App::component_version) that failed to start on the node. They carry over to the next
-    /// update, in which they may be the previous version.
+    /// The [component versions](super::App::component_version) that failed to start on the node. They carry
+    /// over to the next update, in which they may be the previous version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub rejected: BTreeSet<String>,
 }

@@ -1,4 +1,5 @@
-//! Converts between a manifest's cron pattern, which means what it does in crontab(5), and the form in an app's record.
+//! Converts between a manifest's cron pattern, which means what it does in crontab(5), and the form in an app's
+//! record.
 //!
 //! In crontab, day and weekday must both match if either starts with `*`. The `croner` library
 //! treats a step such as `*/2` as a restricted field and accepts either match, unless the weekday

@@ -41,22 +41,22 @@ pub struct AccessToken {
 #[non_exhaustive]
 pub enum AccessError {
     /// It can't be decoded or encoded.
-    #[error("it is not what wattle token prints: {0}")]
+    #[error("it is not a token from wattle token: {0}")]
     Malformed(String),
     /// It is for another mesh.
     #[error("it is for {0}, and this node belongs to another mesh")]
     OtherMesh(MeshId),
     /// It is for another node.
-    #[error("it is for node {0} alone")]
+    #[error("it is valid only for node {0}")]
     OtherNode(NodeId),
     /// The key that it names did not sign it.
     #[error("{0} did not sign it")]
     BadSignature(OperatorKey),
     /// Its lifetime exceeds the maximum.
-    #[error("it is valid for {0:?}, and one may be for {max:?} at most", max = AccessToken::MAX_LIFE)]
+    #[error("it is valid for {0:?}, but the maximum is {max:?}", max = AccessToken::MAX_LIFE)]
     TooLong(Duration),
     /// It has expired, or the node's clock is ahead.
-    #[error("it expired {0:?} ago by this node's clock: make another one (wattle token)")]
+    #[error("it expired {0:?} ago by this node's clock: create a new one (wattle token)")]
     Expired(Duration),
     /// It is not valid yet, or the node's clock is behind.
     #[error("it is only valid in {0:?} by this node's clock; is a clock wrong?")]

@@ -59,7 +59,7 @@ pub struct Invitation {
 #[non_exhaustive]
 pub enum InvitationError {
     /// It is for another mesh.
-    #[error("it is to {theirs}, this is {ours}")]
+    #[error("it is for {theirs}, but this mesh is {ours}")]
     OtherMesh {
         /// The invitation's mesh.
         theirs: MeshId,
@@ -123,20 +123,22 @@ impl Invitation {
 fn check(body: &InvitationBody) -> Result<(), InvitationError> {
     let error = |why: String| Err(InvitationError::OutOfBounds(why));
     if body.uses == 0 || body.uses > Invitation::MAX_USES {
-        return error(format!("an invitation has 1 to {} uses", Invitation::MAX_USES));
+        return error(format!("an invitation must have 1 to {} uses", Invitation::MAX_USES));
     }
     let fits = |text: &String| !text.is_empty() && text.len() <= Invitation::MAX_LABEL;
     let max = Invitation::MAX_NAMED;
     if body.labels.len() > max || !body.labels.iter().all(|(key, value)| fits(key) && fits(value)) {
         let longest = Invitation::MAX_LABEL;
-        return error(format!("an invitation binds at most {max} labels of 1 to {longest} bytes"));
+        return error(format!(
+            "an invitation can have at most {max} labels of 1 to {longest} bytes"
+        ));
     }
     match &body.invited {
         Invited::Operator(_) if !body.labels.is_empty() => {
-            error("an operator has no labels".into())
+            error("an operator can't have labels".into())
         }
         Invited::Operator(apps) if apps.len() > max => {
-            error(format!("an operator is one of at most {max} apps"))
+            error(format!("an operator can have at most {max} apps"))
         }
         _ => Ok(()),
     }

@@ -45,10 +45,10 @@ pub struct KeyRotation {
 #[non_exhaustive]
 pub enum KeyRotationError {
     /// One of the two keys did not sign the rotation for this mesh.
-    #[error("{0} did not sign, for this mesh, that {1} takes over from {2}")]
+    #[error("{0} did not sign the key rotation from {2} to {1} for this mesh")]
     BadSignature(AuthorityKey, AuthorityKey, AuthorityKey),
     /// A rotation does not start from the key at which the previous one ended.
-    #[error("{named} takes over from {former}, which is not the authority's key at that point")]
+    #[error("{named} replaces {former}, which is not the authority's key at that point")]
     Broken {
         /// The claimed old key.
         former: AuthorityKey,
@@ -56,7 +56,7 @@ pub enum KeyRotationError {
         named: AuthorityKey,
     },
     /// The chain has too many rotations.
-    #[error("the key of a mesh's authority changes at most {max} times", max = KeyRotationChain::MAX)]
+    #[error("the key of a mesh's authority can be rotated at most {max} times", max = KeyRotationChain::MAX)]
     TooMany,
     /// The chain leads to a different key.
     #[error("this is not the key of the mesh's authority, which is {0}")]

@@ -76,14 +76,12 @@ pub enum NodeCertificateError {
         bearer: NodeId,
     },
     /// The mesh's authority did not sign it.
-    #[error(
-        "the certificate is not signed by the authority of {0}, nor by a key that it invited with"
-    )]
+    #[error("the certificate is not signed by the authority of {0}, or by one of its invite keys")]
     BadSignature(MeshId),
     /// It has expired, or this node's clock is ahead.
     #[error(
-        "the certificate expired {0:?} ago by this node's clock; if the clock is right, the holder of the \
-         mesh's key gives a new one: wattle mesh admit, or wattle mesh renew"
+        "the certificate expired {0:?} ago by this node's clock; if the clock is right, the \
+         holder of the mesh's key can issue a new one: wattle mesh admit, or wattle mesh renew"
     )]
     Expired(Duration),
     /// It is not valid yet, or this node's clock is behind.
@@ -99,15 +97,15 @@ pub enum NodeCertificateError {
     #[error("the certificate goes beyond its {word}: {0}", word = Reason::Invitation)]
     BeyondInvitation(&'static str),
     /// The node that it names has not accepted the invitation.
-    #[error("node {0} has not signed that it comes by this {word}", word = Reason::Invitation)]
+    #[error("node {0} has not signed its acceptance of this {word}", word = Reason::Invitation)]
     NotAccepted(NodeId),
     /// A rotation of the node's key is invalid.
     #[error("the certificate has an invalid rotation of the node's key: {0}")]
     NodeKeyRotation(#[from] NodeKeyRotationError),
     /// The node has changed its key too often.
     #[error(
-        "a certificate goes on through {max} changes of a node's key; after that it needs a new one: wattle \
-         mesh admit, or wattle mesh renew",
+        "a certificate allows at most {max} rotations of a node's key; after that, the node needs \
+         a new one: wattle mesh admit, or wattle mesh renew",
         max = NodeCertificate::MAX_NODE_KEY_ROTATIONS
     )]
     TooManyKeyRotations,

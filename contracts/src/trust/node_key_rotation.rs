@@ -37,10 +37,10 @@ pub struct NodeKeyRotation {
 #[non_exhaustive]
 pub enum NodeKeyRotationError {
     /// One of the two keys did not sign the rotation for this mesh.
-    #[error("{0} did not sign, for this mesh, that {1} follows {2}")]
+    #[error("{0} did not sign the key rotation from {2} to {1} for this mesh")]
     BadSignature(NodeId, NodeId, NodeId),
     /// The old and the new key are the same.
-    #[error("{0} can't follow itself")]
+    #[error("{0} can't be rotated to the same key")]
     Itself(NodeId),
     /// It can't be encoded.
     #[error("it can't be encoded: {0}")]

@@ -42,7 +42,7 @@ pub struct Delegation {
 #[non_exhaustive]
 pub enum DelegationError {
     /// It is for another mesh.
-    #[error("it is for {theirs}, this is {ours}")]
+    #[error("it is for {theirs}, but this mesh is {ours}")]
     OtherMesh {
         /// The mesh that it is for.
         theirs: MeshId,
@@ -56,7 +56,7 @@ pub enum DelegationError {
     #[error(transparent)]
     KeyRotation(#[from] KeyRotationError),
     /// The certificate lifetime is less than a second.
-    #[error("it gives certificates that are valid for less than a second")]
+    #[error("its certificate lifetime is less than a second")]
     NoTime,
     /// It can't be encoded.
     #[error("it can't be encoded: {0}")]

@@ -66,7 +66,9 @@ impl Token {
         let is_long = |address: &String| address.len() > Self::MAX_ADDRESS;
         if self.join.len() > Self::MAX_JOIN || self.join.iter().any(is_long) {
             let (most, longest) = (Self::MAX_JOIN, Self::MAX_ADDRESS);
-            return error(format!("it carries at most {most} addresses of {longest} bytes"));
+            return error(format!(
+                "it can carry at most {most} addresses of up to {longest} bytes"
+            ));
         }
         Ok(())
     }

@@ -94,7 +94,7 @@ impl ReadRoutes {
             WireRoute::New(route) => {
                 let (length, limit) = (route.function.len(), CallRoute::MAX_FUNCTION);
                 if length > limit {
-                    let text = format!("a function's name of {length} bytes; {limit} are allowed");
+                    let text = format!("a function name of {length} bytes; the limit is {limit}");
                     return Err(WireError::Malformed(text));
                 }
                 let route = Arc::new(*route);

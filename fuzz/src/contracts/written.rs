@@ -13,7 +13,7 @@ pub fn same_again<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[
     let written = wire::encode(&read).expect("what was read can be written");
     let again: T = wire::decode(&written).expect("what was written can be read");
     assert_eq!(again, read);
-    assert_eq!(wire::encode(&again).as_ref(), Ok(&written), "it has two spellings");
+    assert_eq!(wire::encode(&again).as_ref(), Ok(&written), "the encoding is not canonical");
     Some(read)
 }
 

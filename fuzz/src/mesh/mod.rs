@@ -5,7 +5,7 @@
     clippy::panic,
     clippy::indexing_slicing,
     unreachable_pub,
-    reason = "a promise that is not kept stops the run; also compiled into a test"
+    reason = "a violated property stops the run; also compiled into a test"
 )]
 
 pub mod address;

@@ -22,7 +22,7 @@ pub fn holds(data: &[u8]) {
     if whole.len() > MAX_WAVE {
         return;
     }
-    assert_eq!(taken(&whole, &types).as_ref(), Some(&written), "it has two spellings");
+    assert_eq!(taken(&whole, &types).as_ref(), Some(&written), "the encoding is not canonical");
     // A single tuple would be parsed as the argument list.
     if !written.starts_with('(') {
         assert_eq!(taken(&written, &types).as_ref(), Some(&written));

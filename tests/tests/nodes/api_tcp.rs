@@ -229,7 +229,7 @@ async fn without_a_good_token_nobody_is_told_anything() {
             site.token(&key, |body| body.mesh = MeshId::from_bytes([7; 32])),
             "belongs to another mesh",
         ),
-        (site.token(&key, |body| body.node = Some(node)), "alone"),
+        (site.token(&key, |body| body.node = Some(node)), "valid only for node"),
         (site.token(&stranger, |_| {}), "is no operator of this mesh"),
     ] {
         let (status, said) = ask_with(site.at, look, &token).await;

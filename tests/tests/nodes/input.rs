@@ -191,11 +191,14 @@ async fn two_components_on_one_route_are_noted_by_import_and_refused_by_apply() 
         link("rest"),
     );
     let imported = wattle(["import", text(&mesh.write("WADM.YAML", wadm))]).await;
-    assert!(imported.stderr.contains("it has the route `/`, as `start` has"), "{imported:#?}");
+    assert!(
+        imported.stderr.contains("its route `/` is the same as that of `start`"),
+        "{imported:#?}"
+    );
     let manifest = mesh.write("app.toml", imported.ok());
     let apply = ["apply", text(&manifest), "--wait", "0", "--data", text(mesh.folder())];
     let error = wattle(apply).await.refused();
-    assert!(error.contains("the route `/` leads to `start` already"), "{error}");
+    assert!(error.contains("the route `/` already leads to `start`"), "{error}");
 }
 
 #[tokio::test]

@@ -50,7 +50,7 @@ async fn only_what_a_trusted_publisher_signed_and_nobody_changed_is_taken() {
     forged[key.clone()].copy_from_slice(&signed[key]);
     fs::write(&wasm, &forged).unwrap();
     let said = node.apply(&manifest).await.refused();
-    assert!(said.contains("does not fit") && said.contains(expected), "{said}");
+    assert!(said.contains("does not match") && said.contains(expected), "{said}");
 
     assert!(node.apps().await.apps.is_empty());
     fs::write(&wasm, &signed).unwrap();

@@ -12,7 +12,7 @@ const MAX_TEXT: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GrantError {
     /// A list has this many entries, which is too many.
-    #[error("{key} has {1} entries, where {max} may stand", key = key_of(*.0), max = MAX_ENTRIES)]
+    #[error("{key} has {1} entries, where at most {max} are allowed", key = key_of(*.0), max = MAX_ENTRIES)]
     TooManyEntries(Rule, usize),
     /// An entry of a list is empty or too long.
     #[error("{key}: an entry must have 1 to {max} bytes", key = key_of(*.0), max = MAX_TEXT)]
@@ -21,13 +21,13 @@ pub enum GrantError {
     #[error("functions: `{0}` is not the name of a function")]
     FunctionName(String),
     /// A host is invalid.
-    #[error("hosts: `{0}` is no host, such as `api.example.com`")]
+    #[error("hosts: `{0}` is not a host name such as `api.example.com`")]
     Host(String),
     /// An HTTP method is invalid.
-    #[error("methods: `{0}` is no method in capitals, such as `GET`")]
+    #[error("methods: `{0}` is not an upper-case method such as `GET`")]
     Method(String),
     /// A limit is zero.
-    #[error("{key} must be at least 1; to grant nothing, take the link back", key = key_of(*.0))]
+    #[error("{key} must be at least 1; to grant nothing, remove the link", key = key_of(*.0))]
     ZeroLimit(Rule),
     /// A rule does not apply to this target.
     #[error("the link leads to {1}, which has no `{key}`", key = key_of(*.0))]

@@ -40,10 +40,9 @@ pub fn hosts_allow(hosts: &[String], host: &str, port: u16, usual: u16) -> Resul
     if hosts.iter().any(sends) {
         return Ok(());
     }
-    let own = if is_own { ", and `*` does not mean the node's own machine" } else { "" };
+    let own = if is_own { ", and `*` does not include the node's own machine" } else { "" };
     let host: String = host.chars().take(80).collect();
-    let what =
-        format!("the provider sends nothing to `{host}`; its `hosts` say where it does{own}");
+    let what = format!("the provider's `hosts` do not allow `{host}`{own}");
     Err(Denial::new(Rule::Host, what))
 }
 

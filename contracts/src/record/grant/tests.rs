@@ -122,8 +122,8 @@ fn the_bounds_of_a_grant_are_checked() {
         (Grant { functions: texts(&["a#b"]), ..Grant::ALL }, "name of a function"),
         (Grant { functions: texts(&[""]), ..Grant::ALL }, "1 to 256"),
         (Grant { keys: vec!["k".into(); 65], ..Grant::ALL }, "65 entries"),
-        (Grant { hosts: texts(&["http://x"]), ..Grant::ALL }, "no host"),
-        (Grant { methods: texts(&["get"]), ..Grant::ALL }, "capitals"),
+        (Grant { hosts: texts(&["http://x"]), ..Grant::ALL }, "not a host name"),
+        (Grant { methods: texts(&["get"]), ..Grant::ALL }, "upper-case"),
         (Grant { calls_per_second: Some(0), ..Grant::ALL }, "at least 1"),
         (Grant { bytes_per_call: Some(0), ..Grant::ALL }, "at least 1"),
     ] {

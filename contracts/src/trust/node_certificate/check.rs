@@ -33,13 +33,13 @@ impl NodeCertificate {
         let signer = match &self.invitation {
             None if self.accepted.is_some() => {
                 return Err(NodeCertificateError::BeyondInvitation(
-                    "there is none, and it was accepted",
+                    "it has an acceptance, but nothing to accept",
                 ));
             }
             None => *self.key_rotations.authority(mesh)?.as_bytes(),
             Some(_) if !self.key_rotations.is_empty() => {
                 return Err(NodeCertificateError::BeyondInvitation(
-                    "it names a key of the authority besides",
+                    "it also names a key of the authority",
                 ));
             }
             Some(invitation) => {
@@ -82,7 +82,7 @@ impl NodeCertificate {
         // one, and a renewer with an old delegation would invalidate them.
         if renewal.delegation.key_rotations.len() < self.chain().len() {
             return Err(beyond(
-                "its right is by an older key of the authority than the certificate",
+                "that right was signed by an older authority key than the certificate",
             ));
         }
         if renewal.issued > body.expires.plus(Self::CLOCK_TOLERANCE) {
@@ -114,7 +114,7 @@ impl NodeCertificate {
     fn check_bounds(&self, invitation: &InvitationBody) -> Result<(), NodeCertificateError> {
         let (issued, beyond) = (self.body.issued, NodeCertificateError::BeyondInvitation);
         if self.body.invited_by.is_some() {
-            return Err(beyond("it says that its node had come before"));
+            return Err(beyond("it claims that its node had already joined"));
         }
         if invitation.invited != Invited::Node {
             return Err(beyond("it is for an operator, not for a node"));
@@ -123,14 +123,14 @@ impl NodeCertificate {
             return Err(beyond("it was signed after the invitation had expired"));
         }
         if issued.plus(Self::CLOCK_TOLERANCE) < invitation.issued {
-            return Err(beyond("it was signed before the invitation was made"));
+            return Err(beyond("it was signed before the invitation was created"));
         }
         if self.body.expires
             == invitation.certificate_lifetime.map(|lifetime| issued.plus(lifetime))
         {
             Ok(())
         } else {
-            Err(beyond("it expires at another time than the invitation says"))
+            Err(beyond("its expiry differs from the one that the invitation sets"))
         }
     }
 
