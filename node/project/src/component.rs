@@ -56,7 +56,7 @@ pub fn componentize<'a>(
 fn shape(bytes: &[u8]) -> Result<(Encoding, bool), NotAComponent> {
     let mut shape = None;
     for payload in Parser::new(0).parse_all(bytes) {
-        match payload.map_err(|_| NotAComponent("it is no WebAssembly".into()))? {
+        match payload.map_err(|_| NotAComponent("it is not WebAssembly".into()))? {
             Payload::Version { encoding: Encoding::Component, .. } => {
                 return Ok((Encoding::Component, false));
             }

@@ -13,7 +13,8 @@ use crate::{Language, MANIFEST, Template};
 pub enum ProjectError {
     /// There is no manifest in this folder or any parent.
     #[error(
-        "there is no {MANIFEST} in {} or above it. Change to a project's folder, or make one: wattle new NAME",
+        "there is no {MANIFEST} in {} or above it. Change to a project's folder, or create one: \
+         wattle new NAME",
         .start.display()
     )]
     NotFound {
@@ -33,7 +34,7 @@ pub enum ProjectError {
     },
     /// The language of a component's source folder is not recognized.
     #[error(
-        "can't tell the language of `{component}` in {}. Name the command that builds it in {MANIFEST}: \
+        "can't detect the language of `{component}` in {}. Set its build command in {MANIFEST}: \
          [component.{component}] build = \"COMMAND\"",
         .folder.display()
     )]
@@ -44,7 +45,7 @@ pub enum ProjectError {
         folder: PathBuf,
     },
     /// The folder for a new project is not empty.
-    #[error("{} is there already, and not empty. Choose another name, or empty it first", .folder.display())]
+    #[error("{} already exists and is not empty. Choose another name, or empty it first", .folder.display())]
     Occupied {
         /// The folder.
         folder: PathBuf,
@@ -58,7 +59,7 @@ pub enum ProjectError {
         like: String,
     },
     /// The template is not available in this language.
-    #[error("there is no template `{template}` in {language}; there is one in {}", .languages.join(", "))]
+    #[error("there is no template `{template}` in {language}; it is available in {}", .languages.join(", "))]
     NoTemplate {
         /// The requested template.
         template: Template,
@@ -105,7 +106,7 @@ pub enum BuildError {
         output: Vec<String>,
     },
     /// The build succeeded, but produced no component.
-    #[error("no component was made: {why}")]
+    #[error("the build produced no component: {why}")]
     NoComponent {
         /// A description of the problem with the output.
         why: String,

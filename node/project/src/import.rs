@@ -45,7 +45,7 @@ enum ImportError {
     #[error("two components are called `{0}`")]
     DuplicateComponent(LocalName),
     /// A component has the name of a generated provider.
-    #[error("a component is called `{0}`, as the provider of {1} is: rename it")]
+    #[error("the component `{0}` has the same name as the provider of {1}: rename it")]
     ProviderName(LocalName, String),
     /// There is no embedded blob store.
     #[error("nodes have no blob store")]
@@ -69,8 +69,8 @@ pub fn import(file: &str, bytes: &[u8]) -> Result<Imported, ManifestError> {
     for route in &manifest.http {
         if let Some(first) = route.shadowed_by(&manifest.http) {
             imported.notes.push(format!(
-                "component `{}`: it has the route `{}`, as `{}` has, which `wattle apply` refuses: give one of them \
-                 another `path` or `host`",
+                "component `{}`: its route `{}` is the same as that of `{}`, which `wattle apply` \
+                 refuses: give one of them another `path` or `host`",
                 route.component, route.path, first.component
             ));
         }
@@ -86,7 +86,7 @@ fn of_toml(file: &str, text: &str) -> Result<Imported, ManifestError> {
     let is_spin =
         ["spin_manifest_version", "spin_version"].iter().any(|key| table.contains_key(*key));
     if !is_spin {
-        let message = "this is no manifest of Spin: those say `spin_manifest_version`";
+        let message = "this is not a Spin manifest: it has no `spin_manifest_version`";
         return Err(at.error(0..0, message));
     }
     spin::import(table).map_err(|why| at.error(0..0, why))
@@ -241,7 +241,7 @@ fn named<T: FromStr<Err: Display>>(
     let name: String = text.chars().map(plain).take(MAX_NAME).collect();
     let name = name.trim_matches('-').trim_start_matches(|c: char| !c.is_ascii_lowercase());
     if name != text {
-        notes.push(format!("{what} `{text}` is called `{name}`"));
+        notes.push(format!("{what} `{text}` is renamed to `{name}`"));
     }
     parsed(name).map_err(|why| ImportError::Name {
         what: what.into(),

@@ -184,7 +184,7 @@ impl Part {
             Ok(self.wasm.clone())
         } else {
             Err(BuildError::NoComponent {
-                why: format!("`{command}` succeeded, and did not write {}", self.wasm.display()),
+                why: format!("`{command}` succeeded, but did not write {}", self.wasm.display()),
             })
         }
     }

@@ -48,7 +48,7 @@ class Redis:
         if kind == b"-" and text.startswith(b"BUSYGROUP"):
             return None
         if kind in (b"-", b""):
-            raise OSError(text.decode(errors="replace") or "it has ended the connection")
+            raise OSError(text.decode(errors="replace") or "the server closed the connection")
         if kind in (b"+", b":"):
             return text
         if int(text) < 0:

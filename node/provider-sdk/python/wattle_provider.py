@@ -458,7 +458,7 @@ def _read(reader):
         return None
     head, data = struct.unpack(">II", prefix)
     if head > MAX_HEAD or data > MAX_DATA:
-        raise ValueError("a frame is longer than it may be")
+        raise ValueError("a frame exceeds the size limit")
     head, data = reader.read(head), reader.read(data)
     return json.loads(head), data
 

@@ -125,7 +125,7 @@ impl<C: Containers> Served<C> {
     }
 
     fn take(&self, number: u64) -> Result<C::Upload, String> {
-        self.uploads().remove(&number).ok_or_else(|| "the upload is over".into())
+        self.uploads().remove(&number).ok_or_else(|| "the upload has ended".into())
     }
 }
 
@@ -254,7 +254,7 @@ mod tests {
             parts.iter().for_each(|part| drop(ask("append", "", part.as_bytes())));
             assert_eq!(ask(end, "", b"").0, r#"{"id":1}"#);
         }
-        assert!(ask("append", "", b"z").0.contains("is over"));
+        assert!(ask("append", "", b"z").0.contains("has ended"));
         assert_eq!(ask("read", r#","version":"v","start":1,"length":2"#, b"").1, b"bc");
         assert!(ask("object-info", "", b"").0.contains(r#""size":4"#));
         assert_eq!(ask("container-info", "", b"").0, r#"{"id":1,"created":7}"#);

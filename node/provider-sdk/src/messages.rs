@@ -100,7 +100,10 @@ impl<B: Broker> Served<B> {
     }
 
     fn one(&self, number: u64) -> Result<Arc<B::Subscription>, Error> {
-        self.all().get(&number).cloned().ok_or_else(|| "the subscription is over".to_owned().into())
+        self.all()
+            .get(&number)
+            .cloned()
+            .ok_or_else(|| "the subscription has ended".to_owned().into())
     }
 }
 
@@ -189,6 +192,6 @@ mod tests {
         for _ in 0..2 {
             done(r#""do":"unsubscribe","subscription":4"#, b"");
         }
-        assert!(ask(&served, receive, b"").0.contains("the subscription is over"));
+        assert!(ask(&served, receive, b"").0.contains("the subscription has ended"));
     }
 }

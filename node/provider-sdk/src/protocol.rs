@@ -242,12 +242,17 @@ pub fn values(data: &[u8], sizes: &[Option<usize>]) -> io::Result<Vec<Option<Vec
     let take = |size: &Option<usize>| -> io::Result<Option<Vec<u8>>> {
         let Some(size) = size else { return Ok(None) };
         let cut = rest.split_at_checked(*size);
-        let (value, after) = cut.ok_or_else(|| invalid("there is less data than its sizes say"))?;
+        let (value, after) =
+            cut.ok_or_else(|| invalid("the data is shorter than its declared sizes"))?;
         rest = after;
         Ok(Some(value.to_vec()))
     };
     let values = sizes.iter().map(take).collect::<io::Result<_>>()?;
-    if rest.is_empty() { Ok(values) } else { Err(invalid("there is more data than its sizes say")) }
+    if rest.is_empty() {
+        Ok(values)
+    } else {
+        Err(invalid("the data is longer than its declared sizes"))
+    }
 }
 
 fn check(head: usize, data: usize) -> io::Result<()> {
@@ -255,7 +260,8 @@ fn check(head: usize, data: usize) -> io::Result<()> {
         Ok(())
     } else {
         Err(invalid(format!(
-            "a frame has {head} bytes in its head and {data} of data, where {MAX_HEAD} and {MAX_DATA} are allowed"
+            "a frame has {head} bytes in its head and {data} of data, but the limits are \
+             {MAX_HEAD} and {MAX_DATA}"
         )))
     }
 }

@@ -25,7 +25,7 @@ pub(crate) trait Service: Sync {
 
 /// The error for a request of another contract.
 pub(crate) fn unknown() -> Error {
-    "this provider serves another contract than its manifest says".to_owned().into()
+    "this provider serves a different contract from the one in its manifest".to_owned().into()
 }
 
 /// Serves `wasi:keyvalue` for the node that started this program, until the node has no more

@@ -7,7 +7,7 @@ pub(super) fn outbound_host(text: &str) -> Result<String, &'static str> {
         return Ok("*".into());
     }
     if text.contains("{{") {
-        return Err("it has a variable in it: name the host");
+        return Err("it contains a variable: write the host name instead");
     }
     let (scheme, authority) = text.split_once("://").unwrap_or(("https", text));
     let usual = match scheme {
@@ -15,7 +15,7 @@ pub(super) fn outbound_host(text: &str) -> Result<String, &'static str> {
         "https" => "443",
         "*" => "",
         "postgres" | "postgresql" => {
-            return Err("link a provider of `wattle:sql` that has the back end `postgres`");
+            return Err("link a provider of `wattle:sql` with the backend `postgres`");
         }
         _ => return Err("components reach other hosts over HTTP only"),
     };
@@ -31,13 +31,13 @@ pub(super) fn outbound_host(text: &str) -> Result<String, &'static str> {
         ("self" | "self.alt", _) => Err("components call each other by links"),
         (host, _) if host.ends_with(".spin.internal") => Err("components call each other by links"),
         (host, _) if host.contains('/') => {
-            Err("components have no sockets: name each host that is asked over HTTP")
+            Err("components have no sockets: list each host that receives HTTP requests")
         }
         ("*", "" | "*") => Ok("*".into()),
         (host, "") => Ok(host.into()),
         (host, port) if port == usual => Ok(host.into()),
         (_, port) if port.parse::<u16>().is_err() => {
-            Err("a host has one port: name each that is asked")
+            Err("a host takes a single port: list each port separately")
         }
         (host, port) => Ok(format!("{host}:{port}")),
     }

@@ -22,9 +22,12 @@ const REDIS_BUCKET: &str = "redis";
 /// Spin's component settings that have no equivalent, each with an explanation.
 const NO_MATCH: &[(&str, &str)] = &[
     ("ai_models", "add a provider of `wattle:inference` that has them, and link it"),
-    ("dependencies_inherit_configuration", "an adapter has what its component has"),
-    ("exclude_files", "a component has all files of its folder but the hidden ones"),
-    ("profile", "a manifest has one profile: what stands outside of this table was taken"),
+    (
+        "dependencies_inherit_configuration",
+        "an adapter always shares its component's configuration",
+    ),
+    ("exclude_files", "a component gets all files in its folder except hidden ones"),
+    ("profile", "a manifest has no profiles: the settings outside this table were used"),
 ];
 
 pub(super) fn import(mut manifest: Table) -> Result<Imported, ImportError> {
@@ -151,10 +154,7 @@ fn component(
     let about = format!("component `{name}`");
     if let Some(Value::Table(source)) = source {
         let (file, source) = (wasm.display(), Value::Table(source));
-        draft.note(
-            &about,
-            format!("put its file where the manifest has it, {file}; it is from {source}"),
-        );
+        draft.note(&about, format!("download its file to {file}; it is from {source}"));
     }
     build(draft, &name, table(&mut settings, "build"));
     for (variable, value) in table(&mut settings, "variables") {
@@ -174,8 +174,8 @@ fn component(
                 draft.note(
                     &about,
                     format!(
-                        "`{variable}` has no value: write one into its `config`, or {{ from_node = \"{variable}\" }} for one \
-                         that nodes have"
+                        "`{variable}` has no value: set one in its `config`, or use \
+                         {{ from_node = \"{variable}\" }} to read it from the node"
                     ),
                 );
             }
@@ -192,17 +192,19 @@ fn component(
                         buckets.push(REDIS_BUCKET.into());
                     }
                     Some(
-                        "the app's store; to keep it in Redis, give the provider `store` the back end `redis`",
+                        "the app's store; to keep it in Redis, give the provider `store` the \
+                         backend `redis`",
                     )
                 }
                 Some(("mqtt" | "mqtts", _)) => Some(
-                    "the mesh; to publish to a broker, give the provider `messages` the back end `mqtt`",
+                    "the mesh; to publish to a broker, give the provider `messages` the backend \
+                     `mqtt`",
                 ),
                 _ => None,
             };
             if let Some(instead) = instead {
                 publishes = true;
-                draft.note(&about, format!("in the place of `{host}` it has {instead}"));
+                draft.note(&about, format!("instead of `{host}` it uses {instead}"));
                 continue;
             }
             match outbound_host(&host) {
@@ -221,7 +223,7 @@ fn component(
     dependencies(draft, &name, table(&mut settings, "dependencies"));
     for (key, _) in settings.iter().filter(|(key, _)| !SILENT.contains(&key.as_str())) {
         let known = NO_MATCH.iter().find(|(known, _)| known == key);
-        let why = known.map_or("Wattle has nothing like it", |(_, why)| why);
+        let why = known.map_or("Wattle has no equivalent", |(_, why)| why);
         draft.note(&about, format!("`{key}` is left out: {why}"));
     }
     Ok(name)
@@ -268,7 +270,8 @@ fn dependencies(draft: &mut Draft, name: &LocalName, dependencies: Table) {
             (Some(_), _) => {}
             (None, _) => {
                 let what = format!(
-                    "`{import}` comes from {dependency}: name the signed file of that in `adapters`, or link it"
+                    "`{import}` comes from {dependency}: add its signed file to `adapters`, or \
+                     link it"
                 );
                 draft.note(format!("component `{name}`"), what);
             }
@@ -293,8 +296,7 @@ fn trigger(
     };
     if kind != "http" {
         let settings = Value::Table(trigger);
-        let what =
-            "nodes have no trigger of this kind; messages come to who is named in [[subscribe]]";
+        let what = "nodes have no trigger of this kind; to receive messages, use [[subscribe]]";
         draft.note(
             format!("component `{component}`"),
             format!("`{kind}` {settings} is left out: {what}"),
@@ -308,8 +310,10 @@ fn trigger(
     let path = if path.is_empty() { "/".to_owned() } else { path };
     let is_same = |below: &str| below.trim_end_matches('/') == path.trim_end_matches('/');
     if !route.strip_suffix("...").is_some_and(is_same) {
-        let what =
-            format!("it has all that is below `{path}`, and answers 404 to what is not `{route}`");
+        let what = format!(
+            "it receives all requests below `{path}`, and responds with 404 unless they match \
+                 `{route}`"
+        );
         draft.note(format!("component `{component}`"), what);
     }
     if let Some(declared) = draft.manifest.components.get_mut(&component) {

@@ -115,7 +115,7 @@ struct Spread {
 
 pub(super) fn import(application: Value) -> Result<Imported, ImportError> {
     let application: Application = serde_json::from_value(application).map_err(|error| {
-        ImportError::Unreadable("this is no application of wasmCloud 1".into(), error)
+        ImportError::Unreadable("this is not a wasmCloud 1 application".into(), error)
     })?;
     let mut draft = Draft::new(&application.metadata.name)?;
     let parts = application.spec.components;
@@ -152,10 +152,7 @@ fn component(draft: &mut Draft, part: &Part) -> Result<LocalName, ImportError> {
     let about = format!("component `{name}`");
     if file.is_none() {
         let (wasm, image) = (wasm.display(), &part.properties.image);
-        draft.note(
-            &about,
-            format!("put its file where the manifest has it, {wasm}; it is from {image}"),
-        );
+        draft.note(&about, format!("download its file to {wasm}; it is from {image}"));
     }
     let config = values(draft, &about, &part.properties.config);
     for Secret { name: secret } in &part.properties.secrets {
@@ -178,7 +175,7 @@ fn component(draft: &mut Draft, part: &Part) -> Result<LocalName, ImportError> {
             }
             kind => draft.note(
                 &about,
-                format!("`{kind}` is left out: `replicas` says on how many nodes it runs"),
+                format!("`{kind}` is left out: use `replicas` to set the number of nodes"),
             ),
         }
     }
@@ -189,7 +186,8 @@ fn component(draft: &mut Draft, part: &Part) -> Result<LocalName, ImportError> {
         }
     }
     if labels.len() > 1 {
-        draft.note(&about, "its spread is left out: `on` names labels that all its nodes carry");
+        draft
+            .note(&about, "its spread is left out: `on` takes one set of labels for all its nodes");
     }
     Ok(name)
 }
@@ -244,16 +242,14 @@ fn link_in(
     }
     if contract != "wasi:http" {
         let interfaces = link.interfaces.join(", ");
-        let what = format!("what `{provider}` asks by `{contract}` ({interfaces}) is left out");
-        draft.note(about, format!("{what}: nodes have nothing like it"));
+        let what =
+            format!("the link from `{provider}` for `{contract}` ({interfaces}) is left out");
+        draft.note(about, format!("{what}: Wattle has no equivalent"));
         return;
     }
     let settings = values(draft, &about, &link.source.config);
     let address = settings.get("address").map_or("0.0.0.0:8080", String::as_str);
-    draft.note(
-        &about,
-        format!("HTTP is served by each node that is told to: wattle up --http {address}"),
-    );
+    draft.note(&about, format!("to serve HTTP, start a node with: wattle up --http {address}"));
     let (host, path) = (settings.get("host").cloned(), settings.get("path").cloned());
     draft.manifest.http.push(HttpRoute {
         host,

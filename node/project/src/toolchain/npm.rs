@@ -77,7 +77,7 @@ fn install(
     } else {
         Err(BuildError::NoComponent {
             why: format!(
-                "package.json does not bring `{program}`; `wattle new` makes one that does"
+                "package.json does not install `{program}`; `wattle new` creates one that does"
             ),
         })
     }

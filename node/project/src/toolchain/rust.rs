@@ -67,7 +67,7 @@ fn check(part: &Part) -> Result<(), BuildError> {
             "rustup target add wasm32-wasip2",
         )),
         None if process::is_installed(&part.folder, "rustc") => {
-            Err(rustup(format!("this Rust is too old to know `{TARGET}`"), "rustup update"))
+            Err(rustup(format!("this Rust toolchain is too old for `{TARGET}`"), "rustup update"))
         }
         None => Err(CARGO.missing()),
     }

@@ -13,9 +13,7 @@ pub(super) fn folder(files: &Value) -> Result<Option<PathBuf>, &'static str> {
     match files.as_array().map(Vec::as_slice) {
         Some([]) => Ok(None),
         Some([one]) if root(one).is_some() => Ok(root(one)),
-        _ => Err(
-            "a component has one folder of files, as its `/`: put them into one as it is to see them, and name that in \
-                  its `files`",
-        ),
+        _ => Err("a component has one folder of files, mounted at `/`: arrange the files in one \
+             folder, and set `files` to it"),
     }
 }

@@ -23,7 +23,10 @@ fn two_routes_that_become_one_are_kept_with_a_note() {
     let imported = crate::import("spin.toml", text.as_bytes()).unwrap();
     assert_eq!(imported.manifest.http.len(), 2);
     let note = imported.notes.last().unwrap();
-    assert!(note.starts_with("component `rest`: it has the route `/`, as `start` has"), "{note}");
+    assert!(
+        note.starts_with("component `rest`: its route `/` is the same as that of `start`"),
+        "{note}"
+    );
 }
 
 #[test]
@@ -145,15 +148,15 @@ path = "/users"
 "#;
     assert_eq!(imported.manifest.to_string(), expected);
     for note in [
-        "`Web_Shop` is called `web-shop`",
-        "in the place of `redis://cache:6379` it has the app's store",
+        "`Web_Shop` is renamed to `web-shop`",
+        "instead of `redis://cache:6379` it uses the app's store",
         "wattle sign public",
         "`files` is left out",
         "`region` has no value",
         "wattle secret put web-shop/shop token",
         "users.wasm; it is from { digest = \"sha256:00\", url",
         "`ai_models` is left out",
-        "below `/users`, and answers 404 to what is not `/users/:id`",
+        "below `/users`, and responds with 404 unless they match `/users/:id`",
         "`redis` { channel = \"orders\" } is left out",
         "wattle sign FILE",
     ] {

@@ -26,7 +26,7 @@ pub(super) fn link(draft: &mut Draft, link: ToProvider<'_>) -> Result<(), Import
         "wasi:http" => {
             draft.note(
                 &about,
-                "it may ask any host: name those that it needs in `hosts` of its link",
+                "it may send requests to any host: list those that it needs in `hosts` of its link",
             );
             return draft.internet(from, vec!["*".into()]);
         }
@@ -46,23 +46,17 @@ pub(super) fn link(draft: &mut Draft, link: ToProvider<'_>) -> Result<(), Import
             }))
         }
         "wasi:keyvalue" => {
-            draft.note(
-                &about,
-                format!("its store is one of the mesh and begins empty, where it had {image}"),
-            );
+            draft.note(&about, format!("it uses an empty store in the mesh instead of {image}"));
             ProviderKind::KeyValue
         }
         "wasi:blobstore" => {
-            draft.note(
-                &about,
-                format!("its blobs are files on a node and begin empty, where it had {image}"),
-            );
+            draft.note(&about, format!("it uses an empty blob store on a node instead of {image}"));
             ProviderKind::embedded(&contract).ok_or(ImportError::NoBlobStore)?
         }
         "wasmcloud:messaging" => {
             draft.note(
                 &about,
-                "it may publish to any subject: name those that it needs in `subjects` of its link",
+                "it may publish to any subject: list those that it needs in `subjects` of its link",
             );
             ProviderKind::Messaging { subjects: vec![parsed(">")?] }
         }
@@ -88,7 +82,7 @@ fn postgres(
     let url = postgres_url(settings);
     if url.is_none() {
         let example = "url = \"postgres://USER@HOST/DATABASE\"";
-        draft.note(&about, format!("say in its `settings` where the server is: {example}"));
+        draft.note(&about, format!("set the server's address in its `settings`: {example}"));
     }
     let id = format!("{}/{provider}", draft.manifest.app);
     draft.note(&about, format!("its password is a secret: wattle secret put {id} password"));
@@ -130,7 +124,7 @@ pub(super) fn subscribe(
         }
     }
     if subjects.is_empty() {
-        draft.note(&about, "name the subjects of its messages in [[subscribe]]");
+        draft.note(&about, "list the subjects of its messages in [[subscribe]]");
     } else {
         let group = component.clone();
         draft.manifest.subscriptions.push(SubscriptionSpec {

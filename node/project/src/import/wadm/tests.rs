@@ -197,10 +197,10 @@ group = "counter"
         "wattle secret put shop/counter token",
         "pricing.wasm; it is from ghcr.io/example/pricing:0.1.0",
         "`daemonscaler` is left out",
-        "it may ask any host",
+        "it may send requests to any host",
         "it may publish to any subject",
         "`memory-config` are not in this file",
-        "its store is one of the mesh and begins empty",
+        "it uses an empty store in the mesh",
         "wattle secret put shop/sqldb-postgres password",
         "wattle up --http 0.0.0.0:8000",
         "wattle sign FILE",
@@ -217,7 +217,7 @@ group = "counter"
 #[test]
 fn what_is_no_application_is_refused() {
     let error = |text: &str| import("wadm.yaml", text.as_bytes()).unwrap_err().to_string();
-    assert!(error("kind: Deployment\nspec: {}\n").contains("no application of wasmCloud 1"));
+    assert!(error("kind: Deployment\nspec: {}\n").contains("not a wasmCloud 1 application"));
     assert!(error("kind: [\n").starts_with("wadm.yaml:"));
 }
 
