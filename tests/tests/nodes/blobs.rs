@@ -122,3 +122,21 @@ async fn a_long_object_goes_to_another_node_and_back_and_nobody_holds_it() {
     assert!(stores.contains("album/photos"), "{stores}");
     drop(sender);
 }
+
+#[tokio::test]
+async fn a_rehearsal_fails_a_version_whose_link_no_longer_grants_its_container() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").http().start().await;
+    let first = ManifestText::of_example("album").write(&mesh, "1.toml").await;
+    node.run(&first, "album/album", &node).await;
+    let next = ManifestText::of_example("album")
+        .with("[component.album]", "[component.album]\nconfig = { version = \"2\" }")
+        .and("\n[update]\nprobe = \"/\"\n");
+    let narrowed = next.clone().with("[\"photos\"]", "[\"other\"]");
+    for (manifest, outcome) in [(next, "safe"), (narrowed, "goes-back")] {
+        let path = manifest.write(&mesh, "2.toml").await.display().to_string();
+        let plan = node.verb(["plan", &path, "--rehearse", "--seeds", "1", "--json"]).await;
+        let json: serde_json::Value = serde_json::from_str(&plan.stdout).unwrap();
+        assert_eq!(json["rehearsal"]["outcome"], outcome, "{plan:#?}");
+    }
+}
