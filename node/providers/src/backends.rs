@@ -59,7 +59,7 @@ use crate::error::{BackendError, InvalidValue, SettingsError};
 const CONTRACTS: [&ContractEntry; 5] =
     [&blobstore::ENTRY, &inference::ENTRY, &keyvalue::ENTRY, &messaging::ENTRY, &sql::ENTRY];
 
-/// Everything that the shared code knows of a contract. Each contract's module has one.
+/// The description of a contract for the shared code. Each contract's module has one.
 pub(crate) struct ContractEntry {
     /// The contract as a manifest names it.
     pub(crate) name: &'static str,
@@ -99,7 +99,7 @@ pub(crate) const INFERENCE: &str = "wattle:inference";
 /// The contract of messages.
 pub(crate) const MESSAGING: &str = "wattle:messaging";
 
-/// Why a back end takes no password from a manifest.
+/// The error for a password in a manifest.
 #[cfg(any(
     feature = "amqp",
     feature = "mqtt",
@@ -110,36 +110,36 @@ pub(crate) const MESSAGING: &str = "wattle:messaging";
 pub(crate) const NOT_PUBLIC: InvalidValue =
     InvalidValue::NotPublic { noun: "the password", name: "password" };
 
-/// What can be named in a manifest.
+/// A kind of backend that a manifest can name.
 pub struct Kind {
     pub(crate) name: &'static str,
     /// The contract that it serves.
     pub(crate) contract: &'static str,
     pub(crate) settings: &'static [Setting],
-    /// Makes one ready for a provider. It connects when it is first asked something.
+    /// Opens the backend for a provider. It connects on first use.
     pub(crate) open: Open,
 }
 
-/// The path is that of the folder in which the provider may keep files, which need not be there yet.
+/// Opens a backend. The path is the folder for the provider's files, which may not exist yet.
 pub(crate) type Open = fn(&ComponentId, &Path, &Settings) -> Result<Service, SettingsError>;
 
-/// What a back end does for the contract that it serves.
+/// An open backend, as the trait of the contract that it serves.
 #[derive(Clone)]
 pub enum Service {
-    /// Of `wasi:blobstore`.
+    /// A `wasi:blobstore` backend.
     Blobs(Arc<dyn Containers>),
-    /// Of `wattle:inference`.
+    /// A `wattle:inference` backend.
     Inference(Arc<dyn Models>),
-    /// Of `wasi:keyvalue`.
+    /// A `wasi:keyvalue` backend.
     KeyValue(Arc<dyn Store>),
-    /// Of `wattle:sql`.
+    /// A `wattle:sql` backend.
     Sql(Arc<dyn Databases>),
-    /// Of `wattle:messaging`.
+    /// A `wattle:messaging` backend.
     Messaging(Arc<dyn Broker>),
 }
 
 impl Service {
-    /// Whether it answers; why not, for an operator.
+    /// Runs the health check. The error is meant for an operator.
     pub async fn check(&self) -> Result<(), BackendError> {
         match self {
             Self::Blobs(containers) => containers.check().await,
@@ -177,7 +177,7 @@ pub enum LocalProvider<'a> {
 /// Timeout of a health check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The outcome of a health check; one that takes too long has failed.
+/// Runs a health check with a timeout.
 pub async fn in_time(
     check: impl Future<Output = Result<(), BackendError>>,
 ) -> Result<(), BackendError> {
@@ -187,14 +187,14 @@ pub async fn in_time(
     })
 }
 
-/// Something that can be set of a back end, in the manifest or as a secret of the provider.
+/// A setting of a backend, given in the manifest or as a secret of the provider.
 pub(crate) struct Setting {
     pub(crate) name: &'static str,
-    /// What is wrong with a value, if anything.
+    /// Validates a value.
     pub(crate) check: fn(&str) -> Result<(), InvalidValue>,
 }
 
-/// Settings by name, secret ones among them.
+/// Settings by name, including secrets.
 pub type Settings = BTreeMap<String, String>;
 
 impl Kind {
@@ -208,7 +208,7 @@ impl Kind {
         catalog::find(Self::serving(backend), backend).ok()
     }
 
-    /// The kind that `backend` names, if its settings make sense; else why not.
+    /// Looks up the kind that `backend` names, and validates its settings.
     pub fn of(backend: &Backend) -> Result<&'static Self, SettingsError> {
         let kind = catalog::find(Self::serving(backend), backend)
             .map_err(|missing| SettingsError::NoBackend(missing.into()))?;
@@ -238,12 +238,12 @@ impl Kind {
             .map(|(_, preflight)| *preflight)
     }
 
-    /// The names of what can be set.
+    /// The names of its settings.
     pub fn settings(&self) -> impl Iterator<Item = &'static str> {
         self.settings.iter().map(|setting| setting.name)
     }
 
-    /// One for `provider`, with all that is set of it, and the folder in which it may keep files.
+    /// Opens a backend of this kind for `provider`. `files` is the folder in which it may keep files.
     pub fn open(
         &self,
         provider: &ComponentId,
@@ -269,14 +269,14 @@ pub fn listed(names: impl Iterator<Item = &'static str>) -> String {
     names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
-/// What an open back end was made of: the provider's settings, and the versions of its secrets.
+/// The fingerprint of an open backend: the provider's settings, and the versions of its secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MadeOf {
     /// The backend as the provider declares it.
     pub backend: Backend,
     /// The versions of the provider's secrets, by name.
     pub secrets: BTreeMap<String, Version>,
-    /// Of the secrets that are values of this node.
+    /// The digest of the secrets that are values of this node.
     pub values: Option<Digest>,
 }
 
@@ -287,13 +287,13 @@ pub struct Backends {
     transactions: Transactions,
 }
 
-/// What is open, by provider.
+/// The open backends, by provider.
 type Opened = HashMap<ComponentId, Connected>;
 
-/// An open back end.
+/// An open backend.
 struct Connected {
     of: MadeOf,
-    /// The records that said so last. Weak, so that they need not be copied to be changed.
+    /// The records that last confirmed the fingerprint. Weak, so that changing them needs no copy.
     by: Weak<Records>,
     service: Service,
 }
@@ -304,7 +304,8 @@ impl Backends {
         &self.transactions
     }
 
-    /// That of a provider, if it was open for this back end by the same records: then its secrets are the same, too.
+    /// The open backend of `provider`, if neither its declaration nor the records have changed. In that case its
+    /// secrets are unchanged too.
     pub fn unchanged(
         &self,
         provider: &ComponentId,
@@ -318,7 +319,7 @@ impl Backends {
         open.get(provider).filter(is_it).map(|open| open.service.clone())
     }
 
-    /// That of a provider, if it was made of this, which is what the records say now.
+    /// The open backend of `provider`, if its fingerprint is `of`, which was computed from the current records `by`.
     pub fn get(&self, provider: &ComponentId, of: &MadeOf, by: &Arc<Records>) -> Option<Service> {
         let mut open = self.open.lock();
         let open = open.get_mut(provider).filter(|open| open.of == *of)?;
@@ -331,7 +332,7 @@ impl Backends {
         self.open.lock().insert(provider, Connected { of, by: Arc::downgrade(by), service });
     }
 
-    /// Leaves those alone that are declared no more: their connections end with the last request.
+    /// Drops backends that are no longer declared. Their connections close after the last request.
     pub fn retain(&self, is_declared: impl Fn(&ComponentId) -> bool) {
         self.open.lock().retain(|provider, _| is_declared(provider));
     }
@@ -341,7 +342,7 @@ impl Backends {
         self.open.lock().get(provider).map(|open| open.service.clone())
     }
 
-    /// Those that were made of values of this node, and of which.
+    /// The providers whose backends use values of this node, with their fingerprints.
     pub fn made_of_values(&self) -> Vec<(ComponentId, MadeOf)> {
         let open = self.open.lock();
         let made = open.iter().filter(|(_, open)| open.of.values.is_some());
@@ -395,7 +396,7 @@ mod tests {
         let changed = MadeOf { secrets: BTreeMap::from([("url".into(), version)]), ..of.clone() };
         assert!(backends.get(&provider, &changed, &next).is_none());
         assert!(!unchanged(&of.backend, &next));
-        // Or something that has nothing to do with it.
+        // An unrelated record has changed.
         assert!(backends.get(&provider, &of, &next).is_some());
         assert!(unchanged(&of.backend, &next) && !unchanged(&of.backend, &first));
     }

@@ -1,4 +1,4 @@
-//! `wasi:blobstore` on the node that serves a provider: what a back end does for it, and how data comes and goes.
+//! `wasi:blobstore` on the node that serves a provider: the backend trait, and the streaming of data.
 
 #[cfg(feature = "files")]
 pub(crate) mod files;
@@ -73,19 +73,20 @@ const BLOB: StoreFile = StoreFile::Immutable(files::check_file);
 #[cfg(not(feature = "files"))]
 const BLOB: StoreFile = StoreFile::Immutable(|_, _| Ok(()));
 
-/// How many names are in one page of a list. So many of the longest ones fit into one message.
+/// The number of names on one page of a listing. This many names of maximum length fit into one message.
 pub(crate) const PAGE: usize = 1_000;
 
-/// Some of a container's objects, and where the next page begins, in words of the back end's own.
+/// A page of object names, and the backend's cursor for the next page.
 pub(crate) type ObjectPage = (Vec<String>, Option<String>);
 
-/// The containers of one provider. Names keep the bounds of the contract. An error says what failed, for a component
-/// and its operator.
+/// The containers of one provider. Names are within the contract's limits. Errors are meant for a component and its
+/// operator.
 pub trait Containers: Send + Sync {
-    /// Makes a container, unless it is there.
+    /// Creates a container, unless it exists.
     fn create<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), BackendError>>;
 
-    /// When a container was made, in seconds since the Unix epoch, or 0 where nobody knows; `None` if there is none.
+    /// Returns a container's creation time in seconds since the Unix epoch, or 0 if that is unknown. Returns `None` if
+    /// the container does not exist.
     fn created_at<'a>(
         &'a self,
         container: &'a str,
@@ -94,24 +95,24 @@ pub trait Containers: Send + Sync {
     /// Deletes all objects of a container.
     fn clear<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), BackendError>>;
 
-    /// Deletes a container with all that is in it. That it is not there is no error.
+    /// Deletes a container and its objects. A missing container is not an error.
     fn remove<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), BackendError>>;
 
-    /// Some objects: the first [`PAGE`], or those from where an earlier page ended.
+    /// Lists up to [`PAGE`] objects, from the start or from the cursor `from`.
     fn list<'a>(
         &'a self,
         container: &'a str,
         from: Option<String>,
     ) -> BoxFuture<'a, Result<ObjectPage, BackendError>>;
 
-    /// What is known of an object; `None` if there is none.
+    /// Returns an object's metadata, or `None` if the object does not exist.
     fn info<'a>(
         &'a self,
         container: &'a str,
         object: &'a str,
     ) -> BoxFuture<'a, Result<Option<ObjectInfo>, BackendError>>;
 
-    /// The bytes of an object from `start` to `end`, both included, as far as it has them; and how many these are.
+    /// Reads an inclusive range of an object, up to the object's end. Returns the number of bytes, and the data.
     fn read<'a>(
         &'a self,
         container: &'a str,
@@ -119,7 +120,7 @@ pub trait Containers: Send + Sync {
         range: (u64, u64),
     ) -> BoxFuture<'a, Result<(u64, BlobData), BackendError>>;
 
-    /// Makes or replaces an object: with all of `data`, or not at all.
+    /// Creates or replaces an object atomically.
     fn write<'a>(
         &'a self,
         container: &'a str,
@@ -127,14 +128,14 @@ pub trait Containers: Send + Sync {
         data: BlobData,
     ) -> BoxFuture<'a, Result<(), BackendError>>;
 
-    /// Deletes objects. Those that are not there are passed over.
+    /// Deletes objects, ignoring those that do not exist.
     fn delete<'a>(
         &'a self,
         container: &'a str,
         objects: &'a [String],
     ) -> BoxFuture<'a, Result<(), BackendError>>;
 
-    /// Makes or replaces an object with what another one has.
+    /// Copies an object to `to`, replacing any object there.
     fn copy<'a>(
         &'a self,
         container: &'a str,
@@ -142,7 +143,7 @@ pub trait Containers: Send + Sync {
         to: &'a ObjectId,
     ) -> BoxFuture<'a, Result<(), BackendError>>;
 
-    /// Whether they can be used; why not, for an operator.
+    /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
 }
 
@@ -181,7 +182,7 @@ pub async fn serve(
     Ok(done.unwrap_or_else(|error| BlobReply::Failed(error.to_string()).into()))
 }
 
-/// Does what `request` says. `data` is what came with it.
+/// Executes `request`. `data` is its body.
 pub async fn handle(
     containers: &dyn Containers,
     request: BlobRequest,
@@ -230,7 +231,7 @@ pub async fn handle(
             containers.copy(container, &object, &to).await?;
             BlobReply::Done
         }
-        // One that moves to where it is must not be deleted after it was copied.
+        // An object that is moved onto itself must not be copied and then deleted.
         Op::MoveObject { object, to } if to.container == container && to.object == object => {
             let info = containers.info(container, &object).await?;
             info.map(|_| BlobReply::Done).ok_or_else(|| no_object(container, &object))?
@@ -244,7 +245,7 @@ pub async fn handle(
     Ok(reply.into())
 }
 
-/// When a container was made; an error if there is none.
+/// Returns a container's creation time. Fails if the container does not exist.
 async fn created_at(containers: &dyn Containers, container: &str) -> Result<u64, BackendError> {
     containers.created_at(container).await?.ok_or_else(|| no_container(container))
 }
@@ -254,12 +255,12 @@ pub fn body_of(data: BlobData) -> BodyStream {
     BodyStream::new(data.map(|part| part.map_err(|why| CallError::new(ErrorKind::Internal, why))))
 }
 
-/// The data that a body brings.
+/// Converts a body to the data of an object.
 pub fn data_of(body: BodyStream) -> BlobData {
     body.map(|part| part.map_err(|error| error.to_string())).boxed()
 }
 
-/// The data, which breaks off where it has more than a link grants for one call.
+/// Makes `data` fail once it exceeds the bytes that a link grants per call.
 pub fn limited(data: BlobData, grant: &Grant) -> BlobData {
     let Some(most) = grant.bytes_per_call else { return data };
     let mut left = most;

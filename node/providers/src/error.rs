@@ -115,7 +115,7 @@ pub enum SettingsError {
         /// The fault in the value.
         why: InvalidValue,
     },
-    /// A required setting or secret is missing. The text says how to add it.
+    /// A required setting or secret is missing. The text explains how to add it.
     #[error("{0}")]
     Incomplete(String),
     /// The settings contradict each other, or a login or certificate in them can't be used.

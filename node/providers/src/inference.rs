@@ -1,4 +1,4 @@
-//! `wattle:inference` on the node that serves a provider: what a back end does for it.
+//! `wattle:inference` on the node that serves a provider: the backend trait, and the execution of calls.
 
 #[cfg(feature = "onnx")]
 pub(crate) mod onnx;
@@ -37,24 +37,24 @@ pub(crate) const ENTRY: ContractEntry = ContractEntry {
 /// The contract by which components call it.
 pub const CONTRACT: &str = "wattle:inference/models";
 
-/// The model that is meant where a component names none in particular.
+/// The name that selects the provider's default model.
 #[cfg(any(feature = "onnx", feature = "openai"))]
 const DEFAULT: &str = "default";
 
-/// The models of one provider. Whoever drops an answer that is not there yet gives the work up.
+/// The models of one provider. Dropping a pending future cancels its work.
 pub trait Models: Send + Sync {
-    /// Does what `request` says with the model of this name.
+    /// Executes `request` with the model of this name.
     fn ask<'a>(
         &'a self,
         model: &'a str,
         request: InferenceRequest,
     ) -> BoxFuture<'a, Result<InferenceReply, InferenceError>>;
 
-    /// Whether they can be used; why not, for an operator.
+    /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
 }
 
-/// Calls `function` of a provider's models, with encoded arguments and result. It is given up at `until`.
+/// Calls `function` of a provider's models, with encoded arguments and result. It is cancelled at `until`.
 pub async fn serve(
     backends: &impl BackendSource,
     (provider, backend): (&ComponentId, &Backend),
@@ -92,7 +92,7 @@ pub async fn serve(
     Ok(InferenceReply::write(&Err(InferenceError::TooLarge(why))))
 }
 
-/// The error that a component gets for a call that failed on its way.
+/// Converts the error of a failed call to the error that a component gets.
 pub fn failed(error: CallError) -> InferenceError {
     match error.kind {
         ErrorKind::NotLinked | ErrorKind::NotAllowed => InferenceError::Refused(error.message),
@@ -105,7 +105,7 @@ pub fn failed(error: CallError) -> InferenceError {
     }
 }
 
-/// The one of `models` that a component calls `name`; `default` is the first one.
+/// Finds the model `name` among `models`. `default` is the first one.
 #[cfg(any(feature = "onnx", feature = "openai"))]
 pub(crate) fn named<'m>(models: &'m [String], name: &str) -> Result<&'m str, InferenceError> {
     let called = models.iter().find(|model| model.eq_ignore_ascii_case(name));
@@ -118,7 +118,7 @@ pub(crate) fn named<'m>(models: &'m [String], name: &str) -> Result<&'m str, Inf
     })
 }
 
-/// Gives a vector the length 1, so that vectors can be compared by their products alone.
+/// Scales a vector to length 1, so that vectors can be compared by their dot product.
 pub(crate) fn normalize(vector: &mut [f32]) {
     let length = vector.iter().map(|part| part * part).sum::<f32>().sqrt();
     if length > 0.0 {

@@ -72,32 +72,32 @@ pub(crate) const PREFLIGHTS: &[(&str, Preflight)] = &[
     (redis::KIND.name, redis::preflight),
 ];
 
-/// The contract under which operations travel.
+/// The contract under which operations are sent between nodes.
 pub static CONTRACT: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "store"));
 
-/// The most that a request or a reply has, in bytes: its values, and the names of so many keys.
+/// Maximum size of a request or reply, in bytes: its values, and the maximum number of keys.
 const MAX_MESSAGE: usize = KeyValueRequest::MAX_VALUES
     + KeyValueRequest::MAX_KEYS * (KeyValueRequest::MAX_KEY + 16)
     + 1024;
 
 /// The backend of one key-value store.
 pub trait Store: Send + Sync {
-    /// Does what `request` says.
+    /// Executes `request`.
     fn handle(&self, request: KeyValueRequest) -> BoxFuture<'_, KeyValueReply>;
 
-    /// Some keys of all buckets: the first ones, or those that follow where the `next` of an earlier page is given. A key
-    /// may come twice. One that is written or deleted meanwhile may be left out.
+    /// Lists a page of the keys of all buckets, from the start or from the `next` of an earlier page. A key may appear
+    /// twice. One that is written or deleted meanwhile may be omitted.
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage, BackendError>>;
 
-    /// Whether it answers; why not, for an operator.
+    /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
 }
 
-/// Some of the keys in all buckets of a store.
+/// A page of the keys in all buckets of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeyPage {
-    /// Each with its bucket.
+    /// Pairs of bucket and key.
     pub keys: Vec<(String, String)>,
     /// The store's cursor for the next page; `None` after the last.
     pub next: Option<String>,
@@ -124,7 +124,7 @@ impl UnnamableKey {
     }
 }
 
-/// A request or reply that has come: one that is too long for one frame comes as a body.
+/// Reassembles a received request or reply. One that is too long for a frame arrives as a body.
 pub async fn whole(payload: Bytes, body: Option<BodyStream>) -> Result<Bytes, CallError> {
     match body {
         Some(body) => body.collect(MAX_MESSAGE).await,

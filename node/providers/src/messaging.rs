@@ -131,7 +131,7 @@ pub struct Outgoing {
     pub mark: Option<String>,
 }
 
-/// Why a broker does not have a message.
+/// The reason why a message was not published.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotPublished {
     /// The broker is unreachable, or has no room for any message. No try is counted, and the message is sent again.

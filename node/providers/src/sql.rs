@@ -34,7 +34,7 @@ pub use self::serving::ServedDatabases;
 pub use self::sqlite::{MemoryDatabases, SqlEnvironment};
 pub use self::transactions::{Owner, Transactions, is_over};
 
-/// The contract under which operations travel.
+/// The contract under which operations are sent between nodes.
 pub static CONTRACT: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wattle", "sql", "database"));
 
@@ -64,9 +64,9 @@ pub(crate) const ENTRY: ContractEntry = ContractEntry {
     files: Some(files::FORMAT),
 };
 
-/// The databases of one provider. Whoever drops what they return before it is done gives the work up.
+/// The databases of one provider. Dropping a pending future cancels its work.
 pub trait Databases: Send + Sync {
-    /// Runs a statement by itself: after an error, nothing of it was done.
+    /// Runs a single statement atomically: after an error, it has had no effect.
     fn run<'a>(
         &'a self,
         database: &'a str,
@@ -79,16 +79,16 @@ pub trait Databases: Send + Sync {
         database: &'a str,
     ) -> BoxFuture<'a, Result<Box<dyn Transaction>, SqlError>>;
 
-    /// Whether they can be used; why not, for an operator.
+    /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
 }
 
-/// An open transaction. Dropped, it is rolled back.
+/// An open transaction. Dropping it rolls it back.
 pub trait Transaction: Send {
-    /// Runs a statement in it. After an error, it is not used any more.
+    /// Runs a statement in the transaction, which must not be used after an error.
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>>;
 
-    /// Has all of it done, or nothing.
+    /// Commits or rolls back the transaction.
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>>;
 }
 

@@ -16,7 +16,7 @@ use wattle_runtime::{BlobAnswer, BlobData};
 use crate::backends::{FILES, NamedBackend};
 use crate::conformance_table;
 
-/// What answers requests: a back end, or a component.
+/// A blob store under test: a backend, or a component.
 pub(crate) trait BlobStore {
     async fn handle(
         &self,
@@ -35,7 +35,7 @@ impl BlobStore for dyn Containers + '_ {
     }
 }
 
-/// The containers of a provider on a back end, as a node opens them.
+/// Opens the containers of a provider on a backend, as a node does.
 pub(crate) fn containers(
     kind: &NamedBackend,
     files: &Path,
@@ -47,7 +47,7 @@ pub(crate) fn containers(
     }
 }
 
-/// Data that comes in parts; byte number `i` is `i % 251`.
+/// A stream of several parts in which byte number `i` is `i % 251`.
 pub(crate) fn data(size: usize) -> BlobData {
     // Whole periods: each part begins where the pattern begins.
     let pattern: Bytes = (0..400).flat_map(|_| 0..251).collect();
@@ -107,7 +107,7 @@ async fn whole(containers: &(impl BlobStore + ?Sized), object: &str) -> Result<V
     read(containers, object, (0, u64::MAX)).await
 }
 
-/// All names, in their order.
+/// The names of all objects, sorted.
 pub(crate) async fn names(containers: &(impl BlobStore + ?Sized), container: &str) -> Vec<String> {
     let (mut names, mut from) = (Vec::new(), None);
     loop {
@@ -122,7 +122,7 @@ pub(crate) async fn names(containers: &(impl BlobStore + ?Sized), container: &st
     }
 }
 
-/// Runs all of it on a blob store without containers.
+/// Runs the whole suite on a blob store that has no containers.
 pub(crate) async fn conforms(containers: &(impl BlobStore + ?Sized), name: &str) {
     let say = async |container: &str, operation| ask(containers, container, operation).await;
     // Containers.
@@ -147,7 +147,7 @@ pub(crate) async fn conforms(containers: &(impl BlobStore + ?Sized), name: &str)
     assert!(matches!(say("photos", Op::ContainerInfo).await.unwrap(), Container(_)), "{name}");
     assert!(names(containers, "photos").await.is_empty(), "{name}");
 
-    // Objects, by names that would be something else in a path, a query or a pattern.
+    // Objects, with names that have a special meaning in a path, a query or a pattern.
     let odd = ["a/b", "a//b/", "A/B", "*?%2e#&+ =é", "'; --", &"x".repeat(960)];
     for (length, object) in odd.into_iter().enumerate() {
         write(containers, object, data(length)).await.unwrap();
@@ -162,7 +162,7 @@ pub(crate) async fn conforms(containers: &(impl BlobStore + ?Sized), name: &str)
     ranges(containers, name).await;
     copies(containers, name).await;
 
-    // What breaks off leaves everything as it was.
+    // An interrupted write changes nothing.
     let broken = data(300_000).chain(stream::iter([Err("the component is gone".to_owned())]));
     let why = write(containers, "a/b", broken.boxed()).await.unwrap_err();
     assert!(why.contains("the component is gone"), "{name}: {why}");
@@ -183,7 +183,7 @@ pub(crate) async fn conforms(containers: &(impl BlobStore + ?Sized), name: &str)
     conformance_table::passed("wasi:blobstore", name, &differences);
 }
 
-/// How a container answers where back ends may differ. It has objects afterwards.
+/// Records the behaviour in which backends may differ. It leaves objects in the container.
 async fn differences(containers: &(impl BlobStore + ?Sized)) -> [&'static str; 2] {
     for number in (0..50).rev() {
         write(containers, &format!("{number:02}"), data(1)).await.unwrap();
@@ -205,7 +205,7 @@ async fn ranges(containers: &(impl BlobStore + ?Sized), name: &str) {
     let info = ask(containers, "photos", Op::ObjectInfo("long".into())).await.unwrap();
     let BlobReply::Object(info) = info else { panic!("{name}: {info:?}") };
     assert_eq!(info.size, 300_000, "{name}");
-    // In this century, and not in the future but for a clock that is off.
+    // The time is plausible, allowing for a wrong clock.
     assert!((1_700_000_000..10_000_000_000).contains(&info.created_at), "{name}: {info:?}");
     for (range, length) in
         [((0, 0), 1), ((7, 9), 3), ((299_999, u64::MAX), 1), ((300_000, 300_001), 0)]
@@ -230,7 +230,7 @@ async fn copies(containers: &(impl BlobStore + ?Sized), name: &str) {
     write(containers, "one é", data(1_000)).await.unwrap();
     assert_eq!(ask(copy("one é", to("photos-2", "two"))).await.unwrap(), Done, "{name}");
     assert_eq!(names(containers, "photos-2").await, ["two"], "{name}");
-    // To where it is, too.
+    // An object can also be moved onto itself.
     assert_eq!(ask(moved("one é", to("photos", "one é"))).await.unwrap(), Done, "{name}");
     assert_eq!(ask(moved("one é", to("photos", "1"))).await.unwrap(), Done, "{name}");
     assert_eq!(whole(containers, "1").await.unwrap().len(), 1_000, "{name}");

@@ -28,7 +28,7 @@ use wattle_runtime::{
 use self::passed_on::Opened;
 use crate::keyvalue::Tested;
 
-/// What a component reaches here.
+/// The host services that a component can use in these tests.
 struct Host(Arc<Behind>);
 
 pub(super) struct Behind {
@@ -39,14 +39,14 @@ pub(super) struct Behind {
 }
 
 impl Behind {
-    /// A store, and nothing else.
+    /// Creates services that have only a key-value store.
     pub(crate) fn new(folder: &Path) -> Self {
         let tables = KeyValueTables::new(Database::open(&folder.join("db")).unwrap());
         Self { tables, provider: "shop/carts".parse().unwrap(), databases: None, containers: None }
     }
 }
 
-/// A guest with an instance for each call, and with instances that are used again.
+/// Loads a guest twice: with an instance for each call, and with reused instances.
 pub(super) fn actors(guest: &str, behind: &Arc<Behind>) -> [Arc<Actor>; 2] {
     let file =
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../target/guests/{guest}.wasm"));
@@ -122,8 +122,7 @@ impl HostServices for Host {
     }
 }
 
-/// The component as a store. All keys of all buckets, which no component is asked for, are those of the store behind
-/// it.
+/// The component as a store. Components have no listing of all buckets, so that uses the store behind it.
 struct ComponentStore {
     actor: Arc<Actor>,
     behind: Arc<Behind>,

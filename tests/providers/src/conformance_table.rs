@@ -1,16 +1,16 @@
-//! The table of back ends in the docs: each conformance suite holds its row to what it has found.
+//! The table of backends in the docs: each conformance suite checks its row against its results.
 
 use std::fs;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-/// Where this is set, rows are written, and not compared.
+/// If this environment variable is set, rows are written instead of compared.
 const WRITE: &str = "WATTLE_WRITE_DOCS";
 
-/// Suites run side by side.
+/// Guards the page, since suites run in parallel.
 static PAGE: Mutex<()> = Mutex::new(());
 
-/// Says that the back end `name` of `contract` has passed its suite, and how it answers where back ends may differ.
+/// Records that the backend `name` of `contract` has passed its suite, with its behaviour where backends may differ.
 pub(crate) fn passed(contract: &str, name: &str, differences: &[&str]) {
     let _alone = PAGE.lock().unwrap_or_else(PoisonError::into_inner);
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/conformance.md");
@@ -27,7 +27,7 @@ pub(crate) fn passed(contract: &str, name: &str, differences: &[&str]) {
     );
 }
 
-/// The page with `row` in the place of the one that has this beginning, or else at the end of the contract's table.
+/// Replaces the row that starts with `beginning` by `row`, or else appends `row` to the contract's table.
 fn with_row(page: &str, contract: &str, beginning: &str, row: &str) -> String {
     let mut lines: Vec<&str> = page.lines().collect();
     let heading = lines.iter().position(|line| *line == format!("## `{contract}`")).unwrap();

@@ -218,7 +218,7 @@ async fn copy(
     let (sender, mut in_flight) = mpsc::channel::<(Instant, Vec<u8>)>(64);
     let read = async move {
         let mut buffer = vec![0; 16 * 1024];
-        // A reset ends the data like a close, so that the server's last words still arrive.
+        // A reset ends the data like a close, so that the server's last bytes still arrive.
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
             let state = *state.borrow();
             filter(&state, &mut buffer[..length])?;

@@ -1,4 +1,4 @@
-//! The same requests to every back end of `wattle:inference`: a component must not notice which one it has.
+//! The same requests to every backend of `wattle:inference`: a component must not notice which one it has.
 
 mod onnx;
 pub(crate) mod openai;
@@ -16,7 +16,7 @@ use wattle_runtime::value::inference::{
 use crate::backends::{INFERENCE, NamedBackend};
 use crate::conformance_table;
 
-/// What a back end can do; it says of anything else that it can't.
+/// A capability of a backend. It must report any other request as unsupported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Can {
     Embed,
@@ -24,7 +24,7 @@ pub(crate) enum Can {
     Generate,
 }
 
-/// The models of a provider on a back end, as a node opens them.
+/// Opens the models of a provider on a backend, as a node does.
 pub(crate) fn models(kind: &NamedBackend, settings: &Settings) -> Arc<dyn Models> {
     match kind.open(&"library/models".parse().unwrap(), Path::new("/"), settings).unwrap() {
         Service::Inference(models) => models,
@@ -36,7 +36,7 @@ pub(crate) fn texts(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|text| (*text).to_owned()).collect()
 }
 
-/// A question to whoever answers in a few words.
+/// A chat request that asks for a brief answer.
 pub(crate) fn question(text: &str, max_tokens: Option<u32>) -> Request {
     let message = |role, text: &str| Message { role, text: text.into() };
     let messages = vec![message(Role::System, "Be brief."), message(Role::User, text)];
@@ -50,12 +50,12 @@ pub(super) async fn embed(models: &dyn Models, some: &[&str]) -> Embeddings {
     }
 }
 
-/// How near two vectors of length 1 are.
+/// The cosine similarity of two unit vectors.
 pub(super) fn cosine(one: &[f32], other: &[f32]) -> f32 {
     one.iter().zip(other).map(|(one, other)| one * other).sum()
 }
 
-/// Holds `models` to all that a back end must do, as far as it can, by the names of those that can.
+/// Runs the suite on `models`. `can` lists the backend's capabilities, each with the name of a model that has it.
 pub(crate) async fn conforms(backend: &str, models: &dyn Models, can: &[(Can, &str)]) {
     let requests = [
         (Can::Embed, Request::Embed(texts(&["a"]))),
@@ -74,7 +74,7 @@ pub(crate) async fn conforms(backend: &str, models: &dyn Models, can: &[(Can, &s
         assert!(by_name.is_ok(), "{what:?}: {by_name:?}");
         let other = models.ask("no-such", request).await.unwrap_err();
         let InferenceError::NoSuchModel(why) = other else { panic!("{what:?}: {other:?}") };
-        // Letter case does not tell models apart.
+        // Model names are case-insensitive.
         let lists_it = why.to_lowercase().contains(&name.to_lowercase());
         assert!(why.contains("no-such") && lists_it, "it says which there are: {why}");
         match what {
@@ -100,7 +100,7 @@ async fn embeds(models: &dyn Models) {
     let [cat, bank, _, other_cat] = found.vectors.as_slice() else { panic!("one for each text") };
     assert!((cosine(cat, cat) - 1.0).abs() < 1e-3, "its length is 1");
     assert!(cosine(cat, other_cat) > cosine(cat, bank) + 0.3, "what is alike is near");
-    // The vector of a text does not depend on those beside it.
+    // The vector of a text does not depend on the other texts in its batch.
     let alone = embed(models, &some[1..2]).await;
     assert!(cosine(bank, &alone.vectors[0]) > 0.999);
     assert!(embed(models, &[]).await.vectors.is_empty());

@@ -17,7 +17,7 @@ use wattle_node_storage::state::{Database, KeyValueTables};
 use crate::backends::{KEY_VALUE, NamedBackend};
 use crate::conformance_table;
 
-/// What a store is asked, and what it answers; `None` for an error in words of its own.
+/// The operations with their expected replies. `None` expects an error, whose text may differ between stores.
 fn operations() -> Vec<(Op, Option<KeyValueReply>)> {
     use KeyValueReply::{Done, Exists, Number, Value, Values};
     let text = |text: &str| text.as_bytes().to_vec();
@@ -67,7 +67,7 @@ fn operations() -> Vec<(Op, Option<KeyValueReply>)> {
         .collect()
 }
 
-/// Something that answers operations on a bucket.
+/// A key-value store under test.
 pub(crate) struct Tested<'a>(pub(crate) Arc<dyn Store + 'a>);
 
 impl Tested<'_> {
@@ -93,7 +93,7 @@ impl Tested<'_> {
         }
     }
 
-    /// How many keys each bucket has.
+    /// Counts the keys of each bucket.
     async fn buckets(&self) -> BTreeMap<String, usize> {
         let (mut all, mut next) = (BTreeSet::new(), None);
         loop {
@@ -115,7 +115,7 @@ impl Tested<'_> {
         self.conforms_with_keys_of(KeyValueRequest::MAX_KEY, name).await;
     }
 
-    /// As [`Tested::conforms`], where keys have at most `longest` bytes.
+    /// Like [`Tested::conforms`], for a store whose keys have at most `longest` bytes.
     async fn conforms_with_keys_of(&self, longest: usize, name: &str) {
         for (operation, expected) in operations() {
             let what = format!(
@@ -193,7 +193,7 @@ impl Tested<'_> {
         assert!(why.contains(key), "{why}");
     }
 
-    /// How it answers where stores may differ. It is left as it was.
+    /// Records the behaviour in which stores may differ. It leaves the store unchanged.
     async fn differences(&self) -> [&'static str; 3] {
         let taken = async |operation| match self.ask("odd", operation).await {
             KeyValueReply::Failed(_) => "an error",
@@ -212,7 +212,7 @@ impl Tested<'_> {
         found
     }
 
-    /// Each page is deleted before the next one is asked for, and no key is left.
+    /// Deletes each page before it requests the next one, and asserts that no key is left.
     async fn is_cleared_by_pages(&self, bucket: &str) {
         let mut cursor = None;
         loop {
@@ -230,7 +230,7 @@ impl Tested<'_> {
     }
 }
 
-/// One that no compression makes short.
+/// Generates an incompressible key.
 fn long_key(length: usize) -> String {
     let mut state = 1_u32;
     let letters = std::iter::repeat_with(|| {
@@ -240,7 +240,7 @@ fn long_key(length: usize) -> String {
     letters.take(length).collect()
 }
 
-/// The store of a provider on a back end, as a node opens it.
+/// Opens the store of a provider on a backend, as a node does.
 pub(crate) fn store(kind: &NamedBackend, settings: &Settings) -> Arc<dyn Store> {
     match kind.open(&"shop/carts".parse().unwrap(), Path::new("/nowhere"), settings).unwrap() {
         Service::KeyValue(store) => store,
@@ -248,7 +248,7 @@ pub(crate) fn store(kind: &NamedBackend, settings: &Settings) -> Arc<dyn Store> 
     }
 }
 
-/// A server that was just started takes a moment.
+/// Waits until the health check of a newly started server passes.
 pub(crate) async fn answers(store: &dyn Store) {
     let begun = Instant::now();
     while let Err(why) = store.check().await {
@@ -257,7 +257,7 @@ pub(crate) async fn answers(store: &dyn Store) {
     }
 }
 
-/// Waits until a store answers so: what it is asked may not be there yet, or the server.
+/// Waits until a store gives the `expected` reply. The data or the server may not be available yet.
 pub(super) async fn comes_to(store: &dyn Store, operation: Op, expected: &KeyValueReply) {
     let begun = Instant::now();
     loop {

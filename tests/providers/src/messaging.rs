@@ -1,4 +1,4 @@
-//! The same on every broker of messages, with a server of the test's own.
+//! The messaging suite, run on every broker with a server of the test's own.
 
 mod mosquitto;
 pub(crate) mod nats_server;
@@ -29,7 +29,7 @@ use wattle_tests::requirement::left_out;
 use crate::backends::{MESSAGING, NamedBackend};
 use crate::conformance_table;
 
-/// A server that was just started takes a moment, and so does a busy machine.
+/// The timeout of a wait. It allows for a server that is starting, and for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The largest message that the servers take, in bytes, or a little less.
 const MAX_TAKEN: usize = 60_000;
@@ -43,7 +43,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Runs `name` with what `args` makes of a free port. None if this machine does not have it, which is said.
+    /// Runs `name` with the arguments that `args` returns for a free port. Reports it and returns `None` if this
+    /// machine lacks the program.
     pub(crate) fn start(name: &str, args: impl FnOnce(u16) -> Vec<String>) -> Option<Self> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
@@ -146,7 +147,7 @@ impl Connected {
         let _ = self.served.await;
     }
 
-    /// The next message, which the broker then need not keep.
+    /// Receives and acknowledges the next message.
     async fn next(&mut self) -> (String, Bytes, Option<String>) {
         let next = timeout(PATIENCE, self.received.recv()).await.unwrap().unwrap();
         if let Some(acknowledge) = next.acknowledge {
@@ -206,14 +207,14 @@ async fn conforms_with(
     other.publish(message("stock.a", &vec![0; MAX_TAKEN / 2], Some(5))).await.unwrap();
     assert_eq!(connected.next().await.1.len(), MAX_TAKEN / 2);
 
-    // What comes while no node is connected waits for the next one.
+    // Messages that arrive while no node is connected wait for the next node.
     connected.close().await;
     for (sequence, body) in [(6, "one"), (7, "two")] {
         other.publish(message("stock.a", body.as_bytes(), Some(sequence))).await.unwrap();
     }
     let mut connected = Connected::new(&ours, "wattle_test", &patterns).await;
-    // A server that has not noticed the end yet may have sent one of them in vain, and sends it later. What it did not
-    // read of the acknowledgements, it sends again.
+    // A server that has not noticed the disconnection yet may have sent one of them into it, and resends it later. It
+    // also resends messages whose acknowledgements it did not read.
     let mut waited = BTreeSet::new();
     while waited.len() < 2 {
         let body = connected.next().await.1;
@@ -231,7 +232,7 @@ async fn conforms_with(
     answers(&*ours).await;
     let mut connected = Connected::new(&ours, "wattle_test", &patterns).await;
     ours.publish(message("stock.a", b"again", Some(9))).await.unwrap();
-    // What a killed server had not written down of the acknowledgements, it sends again.
+    // A killed server resends the messages whose acknowledgements it had not stored.
     while connected.next().await.1 != "again" {}
     conformance_table::passed(MESSAGING, name, &[]);
 }

@@ -31,8 +31,8 @@ pub(crate) struct TestServer {
 }
 
 impl TestServer {
-    /// With the user `wattle`, who may do anything and has the password `secret`. None if this machine has no
-    /// PostgreSQL, which it says.
+    /// Starts a server with the superuser `wattle`, whose password is `secret`. Reports it and returns `None` if this
+    /// machine has no PostgreSQL.
     pub(crate) async fn start() -> Option<Self> {
         let Some(programs) = programs() else {
             left_out("providers on PostgreSQL", "this machine has no PostgreSQL server");
@@ -58,7 +58,7 @@ impl TestServer {
         Some(server)
     }
 
-    /// A server that follows this one, with all that it has.
+    /// Starts a standby of this server, with a copy of all its data.
     pub(crate) async fn stand_by(&self) -> Self {
         let folder = tempfile::tempdir().unwrap();
         if getuid().is_root() {
@@ -77,15 +77,15 @@ impl TestServer {
         server
     }
 
-    /// As a crash does: connections break, and what was acknowledged is kept.
+    /// Stops the server like a crash: connections break, and acknowledged writes are kept.
     pub(crate) fn stop(&mut self) {
         let id = i32::try_from(self.process.id()).ok().and_then(Pid::from_raw).unwrap();
-        // An error means that it has ended already; until it is waited for, its id is nobody else's.
+        // An error means that it has already exited. Its id can't be reused until it is reaped.
         let _ = kill_process(id, Signal::QUIT);
         self.process.wait().unwrap();
     }
 
-    /// Runs it again after it was stopped.
+    /// Restarts the server after it was stopped.
     pub(crate) async fn go_on(&mut self) {
         self.process = run(&self.programs, self.folder.path(), self.port);
         answers(&*self.store(&[])).await;
@@ -108,12 +108,12 @@ impl TestServer {
         format!("postgres://wattle@127.0.0.1:{}/postgres", self.port)
     }
 
-    /// A provider's connection to it, as a node has it; with these settings in the place of the usual ones.
+    /// Opens a key-value store on this server, as a node does. `settings` override the defaults.
     pub(crate) fn store(&self, settings: &[(&str, &str)]) -> Arc<dyn Store> {
         crate::keyvalue::store(&POSTGRES_STORE, &self.settings(settings))
     }
 
-    /// The same of a provider of `wattle:sql`.
+    /// Like [`Self::store`], for `wattle:sql`.
     pub(crate) fn databases(&self, settings: &[(&str, &str)]) -> Arc<dyn Databases> {
         crate::sql::databases(&POSTGRES_DATABASES, Path::new("/nowhere"), &self.settings(settings))
     }
@@ -133,7 +133,7 @@ impl TestServer {
         client
     }
 
-    /// A file that it can read and nobody else, for its settings.
+    /// Writes a file for the server's settings, which only the server can read.
     pub(crate) fn write(&self, name: &str, text: &str) -> PathBuf {
         use std::os::unix::fs::PermissionsExt as _;
         let path = self.folder.path().join(name);
@@ -152,14 +152,14 @@ impl Drop for TestServer {
     }
 }
 
-/// PgBouncer before a server. Each statement or transaction gets one of two connections, which are not its client's own.
+/// PgBouncer in front of a server. Each statement or transaction gets one of two shared connections.
 pub(crate) struct Pooler {
     pub(crate) port: u16,
     process: Child,
 }
 
 impl Pooler {
-    /// None if this machine has no PgBouncer, which it says.
+    /// Starts the pooler. Reports it and returns `None` if this machine has no PgBouncer.
     pub(crate) fn start(server: &TestServer, mode: &str) -> Option<Self> {
         let (port, folder) = (free_port(), Path::new("/usr/sbin"));
         if !folder.join("pgbouncer").is_file() {
@@ -186,7 +186,7 @@ impl Drop for Pooler {
     }
 }
 
-/// A port that nobody has at the moment.
+/// A port that is currently unused.
 pub(crate) fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
@@ -210,7 +210,7 @@ fn command(programs: &Path, program: &str, folder: &Path) -> Command {
     command
 }
 
-/// Where Debian has the newest server's programs.
+/// The folder in which Debian installs the programs of the newest server.
 fn programs() -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok()?;
     let folders = versions.filter_map(|version| Some(version.ok()?.path().join("bin")));

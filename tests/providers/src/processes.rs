@@ -44,7 +44,7 @@ pub(crate) fn program(contract: &str, bytes: &[u8], log: &Arc<Mutex<Vec<String>>
     }
 }
 
-/// One through which others can pass: where the test runs as root, processes are others.
+/// A folder that other users can traverse. If the test runs as root, processes run as other users.
 pub(crate) fn folder() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     std::fs::set_permissions(folder.path(), Permissions::from_mode(0o711)).unwrap();
@@ -100,7 +100,7 @@ async fn processes_answer_as_all_databases_containers_and_models_do() {
     }
 }
 
-/// One that is longer than a frame comes back whole, and is not read on where another has taken its place.
+/// An object larger than a frame is read back whole, and a read does not continue after the object was replaced.
 async fn objects_go_in_parts(containers: &dyn Containers) {
     use crate::blobstore::{data, read, write};
     const SIZE: usize = 17 << 20;
@@ -132,7 +132,7 @@ async fn a_process_answers_as_every_store_does_and_keeps_its_files() {
     let tested = Tested(store);
     tested.conforms("a process: `store.py`").await;
 
-    // The next one of the same provider waits for the end of this one, and finds what it has written.
+    // The provider's next process waits for this one to exit, and finds the data that it wrote.
     let next = Tested(start());
     drop(tested);
     let found = next.ask("b", Op::Get("y".into())).await;

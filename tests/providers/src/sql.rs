@@ -1,4 +1,4 @@
-//! The same statements on every back end of `wattle:sql`: a component must not notice which one it has.
+//! The same statements on every backend of `wattle:sql`: a component must not notice which one it has.
 
 mod control;
 mod postgres;
@@ -18,7 +18,7 @@ use crate::conformance_table;
 
 const DEFAULT: &str = "default";
 
-/// The databases of a provider on a back end, as a node opens them.
+/// Opens the databases of a provider on a backend, as a node does.
 pub(crate) fn databases(
     kind: &NamedBackend,
     files: &Path,
@@ -42,14 +42,14 @@ pub(crate) fn execute(text: &str, parameters: &[SqlValue]) -> SqlStatement {
     SqlStatement { returns_rows: false, ..query(text, parameters) }
 }
 
-/// An answer with these columns, which are named with blanks between them.
+/// Builds an expected result. `columns` has the names of its columns, separated by spaces.
 fn rows(columns: &str, rows: &[&[SqlValue]]) -> Result<SqlReply, SqlErrorKind> {
     let columns = columns.split_whitespace().map(str::to_owned).collect();
     let rows = rows.iter().map(|row| row.to_vec()).collect();
     Ok(SqlReply::Rows(SqlRows { columns, types: Vec::new(), rows }))
 }
 
-/// A reply without what back ends say differently: the types of columns, and their names where there is no row.
+/// Removes the parts of a reply in which backends differ: the types of columns, and their names if there is no row.
 fn common(reply: SqlReply) -> SqlReply {
     match reply {
         SqlReply::Rows(SqlRows { columns, types, rows }) => {
@@ -65,7 +65,7 @@ fn changed(count: u64) -> Result<SqlReply, SqlErrorKind> {
     Ok(SqlReply::Changed(count))
 }
 
-/// What is asked, and what comes back.
+/// The statements with their expected results.
 fn statements() -> Vec<(SqlStatement, Result<SqlReply, SqlErrorKind>)> {
     let small = Integer(3);
     let add = "INSERT INTO goods (id, name, price, sold, picture) VALUES ($1, $2, $3, $4, $5)";
@@ -94,7 +94,7 @@ fn statements() -> Vec<(SqlStatement, Result<SqlReply, SqlErrorKind>)> {
                 &[&tea, &[Integer(2), text(odd), Null, Boolean(false), Null]],
             ),
         ),
-        // Parameters have numbers, and are used as often and in whatever order a statement likes.
+        // Parameters are numbered, and a statement may use them repeatedly and in any order.
         (
             query(
                 "SELECT name AS n FROM goods WHERE id < $2 AND id <> $1 AND id < $2",
@@ -111,7 +111,7 @@ fn statements() -> Vec<(SqlStatement, Result<SqlReply, SqlErrorKind>)> {
         (execute("UPDATE goods SET price = 3", &[]), changed(2)),
         (query("SELECT price FROM goods WHERE id = 2", &[]), rows("price", &[&[Real(3.0)]])),
         (query("SELECT count(*) AS many FROM goods", &[]), rows("many", &[&[Integer(2)]])),
-        // What is refused, and leaves everything as it was.
+        // Statements that are refused, and change nothing.
         (execute(add, &tea), Err(Constraint)),
         (
             execute("INSERT INTO goods (id, name) VALUES ($1, $2)", &[small.clone(), Null]),
@@ -137,7 +137,7 @@ fn statements() -> Vec<(SqlStatement, Result<SqlReply, SqlErrorKind>)> {
     ]
 }
 
-/// Not asked of processes: the SQLite 3.40 of Debian's Python returns an integer here.
+/// Not required of processes: the SQLite 3.40 of Debian's Python returns an integer here.
 pub(super) async fn returning_gives_a_whole_real_as_a_real(databases: &dyn Databases) {
     let run = async |statement| databases.run(DEFAULT, statement).await.unwrap();
     run(execute("CREATE TABLE prices (id integer PRIMARY KEY, price double precision)", &[])).await;
@@ -160,12 +160,12 @@ pub(crate) async fn value(
     Ok(found.rows.remove(0).remove(0))
 }
 
-/// How many rows `goods` has.
+/// Counts the rows of `goods`.
 async fn count(databases: &dyn Databases) -> SqlValue {
     value(databases, "SELECT count(*) FROM goods", &[]).await.unwrap()
 }
 
-/// Runs all of it on the database `default`, which is empty.
+/// Runs the whole suite on the database `default`, which must be empty.
 pub(crate) async fn conforms(databases: &dyn Databases, name: &str) {
     let databases = &Managed(databases);
     for (statement, expected) in statements() {
@@ -184,7 +184,7 @@ pub(crate) async fn conforms(databases: &dyn Databases, name: &str) {
     conformance_table::passed("wattle:sql", name, &differences.each_ref().map(String::as_str));
 }
 
-/// How they answer where back ends may differ.
+/// Records the behaviour in which backends may differ.
 async fn differences(databases: &dyn Databases) -> [String; 3] {
     let said = async |statement| match databases.run(DEFAULT, statement).await.unwrap() {
         SqlReply::Rows(SqlRows { columns, rows, .. }) => match rows.first() {
@@ -219,7 +219,7 @@ async fn transactions(databases: &dyn Databases, name: &str) {
     open.run(add(3)).await.unwrap();
     assert_eq!(open.run(add(3)).await.unwrap_err().kind, Constraint, "{name}");
     drop(open);
-    // Waits for the one that was left open to be gone.
+    // This waits until the dropped transaction is rolled back.
     assert_eq!(databases.run(DEFAULT, add(4)).await.unwrap(), SqlReply::Changed(1), "{name}");
     assert_eq!(count(databases).await, Integer(3), "{name}: dropped");
 }

@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 
 pub(crate) type Answer = Result<Response<Full<Bytes>>, Infallible>;
 
-/// It listens as long as the test's runtime is there.
+/// A mock server, which listens until the test's runtime ends.
 pub(crate) struct TestServer<K> {
     pub(crate) url: String,
     /// Its state between requests.

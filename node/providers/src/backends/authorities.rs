@@ -2,7 +2,7 @@
 
 use rustls::RootCertStore;
 
-/// What the system has of them; none, if it has none.
+/// Loads the system's root certificates. The store is empty if the system has none.
 pub fn of_this_machine() -> RootCertStore {
     let mut authorities = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();

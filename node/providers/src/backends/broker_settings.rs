@@ -39,7 +39,7 @@ impl fmt::Display for Server {
 }
 
 impl Scheme {
-    /// The servers of a list of URLs; at least one.
+    /// Parses a comma-separated list of URLs. The result is never empty.
     pub(crate) fn servers(&self, urls: &str) -> Result<Vec<Server>, InvalidValue> {
         urls.split(',').map(|url| self.server(url.trim())).collect()
     }
@@ -92,7 +92,7 @@ impl Scheme {
     }
 }
 
-/// The servers by name, for errors.
+/// Lists the servers for an error message.
 pub(crate) fn named(servers: &[Server]) -> String {
     servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

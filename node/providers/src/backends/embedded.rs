@@ -88,7 +88,7 @@ fn folders(root: &Path) -> Result<Vec<(PathBuf, &'static FolderReader)>> {
             None if formats().any(|format| format.reader.is_none()) => {
                 bail!("this build of Wattle can't read {}", folder.display())
             }
-            // Drafts, and what is being created.
+            // Drafts, and folders that are being created.
             None => {}
         }
     }

@@ -1,5 +1,5 @@
-//! Providers that are processes of their own, on this node: started when they are first asked something, and kept
-//! running until nobody declares them, or the node stops.
+//! Process providers on this node. Each process starts on its first request, and is kept running until its provider is
+//! no longer declared or the node stops.
 
 mod backoff;
 pub(crate) mod client;
@@ -24,10 +24,10 @@ use wattle_contracts::manifest::Process;
 use self::client::Client;
 use super::{ContractEntry, Service, Settings};
 
-/// Takes a line for the provider's log: its level, its context, and the line.
+/// Writes a line to the provider's log. The arguments are the level, the context and the line.
 pub type Log = Arc<dyn Fn(&str, &str, &str) + Send + Sync>;
 
-/// A program, with all that it is started with.
+/// A provider's program and everything needed to start it.
 pub struct Program {
     /// The provider that the program serves.
     pub provider: ComponentId,
@@ -39,7 +39,7 @@ pub struct Program {
     pub bytes: Vec<u8>,
     /// The contract and the limits that the manifest declares.
     pub process: Process,
-    /// What it reads, secrets included.
+    /// The provider's settings, including secrets.
     pub settings: Settings,
     /// Receives the output of the process and the events of its supervisor.
     pub log: Log,
@@ -47,32 +47,32 @@ pub struct Program {
 
 /// The processes of this node.
 pub struct Processes {
-    /// Whose programs it starts.
+    /// The publishers whose programs may run on this node.
     publishers: Vec<PublisherKey>,
-    /// Where they have their files.
+    /// The folder that holds the files of all processes.
     root: PathBuf,
     known: Mutex<BTreeMap<ComponentId, Known>>,
     tasks: TaskTracker,
 }
 
-/// What is remembered of a provider.
+/// The state that is kept for each provider.
 #[derive(Default)]
 struct Known {
-    /// Its last program, and who has signed that.
+    /// The digest and publisher of its latest program.
     signed: Option<(Digest, PublisherKey)>,
-    /// Held while one is being made ready, so that two calls at once don't start two.
+    /// Held while a process is being prepared, so that concurrent calls don't start two.
     opening: Arc<AsyncMutex<()>>,
-    /// Held while a process of it runs: the next one waits until the last one has ended.
+    /// Held while its process runs, so that the next one waits until the previous one has exited.
     turn: Arc<AsyncMutex<()>>,
 }
 
-/// Whether processes are started as users of their own: only root can do that.
+/// Whether each process runs as a user of its own. This requires root.
 pub fn as_own_users() -> bool {
     geteuid().is_root()
 }
 
 impl Processes {
-    /// None yet. Without `publishers`, there will be none.
+    /// Creates an empty set of processes. With no `publishers`, no process can run.
     pub fn new(publishers: Vec<PublisherKey>, root: PathBuf) -> Self {
         Self { publishers, root, known: Mutex::default(), tasks: TaskTracker::new() }
     }
@@ -82,13 +82,13 @@ impl Processes {
         &self.publishers
     }
 
-    /// Waits until no other process of `provider` is being made ready.
+    /// Waits until no other process of `provider` is being prepared.
     pub async fn opening(&self, provider: &ComponentId) -> OwnedMutexGuard<()> {
         let opening = Arc::clone(&self.known().entry(provider.clone()).or_default().opening);
         opening.lock_owned().await
     }
 
-    /// Starts a program as soon as no other one of the same provider runs. It ends when its service is dropped.
+    /// Starts a program once the provider's previous process has exited. Dropping the service stops the process.
     pub fn start(&self, program: Program) -> Service {
         let turn = {
             let mut known = self.known();
@@ -105,12 +105,12 @@ impl Processes {
         service(Arc::new(client))
     }
 
-    /// The program that `provider` was last started with here, and who has signed it.
+    /// The digest and publisher of the program that was last started here for `provider`.
     pub fn signed(&self, provider: &ComponentId) -> Option<(Digest, PublisherKey)> {
         self.known().get(provider)?.signed
     }
 
-    /// Waits until all have ended whose services are dropped, `patience` at most.
+    /// Waits up to `patience` for the processes of dropped services to exit.
     pub async fn ended(&self, patience: Duration) {
         self.tasks.close();
         if tokio::time::timeout(patience, self.tasks.wait()).await.is_err() {

@@ -11,7 +11,7 @@ use super::catalog::CatalogEntry;
 const DEFAULT_PORTS: [&str; 9] =
     [":80", ":443", ":1883", ":4222", ":5432", ":6379", ":8883", ":5671", ":5672"];
 
-/// The place of a provider's data, as far as its manifest shows it.
+/// The location of a provider's data, as far as its manifest shows it.
 pub(crate) struct Location {
     /// Empty if the manifest names no server: it may be a secret.
     servers: BTreeSet<String>,
@@ -106,7 +106,7 @@ fn located<'k>(
     Some((ComponentId::new(app.clone(), name.clone()), &**backend, location))
 }
 
-/// The servers of a URL or a list of URLs, as `host[:port]/database`, without what differs between spellings.
+/// Normalizes a URL or a list of URLs to a set of `host[:port]/database`.
 fn servers(urls: &str) -> BTreeSet<String> {
     let urls = urls.split('?').next().unwrap_or_default();
     let addresses = urls.split(',').map(|url| url.split_once("://").map_or(url, |(_, rest)| rest));

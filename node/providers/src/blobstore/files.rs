@@ -1,8 +1,8 @@
-//! `wasi:blobstore` in a node itself: a folder for each container in that of its provider, and in it a file for each
+//! The embedded `wasi:blobstore` backend. The provider's folder has a folder for each container, with a file for each
 //! object.
 //!
-//! No name becomes a path: a file is called by the hash of its object's name, and begins with that name. So a name may
-//! be long, and two that differ in capitals alone stay two on every disk.
+//! Names are never used as paths: a file is named after the hash of its object's name, and starts with that name. So
+//! names may be long, and names that differ only in case stay distinct on every file system.
 
 mod check;
 mod checksums;
@@ -42,14 +42,14 @@ pub(crate) const KIND: Kind = Kind {
     open: |_, files, _| Ok(Service::Blobs(Arc::new(Files::new(files)))),
 };
 
-/// Where files are that are not whole yet, and what is being deleted. A node's backup leaves it out.
+/// The folder for incomplete files and for data that is being deleted. A node's backup omits it.
 const DRAFTS: &str = ".tmp";
 
-/// How much is read or written at once, in bytes.
+/// The size of one read or write, in bytes.
 const PART: usize = 256 << 10;
 
-/// What is written is on the disk after so many bytes, at the latest: else whoever writes a long object would wait at
-/// its end for all of it.
+/// Data is synced after at most this many bytes, so that the writer of a large object does not wait for all of it at
+/// the end.
 const SYNC_INTERVAL: usize = 64 << 20;
 
 /// The containers of one provider.
@@ -61,14 +61,14 @@ struct Files {
 impl Files {
     fn new(root: &Path) -> Self {
         let drafts = root.join(DRAFTS);
-        // Looked up before anything is written. It may be much, and nobody waits for it to go.
+        // List leftover drafts before anything is written. There may be many, so delete them in the background.
         if let (Ok(left), Ok(runtime)) = (names_in(&drafts), Handle::try_current()) {
             runtime.spawn_blocking(move || draft::delete_abandoned(&drafts, left));
         }
         Self { root: root.to_owned(), reserve: Arc::new(Reserve::of(root)) }
     }
 
-    /// Does `work` with a container, where it may block.
+    /// Runs `work` with a container, on a thread that may block.
     async fn with<T: Send + 'static>(
         &self,
         container: &str,
@@ -231,7 +231,7 @@ impl Containers for Files {
     }
 }
 
-/// The bytes of an object from `start` to `end` (exclusive), as they are read.
+/// Streams the bytes of an object from `start` to `end` (exclusive).
 fn parts(object: Object, start: u64, end: u64) -> BlobData {
     let next = move |(mut object, start): (Object, u64)| async move {
         if start >= end {
@@ -250,7 +250,7 @@ fn parts(object: Object, start: u64, end: u64) -> BlobData {
     stream::try_unfold((object, start), next).boxed()
 }
 
-/// The files of a folder; none if there is no such folder.
+/// The names in a folder. Empty if the folder does not exist.
 fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
     match fs::read_dir(folder) {
         Ok(entries) => entries.map(|entry| Ok(entry?.file_name())).collect(),

@@ -1,4 +1,4 @@
-//! Containers that a process is: objects go to it and come from it in parts.
+//! The blob store of a process provider. Objects are transferred in parts.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use crate::backends::processes::client::{Client, Failure};
 use crate::blobstore::{Containers, ObjectPage, PAGE, no_bytes, no_container, no_object};
 use crate::error::BackendError;
 
-/// So many bytes of an object go in one request.
+/// The number of an object's bytes in one request.
 const PART_BYTES: usize = 1 << 20;
 
-/// Shared with the objects that are being read.
+/// The containers of a process. The client is shared with the objects that are being read.
 pub(crate) struct ProcessContainers(pub(crate) Arc<Client>);
 
 impl ProcessContainers {
@@ -24,7 +24,7 @@ impl ProcessContainers {
         Ok(self.0.change(Request::Blobs(request), &[]).await.map(drop)?)
     }
 
-    /// Its name, if there is such a container.
+    /// Returns the container's name, or an error if it does not exist.
     async fn existing(&self, container: &str) -> Result<String, BackendError> {
         let created = self.created_at(container).await?;
         created.map(|_| container.into()).ok_or_else(|| no_container(container))

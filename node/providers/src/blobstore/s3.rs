@@ -1,6 +1,6 @@
-//! `wasi:blobstore` on S3, and on what speaks its protocol.
+//! `wasi:blobstore` on S3 and compatible servers.
 //!
-//! An object has its own name there, so other programs can read what components write, and the other way round.
+//! Objects keep their names there, so other programs can share data with components.
 
 mod client;
 mod health;
@@ -40,7 +40,7 @@ pub(crate) const KIND: Kind = Kind {
 /// The largest object that S3 copies by itself, in bytes.
 const MAX_COPY: u64 = 5 << 30;
 
-/// What an object is copied from, and how that is written: as a path of which each part is encoded.
+/// The header that names the source of a copy, and the characters that are percent-encoded in its path.
 const COPY_SOURCE: &str = "x-amz-copy-source";
 const IN_PATH: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
@@ -60,7 +60,8 @@ impl S3 {
         Ok(Self { client: Arc::new(client), places, write_need: WriteNeed::default() })
     }
 
-    /// Where a container is, if it is there. Of one that is a bucket, S3 says it by itself when it is used.
+    /// Returns a container's location, after checking that it exists. A container that is a bucket needs no check: S3
+    /// reports a missing bucket on use.
     async fn existing(&self, container: &str) -> Result<Place, BackendError> {
         if self.places.are_shared() && self.created_at(container).await?.is_none() {
             return Err(no_container(container));
@@ -69,7 +70,7 @@ impl S3 {
     }
 }
 
-/// Of something that is not there: whether its container is missing, or the object in it.
+/// Converts a failure, distinguishing a missing container from a missing object.
 fn told(container: &str, object: &str, failure: Failure) -> BackendError {
     match failure.code.as_str() {
         "NoSuchBucket" => no_container(container),
@@ -87,7 +88,7 @@ impl Containers for S3 {
         Box::pin(async move {
             let place = self.places.of(container)?;
             let request = match self.places.are_shared() {
-                // As consoles show an empty folder.
+                // The marker object by which S3 consoles show an empty folder.
                 true => {
                     let key = &place.prefix;
                     let action = place.bucket.put_object(Some(&self.client.credentials), key);
@@ -118,7 +119,7 @@ impl Containers for S3 {
             if !self.places.are_shared() {
                 return Ok(None);
             }
-            // Others may have put objects there without making the container.
+            // Other programs may have written objects there without creating the container.
             Ok(self.has_keys(&place).await?.then_some(0))
         })
     }

@@ -1,5 +1,5 @@
-//! The headers by which a component learns who has sent a request: those for a client that no proxy speaks for. Between
-//! nodes only its address travels, since they are longer than most requests are without them.
+//! The forwarding headers that identify the client of a request, for a client that is not behind a proxy. Only the
+//! client's address is sent between nodes, since the headers are longer than the rest of most requests.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -10,17 +10,17 @@ use wattle_contracts::http::DirectClient;
 
 /// The addresses of the client and of all proxies but the last.
 pub const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-/// The host that the client has asked.
+/// The host that the client requested.
 pub const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-/// How it has asked: `http` or `https`.
+/// The scheme that the client used: `http` or `https`.
 pub const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 thread_local! {
-    /// What the last request on this thread was told: most of the next one's is the same.
+    /// The values for the last request on this thread. The next request usually needs the same ones.
     static LAST: RefCell<Option<Told>> = const { RefCell::new(None) };
 }
 
-/// The two values that are written for a client that asks `host`.
+/// The cached header values for one client and host.
 struct Told {
     client: DirectClient,
     host: Option<HeaderValue>,
@@ -36,9 +36,9 @@ impl Told {
     }
 }
 
-/// Sets the headers for `client` in a request that it has sent.
+/// Sets the forwarding headers of a request from `client`.
 pub(crate) fn set(headers: &mut HeaderMap, client: DirectClient) {
-    // As the fields come one by one, their table would grow twice.
+    // Inserting the headers one by one would grow the map twice.
     headers.reserve(4);
     LAST.with_borrow_mut(|last| {
         let host = headers.get(HOST);
@@ -77,13 +77,13 @@ pub fn put(headers: &mut HeaderMap, name: HeaderName, value: Option<HeaderValue>
     }
 }
 
-/// A value in `forwarded`: an address of IPv6, or one with a port, stands in quotes.
+/// Formats a value for `forwarded`. An IPv6 address, or an address with a port, is quoted.
 pub fn quoted(text: &str) -> Cow<'_, str> {
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     if text.bytes().all(is_token) {
         return text.into();
     }
-    // One colon is that of a port, as most hosts have it that are tried out.
+    // Skip the parsing for a single colon: that is a port, which is common during development.
     let is_ipv6 = text.bytes().filter(|byte| *byte == b':').count() > 1
         && text.parse::<std::net::Ipv6Addr>().is_ok();
     match is_ipv6 {

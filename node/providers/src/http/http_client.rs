@@ -23,14 +23,14 @@ use wattle_runtime::{HttpBody, HttpOutError, HttpTimeouts};
 use crate::backends::authorities;
 use ssrf_guard::{Resolver, ResolvesToLocalHost};
 
-/// How long connecting may take, where the component does not say less.
+/// Timeout for connecting, unless the component sets a shorter one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a host may take to begin its answer, where the component does not say less.
+/// The default timeout for the first byte of a response.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long an idle connection is kept for the next request.
+/// Idle timeout of a pooled connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Fields of one connection. (`trailer` is not: a proxy may pass the trailers on with the body.)
+/// The hop-by-hop headers. (`trailer` is not one: a proxy may forward the trailers with the body.)
 static ONE_HOP: [HeaderName; 8] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -47,12 +47,12 @@ pub struct HttpClient {
     client: Client<HttpsConnector<HttpConnector<Resolver>>, HttpBody>,
 }
 
-/// Why there is no response.
+/// The reason why a request got no response.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NoResponse {
-    /// The request may not go there, and was not sent.
+    /// The destination is not allowed, and the request was not sent.
     NotAllowed(Denial),
-    /// It could not be sent, or was not answered.
+    /// The request could not be sent, or the host did not respond.
     Failed(HttpOutError),
 }
 
@@ -108,7 +108,7 @@ impl HttpClient {
         timeouts: HttpTimeouts,
     ) -> Result<Response<HttpBody>, NoResponse> {
         served(hosts, request.uri()).map_err(NoResponse::NotAllowed)?;
-        // What was allowed is where it goes: another host must not stand in its head. The client writes it.
+        // The `Host` header must name the host that was allowed, so the client derives it from the URI.
         request.headers_mut().remove(header::HOST);
         let takes_trailers = takes_trailers(request.headers());
         of_one_hop(request.headers_mut());
@@ -131,7 +131,7 @@ impl HttpClient {
         let late = |error| move |_| NoResponse::Failed(error);
         let response = match connected.await.map_err(late(HttpOutError::ConnectTimeout))? {
             Some(response) => response,
-            // From here on, the host is asked.
+            // The connection is established, and the request is being sent.
             None => {
                 tokio::time::timeout(timeouts.first_byte.unwrap_or(FIRST_BYTE_TIMEOUT), response)
                     .await
@@ -146,7 +146,7 @@ impl HttpClient {
     }
 }
 
-/// The response with a body that breaks off where nothing of it comes for so long.
+/// Applies the read timeout `between_bytes` to the body of `response`.
 pub fn in_pace(
     response: Response<HttpBody>,
     between_bytes: Option<Duration>,
@@ -157,15 +157,14 @@ pub fn in_pace(
     }
 }
 
-/// Whether a component asks for trailers. What it says of its own connection is said again of the next one.
+/// Whether a component requests trailers. `TE` is a hop-by-hop header, so it must be set again for the next hop.
 fn takes_trailers(headers: &HeaderMap) -> bool {
     let codings = headers.get_all(header::TE).iter().filter_map(|codings| codings.to_str().ok());
     let mut codings = codings.flat_map(|codings| codings.split(','));
     codings.any(|coding| coding.trim().eq_ignore_ascii_case("trailers"))
 }
 
-/// Takes out what is meant for one connection only (RFC 9110, section 7.6.1), which a member could have
-/// written by hand.
+/// Removes the hop-by-hop headers (RFC 9110, section 7.6.1), which a member of the mesh could have forged.
 fn of_one_hop(headers: &mut HeaderMap) {
     let named = headers.get_all(header::CONNECTION).iter();
     let named: Vec<HeaderName> = named
@@ -178,21 +177,21 @@ fn of_one_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Takes out a length that may not be that of the body. Where it is longer, the server takes the beginning
-/// of the next request on this connection, which may be another component's, for the rest of this one
-/// ("request smuggling", RFC 9112, section 11.2).
+/// Removes a `Content-Length` that may not match the body. If it is too large, the server reads the start of the next
+/// request on this connection, possibly another component's, as the rest of this one ("request smuggling", RFC 9112,
+/// section 11.2).
 fn as_long_as_it_is(request: &mut Request<HttpBody>) {
     let lengths = request.headers().get_all(header::CONTENT_LENGTH).iter();
     let lengths: Vec<Option<u64>> =
         lengths.map(|length| length.to_str().ok()?.parse().ok()).collect();
-    // One that is shorter or longer ends the connection, as the client counts what it sends.
+    // The client counts the bytes that it sends, and closes the connection if the body is shorter or longer.
     let is_counted = matches!(lengths.as_slice(), [Some(_)]) && !request.body().is_end_stream();
     if !is_counted {
         request.headers_mut().remove(header::CONTENT_LENGTH);
     }
 }
 
-/// Whether a provider that is declared for `hosts` sends requests there, whichever component asks.
+/// Checks that a provider declared for `hosts` may send requests to `uri`, for any component.
 pub fn served(hosts: &[String], uri: &Uri) -> Result<(), Denial> {
     let Some((host, port, usual)) = destination(uri) else {
         return Err(Denial::new(Rule::Host, "a request that names no host goes nowhere"));
@@ -200,7 +199,7 @@ pub fn served(hosts: &[String], uri: &Uri) -> Result<(), Denial> {
     hosts_allow(hosts, host, port, usual)
 }
 
-/// Where a request goes: the host, the port, and the port that its scheme has where none is named.
+/// The destination of a request: its host, its port, and the default port of its scheme.
 pub(crate) fn destination(uri: &Uri) -> Option<(&str, u16, u16)> {
     let usual = if uri.scheme_str() == Some("https") { 443 } else { 80 };
     Some((uri.host()?, uri.port_u16().unwrap_or(usual), usual))
@@ -231,7 +230,7 @@ mod tests {
         assert!(!sends("*", "/no-host"));
     }
 
-    /// To the system these are numbers, and to everybody else names.
+    /// These look like host names, but the system's resolver parses them as IP addresses.
     #[tokio::test]
     async fn no_name_leads_to_the_nodes_own_machine() {
         let client = HttpClient::new().unwrap();

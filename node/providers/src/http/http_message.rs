@@ -1,5 +1,5 @@
-//! HTTP messages between nodes: heads as messages of the wire, bodies as its streams. Nodes of version 0.1 are sent
-//! less than others ([`wattle_contracts::http`]): no time-outs, trailers or error codes.
+//! HTTP messages between nodes: heads are wire messages, and bodies are streams. Nodes of version 0.1 get no timeouts,
+//! trailers or error codes ([`wattle_contracts::http`]).
 
 mod body;
 
@@ -22,7 +22,7 @@ use wattle_runtime::{HttpBody, HttpOutError, HttpTimeouts, http_heads};
 use self::body::{OtherBody, plain_in, plain_out, records_in, records_out, watched};
 use super::forwarding_headers;
 
-/// The contract of requests that come in.
+/// The contract of incoming requests.
 pub const INCOMING: &str = "wasi:http/incoming-handler";
 /// The contract of requests that go out of the mesh.
 pub static OUTGOING: LazyLock<ContractId> =
@@ -32,11 +32,11 @@ fn malformed(error: impl std::fmt::Display) -> CallError {
     CallError::new(ErrorKind::Internal, format!("malformed HTTP message: {error}"))
 }
 
-/// A request on its way to another node.
+/// An encoded request for another node.
 pub struct RequestOut {
     /// The encoded request, sent as the payload of the call.
     pub payload: Bytes,
-    /// For nodes of version 0.1, which read the body as [`plain`] makes it.
+    /// The request for nodes of version 0.1, whose body is converted by [`plain`].
     pub older: OlderRequest,
     /// The body, if it is streamed after the payload.
     pub body: Option<BodyStream>,
@@ -44,11 +44,11 @@ pub struct RequestOut {
     pub response: ResponseIn,
 }
 
-/// A request for nodes of version 0.1. There is seldom one to send it to.
+/// A request for nodes of version 0.1. It is rarely needed.
 #[derive(Debug)]
 pub struct OlderRequest {
     head: HttpRequestHead,
-    /// Whose headers are not in the head.
+    /// The client whose forwarding headers are not in the head yet.
     client: Option<DirectClient>,
 }
 
@@ -66,20 +66,20 @@ impl OlderRequest {
     }
 }
 
-/// A request that was sent without the headers of its client, with them.
+/// Adds the forwarding headers of `client` to a request that was sent without them.
 fn of_client<B>(mut request: Request<B>, client: DirectClient) -> Request<B> {
     forwarding_headers::set(request.headers_mut(), client);
     request
 }
 
-/// A request that is handled on this node, with the headers of its client: one from a [`DirectClient`] has that as an
+/// Prepares a request that is handled on this node: adds the forwarding headers if it has a [`DirectClient`]
 /// extension.
 pub fn for_component<B>(request: Request<B>) -> Request<B> {
     let client = request.extensions().get::<DirectClient>().copied();
     client.into_iter().fold(request, of_client)
 }
 
-/// What is sent for `request`. A [`DirectClient`] is sent in the place of its headers.
+/// Encodes `request` for another node. A [`DirectClient`] is sent instead of its forwarding headers.
 pub fn request_out(
     request: Request<HttpBody>,
     options: &HttpRequestOptions,
@@ -105,7 +105,7 @@ pub fn plain(records: BodyStream) -> BodyStream {
 pub struct ResponseIn(OtherBody);
 
 impl ResponseIn {
-    /// The response, or why the host outside of the mesh gave none.
+    /// Decodes the response, or the reason why the host outside the mesh gave none.
     pub fn read(self, reply: Reply) -> Result<Result<Response<HttpBody>, HttpFailure>, CallError> {
         let (head, body) = match HttpReply::decode(&reply.payload).map_err(malformed)? {
             Some(HttpReply::Failed(failure)) => return Ok(Err(failure)),
@@ -122,14 +122,14 @@ impl ResponseIn {
     }
 }
 
-/// The length of a response's body, where its head says it.
+/// The `Content-Length` of a response, if it has one.
 fn length_of(head: &HttpResponseHead) -> Option<u64> {
     let is_length = |(name, _): &&(String, Vec<u8>)| name.eq_ignore_ascii_case("content-length");
     let (_, length) = head.headers.iter().find(is_length)?;
     std::str::from_utf8(length).ok()?.parse().ok()
 }
 
-/// The request that `payload` and `body` are, and how it is answered.
+/// Decodes a request from `payload` and `body`. Also returns the encoder of its response.
 pub fn request_in(
     payload: &[u8],
     body: Option<BodyStream>,
@@ -147,16 +147,16 @@ pub fn request_in(
     Ok((client.into_iter().fold(request, of_client), response))
 }
 
-/// Answers a request as its sender reads it.
+/// Encodes a response in the format that the request's sender understands.
 pub struct ResponseOut(Option<(HttpRequestOptions, OtherBody)>);
 
 impl ResponseOut {
-    /// How long the request may stand still, where its call has `time_left`.
+    /// The idle timeout of the request, given the `time_left` of its call.
     pub fn idle(&self, time_left: Duration) -> Duration {
         self.0.as_ref().map_or(time_left, |(options, _)| options.idle.min(time_left))
     }
 
-    /// How long a host outside of the mesh may take, where the call has `time_left`.
+    /// The timeouts for a host outside the mesh, given the `time_left` of the call.
     pub fn timeouts(&self, time_left: Duration) -> HttpTimeouts {
         match &self.0 {
             Some((options, _)) => HttpTimeouts {
@@ -168,7 +168,7 @@ impl ResponseOut {
         }
     }
 
-    /// What is sent for `response`.
+    /// Encodes `response`.
     pub fn response(self, response: Response<HttpBody>) -> Result<Reply, CallError> {
         let head = http_heads::response_head(&response);
         let (payload, body) = match self.0 {
@@ -180,7 +180,7 @@ impl ResponseOut {
         Ok(Reply { payload: payload.map_err(malformed)?.into(), body })
     }
 
-    /// What is sent where the host that `provider` asked gave no response.
+    /// Encodes the failure of a request that `provider` sent to a host outside the mesh.
     pub fn failure(self, provider: &ComponentId, error: HttpOutError) -> Result<Reply, CallError> {
         match self.0 {
             Some(_) => {
@@ -195,8 +195,8 @@ impl ResponseOut {
     }
 }
 
-/// Why a host outside of the mesh gave no response, if that is what the `error` of a call along `route` says: one by a
-/// node of version 0.1, which has no more than a text for it.
+/// Extracts the failure of a host outside the mesh from the `error` of a call along `route`. A node of version 0.1
+/// reports such a failure only as text.
 pub fn failure_of_host(error: &CallError, route: &CallRoute) -> Option<HttpOutError> {
     if error.kind != ErrorKind::Unreachable || route.contract != *OUTGOING {
         return None;

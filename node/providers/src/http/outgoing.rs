@@ -1,4 +1,4 @@
-//! What a link grants of outgoing HTTP requests.
+//! Applies a link's grant to outgoing HTTP requests.
 
 use http::{Request, header};
 use http_body_util::Limited;
@@ -8,20 +8,20 @@ use wattle_runtime::HttpBody;
 
 use super::http_client::destination;
 
-/// What a request asks for.
+/// The access that a request needs.
 pub fn asked(request: &Request<HttpBody>) -> Result<AccessRequest<'_>, CallError> {
     let nowhere = || CallError::new(ErrorKind::NotLinked, "the request names no host");
     let (host, port, usual) = destination(request.uri()).ok_or_else(nowhere)?;
     Ok(AccessRequest::Http { method: request.method().as_str(), host, port, usual })
 }
 
-/// How many bytes its head says that its body has; 0 where it does not say.
+/// The `Content-Length` of a request, or 0 if it has none.
 pub fn announced(request: &Request<HttpBody>) -> u64 {
     let length = request.headers().get(header::CONTENT_LENGTH);
     length.and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(0)
 }
 
-/// The request with a body that breaks off where it has more bytes than are granted.
+/// Makes the body of `request` fail once it exceeds the granted number of bytes.
 pub fn limited(request: Request<HttpBody>, grant: &Grant) -> Request<HttpBody> {
     let Some(most) = grant.bytes_per_call else { return request };
     let most = usize::try_from(most).unwrap_or(usize::MAX);

@@ -31,9 +31,9 @@ pub(crate) const KIND: Kind = Kind {
 /// The model of one provider.
 struct Onnx {
     files: ModelFiles,
-    /// What it is called.
+    /// The model's name.
     names: [String; 1],
-    /// None until somebody asks.
+    /// `None` until the first request.
     worker: Mutex<Option<Worker>>,
 }
 
@@ -50,7 +50,8 @@ impl Onnx {
         Ok(Self { names: [files.name().to_owned()], files, worker: Mutex::default() })
     }
 
-    /// The thread that has the model. One that could not load it is followed by another: its files may be there now.
+    /// Returns the model's worker thread. A worker that failed to load the model is replaced, since the files may
+    /// exist now.
     fn worker(&self) -> Result<Worker, BackendError> {
         let mut worker = self.worker.lock();
         if let Some(alive) = worker.as_ref().filter(|worker| worker.is_alive()) {

@@ -1,4 +1,4 @@
-//! `wattle:inference` on a server that speaks the protocol of OpenAI, as most do that serve large models.
+//! `wattle:inference` on a server with an OpenAI-compatible API, which most servers of large models have.
 
 mod client;
 mod protocol;
@@ -49,7 +49,7 @@ const MODEL: &str = "model";
 const EMBEDDING_MODEL: &str = "embedding_model";
 const TIMEOUT: &str = "timeout";
 
-/// The default and the maximum of `timeout`. A model is silent until it has written all of its text.
+/// The default and the maximum of `timeout`. A model sends nothing until it has generated all of its text.
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The paths of the server's functions.
@@ -59,7 +59,7 @@ const EMBEDDINGS: &str = "embeddings";
 /// The models of a server that one provider may use.
 struct OpenAi {
     client: Client,
-    /// Those that write, and those that embed; the first of each is the one that is meant by `default`.
+    /// The models for generation and for embeddings. The first of each is the `default`.
     writing: Vec<String>,
     embedding: Vec<String>,
 }
@@ -99,7 +99,7 @@ impl OpenAi {
         let count = texts.len();
         let request = EmbeddingRequest { model, input: texts, encoding_format: "float" };
         let answer = self.client.post(EMBEDDINGS, &request).await?;
-        // Megabytes of digits: calls must not wait for them to be read.
+        // The response may have megabytes of digits, and parsing them must not block other calls.
         let model = model.to_owned();
         let read = spawn_blocking(move || {
             let mut embeddings = protocol::embeddings(&answer, &model, count)?;
@@ -119,7 +119,7 @@ impl OpenAi {
         let model = of_kind(&self.writing, MODEL, model)?;
         let mut request = ChatRequest::new(model, messages, max_tokens, temperature);
         let answer = match self.client.post(CHAT, &request).await {
-            // OpenAI's own newer models know the limit by another name only, and others by this one.
+            // OpenAI's newer models accept the limit only as `max_completion_tokens`; others use `max_tokens`.
             Err(Failure { parameter: Some(name), .. }) if name == "max_tokens" => {
                 request.max_completion_tokens = request.max_tokens.take();
                 self.client.post(CHAT, &request).await
@@ -173,7 +173,7 @@ impl Models for OpenAi {
     }
 }
 
-/// The one of `models` that a component names, where the provider has any for what is asked.
+/// Finds the model `name` among `models`. Fails as unsupported if `setting` names no model.
 fn of_kind<'m>(models: &'m [String], setting: &str, name: &str) -> Result<&'m str, InferenceError> {
     if models.is_empty() {
         let why = format!("the provider has no model for this: its setting `{setting}` names one");
@@ -182,7 +182,7 @@ fn of_kind<'m>(models: &'m [String], setting: &str, name: &str) -> Result<&'m st
     named(models, name)
 }
 
-/// The names of models, with commas between them.
+/// Parses a comma-separated list of model names.
 fn models(names: &str) -> Result<Vec<String>, InvalidValue> {
     let names: Vec<String> = names.split(',').map(|name| name.trim().to_owned()).collect();
     match names.iter().any(String::is_empty) {
@@ -201,7 +201,7 @@ fn timeout(text: &str) -> Result<Duration, InvalidValue> {
     })
 }
 
-/// The URL below which the server has its functions.
+/// Parses the base URL of the server's API.
 fn base(url: &str) -> Result<Uri, InvalidValue> {
     let expected = || InvalidValue::expected("a URL such as \"http://localhost:11434/v1\"");
     let uri: Uri = url.trim_end_matches('/').parse().map_err(|_| expected())?;

@@ -1,4 +1,4 @@
-//! Models that a process is: requests as its protocol has them.
+//! The models of a process provider: translates requests to its protocol.
 
 use futures::future::BoxFuture;
 use wattle_provider::inference::{Inferred, Message, Request as Inference};
@@ -50,7 +50,7 @@ fn request(model: &str, asked: &InferenceRequest) -> Inference {
     }
 }
 
-/// `None` where it has not one result for each text.
+/// Converts a response. Returns `None` unless it has one result for each text.
 fn reply(asked: &InferenceRequest, inferred: Inferred) -> Option<InferenceReply> {
     let Inferred { model, read, mut vectors, labels, text, written, finish } = inferred;
     match asked {

@@ -1,7 +1,7 @@
 //! `wasi:keyvalue` on the key-value buckets of NATS JetStream.
 //!
-//! One of them has all that a provider keeps: the name of a key there begins with that of the component's bucket. So other
-//! programs can read, write and watch the same.
+//! One JetStream bucket holds all of a provider's data, and each key there is prefixed with the component's bucket.
+//! Other programs can therefore read, write and watch the same data.
 
 mod bucket;
 mod failure;
@@ -60,9 +60,9 @@ const BUCKET: &str = "bucket";
 /// The number of replicas, if this node creates the bucket.
 const REPLICAS: &str = "replicas";
 
-/// The longest name of a bucket, in bytes: it stands before each key.
+/// Maximum length of a bucket's name, in bytes. The name is a prefix of each key's subject.
 const MAX_BUCKET: usize = 200;
-/// As many as JetStream knows.
+/// JetStream's maximum number of replicas.
 const MAX_REPLICAS: usize = 5;
 
 /// Timeout of a request, including its retries.
@@ -76,7 +76,7 @@ struct KeyValue {
     bucket: String,
     replicas: usize,
     writes: Writes,
-    /// That of the last connection.
+    /// The bucket over the latest connection.
     open: Mutex<Option<Arc<Bucket>>>,
 }
 
@@ -129,7 +129,7 @@ impl KeyValue {
         let name = format!("KV_{bucket}");
         let stream = match connection.stream_info(&name).await {
             Err(error) if error.is(ErrorCode::STREAM_NOT_FOUND) => {
-                // As every client creates them.
+                // The configuration with which every NATS client creates a bucket.
                 let config = stream::Config {
                     name: name.clone(),
                     subjects: vec![format!("$KV.{bucket}.>")],

@@ -51,7 +51,7 @@ pub(crate) const KIND: Kind = Kind {
 const TABLE: &str = "table";
 const DEFAULT_TABLE: &str = "wattle_keyvalue";
 
-/// How long a request may take, with all that is repeated for it.
+/// Timeout of a request, including its retries.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The rows of one provider.
@@ -59,7 +59,7 @@ struct Postgres {
     provider: String,
     connections: Connections,
     statements: Statements,
-    /// The servers, for errors; without what is secret.
+    /// The servers' names for errors. They contain no secrets.
     servers: String,
 }
 
@@ -95,7 +95,7 @@ impl Postgres {
             Op::GetMany(keys) => self.get_many(bucket, keys).await,
             Op::SetMany(pairs) if pairs.is_empty() => Ok(done),
             Op::SetMany(pairs) => {
-                // Each key once, the last value counts. In their order, so that two requests do not wait for each other.
+                // Write each key once; the last value wins. Sort the keys, so that two requests don't deadlock.
                 let pairs: BTreeMap<&[u8], &[u8]> =
                     pairs.iter().map(|(key, value)| (key.as_bytes(), value.as_slice())).collect();
                 let (keys, values) = pairs.into_iter().unzip();
@@ -112,7 +112,7 @@ impl Postgres {
         let rows = self.ask(&self.statements.get, bucket, [Argument::One(key.as_bytes())]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         let value = row.nullable(0)?.map(<[u8]>::to_vec);
-        // Others may have written it.
+        // Another program may have written a larger value.
         let too_long = || {
             let most = KeyValueRequest::MAX_VALUE;
             Failure::Refused(format!("the value has more than {most} bytes"))
@@ -126,7 +126,7 @@ impl Postgres {
     }
 
     async fn delete(&self, bucket: &str, keys: &[String]) -> Result<KeyValueReply, Failure> {
-        // As above: each once, in their order.
+        // Deduplicate and sort the keys, as above.
         let keys: BTreeSet<&[u8]> = keys.iter().map(String::as_bytes).collect();
         let keys = Argument::Many(keys.into_iter().collect());
         self.ask(&self.statements.delete, bucket, [keys]).await?;
@@ -181,7 +181,7 @@ impl Postgres {
             {
                 return Ok(KeyValueReply::Number(sum));
             }
-            // It was not done: the value says why, if it is still the same.
+            // The increment was refused. The value shows why, unless it has changed since.
             let Some(value) = self.get(bucket, key).await? else { continue };
             let Some(old) = number(&value) else {
                 let why = format!("the value of `{key}` is not a number, it can't be incremented");
@@ -194,7 +194,7 @@ impl Postgres {
         }
     }
 
-    /// Runs a statement about `bucket`.
+    /// Runs a statement on `bucket`.
     async fn ask<const N: usize>(
         &self,
         statement: &Statement,
@@ -262,7 +262,8 @@ impl Postgres {
         }
     }
 
-    /// Reads; or if the app needs writes, writes and deletes no keys, which takes the same rights as writing some.
+    /// Probes the table with a read. If the app needs writes, it writes and deletes zero keys instead, which requires
+    /// the same rights as a real write.
     async fn probe(&self) -> Result<(), Failure> {
         if !self.connections.needs_writes() {
             self.exists("", "").await?;
@@ -277,7 +278,7 @@ impl Postgres {
         self.repeat(&self.statements.delete.text, true, b"", [none()]).await.map(drop)
     }
 
-    /// Why it was not done, for whoever asked.
+    /// Converts a failure to the caller's error, with the names of the servers.
     fn explain(&self, failure: Failure) -> BackendError {
         match failure {
             Failure::Refused(_) => failure.into(),
@@ -290,13 +291,13 @@ impl Postgres {
     }
 }
 
-/// A counter is its decimal digits, as in the other stores.
+/// Parses a counter, which is stored as decimal digits as in the other stores.
 fn number(value: &[u8]) -> Option<u64> {
     std::str::from_utf8(value).ok().filter(|text| text.len() <= MAX_DIGITS)?.parse().ok()
 }
 
 impl Server for Postgres {
-    /// All list in the order of the keys' hashes.
+    /// All servers list in the order of the keys' hashes.
     const LISTINGS_GO_ON: bool = true;
 
     fn attempt<'a>(

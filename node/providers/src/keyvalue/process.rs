@@ -1,4 +1,4 @@
-//! A key-value store that a process is: operations as its protocol has them.
+//! The key-value store of a process provider: translates operations to its protocol.
 
 use futures::future::BoxFuture;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
@@ -11,7 +11,7 @@ use crate::error::BackendError;
 use crate::keyvalue::KeyPage;
 
 impl Client {
-    /// A change whose answer says no more than that it is made.
+    /// Sends a write whose response carries no result.
     async fn done(&self, request: Request, data: &[&[u8]]) -> Result<KeyValueReply, BackendError> {
         self.change(request, data).await?;
         Ok(KeyValueReply::Done)

@@ -60,7 +60,8 @@ const PREFIX: &str = "prefix";
 
 const DEFAULT_PREFIX: &str = "{app}/{provider}/{bucket}/";
 
-/// A bucket's name can't reach into another one's keys, whatever stands behind it in the prefix.
+/// The characters that are escaped in a bucket's name, so that it can't reach another bucket's keys, whatever follows
+/// it in the prefix.
 const IN_BUCKET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// A provider's store in one database of a server.

@@ -81,7 +81,7 @@ impl<H> Clone for ServedStores<'_, H> {
 impl<H> Copy for ServedStores<'_, H> {}
 
 impl<'a, H: StoreHost> ServedStores<'a, H> {
-    /// Whether this node answers for `store`.
+    /// Whether this node serves `store`.
     pub fn serves(self, desired: &DesiredState, store: &ComponentId) -> bool {
         self.served(desired, store).is_ok()
     }
@@ -122,7 +122,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
             Err((StoreAway::Switched(to), request)) => {
                 self.execute(&to, request).await.map(StoreOutcome::Reply)
             }
-            // The caller may have come by older records than this node has now.
+            // The caller may have routed the request by older records than this node has now.
             Err((away, request)) if away == StoreAway::Moving || !self.0.is_home_of(store) => {
                 Ok(StoreOutcome::Moved(request))
             }
@@ -132,7 +132,8 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
 
     /// Executes `request` in `store`, or in the store that it was switched to. A store that has moved is an error.
     ///
-    /// In a box: calls of components come here only after a switch, and their futures would have room for this one.
+    /// The future is boxed: a component's call gets here only after a switch, and would otherwise always be enlarged
+    /// by it.
     pub fn execute<'s>(
         self,
         store: &'s ComponentId,
@@ -218,7 +219,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         }
     }
 
-    /// The store that answers instead of `store`, if that was switched on this node.
+    /// The store that replaces `store`, if that was switched on this node.
     pub fn switched_to(self, store: &ComponentId) -> Option<ComponentId> {
         match self.0.tables().handoff(&self.handoff_name(store)).ok()? {
             Some(Handoff::Switched { to }) => Some(to),

@@ -1,7 +1,7 @@
-//! A second server of a key-value store, which follows the first one and answers reads while that is away.
+//! The standby of a key-value store: a replica that serves reads while the primary is unreachable.
 //!
-//! How old its data may be is up to who declares the provider. It never takes a write: the first server would not have it
-//! when it is back.
+//! The provider's settings limit the age of its data. It never accepts writes, since the primary would lack them when
+//! it returns.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,47 +19,47 @@ use super::{KeyPage, Store};
 use crate::backends::{Service, Setting, Settings};
 use crate::error::{BackendError, InvalidValue, SettingsError};
 
-/// Where the second server is.
+/// The setting with the standby's URL.
 pub(super) const STAND_BY: &str = "stand_by";
-/// How old its data may be.
+/// The setting with the maximum age of the standby's data.
 const STAND_BY_AGE: &str = "stand_by_age";
 
 pub(super) const AGE_SETTING: Setting =
     Setting { name: STAND_BY_AGE, check: |age| read_age(age).map(drop) };
 
-/// While the first server is away, it is looked for so often.
+/// Interval at which an unreachable primary is probed.
 const PRIMARY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the age of the second server's data is taken for known. It grows meanwhile.
+/// Time for which the age of the standby's data is cached. The cached age grows meanwhile.
 const AGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Marks where a listing of the second server goes on, for a back end whose servers list in orders of their own.
+/// The bit that marks a cursor of the standby, for a backend whose servers list in different orders.
 const ON_STAND_BY: u64 = 1 << 63;
 
-/// A store that can have a stand-by, or be one.
+/// A store that can have a standby, or be one.
 pub(crate) trait Server: Store + 'static {
-    /// Whether a listing that one server has begun goes on at another.
+    /// Whether a listing that began on one server can continue on another.
     const LISTINGS_GO_ON: bool;
 
-    /// Does what `request` says. Fails only where the server was not reached, or has not answered.
+    /// Executes `request`. Fails only if the server was unreachable or did not respond.
     fn attempt<'a>(
         &'a self,
         request: &'a KeyValueRequest,
     ) -> BoxFuture<'a, Result<KeyValueReply, Away>>;
 
-    /// How old its data are at the most, which follow those of another server.
+    /// The maximum age of this replica's data.
     fn age(&self) -> BoxFuture<'_, Result<Duration, BackendError>>;
 }
 
-/// Why a server has not answered.
+/// The failure of a server that did not respond.
 #[derive(Debug)]
 pub(crate) struct Away {
     pub(crate) why: String,
-    /// Whether it may have done what it was asked.
+    /// Whether it may have executed the request.
     pub(super) is_perhaps_done: bool,
 }
 
 impl Away {
-    /// For a store without a stand-by.
+    /// Converts the failure to the reply of a store without a standby.
     pub(crate) fn reply(self) -> KeyValueReply {
         KeyValueReply::Failed(self.why)
     }
@@ -77,7 +77,7 @@ pub(crate) fn preflight(settings: &Settings) -> BoxFuture<'_, Result<(), Setting
     })
 }
 
-/// The store that `open` makes of settings, with the stand-by that these name.
+/// Opens the store with `open`, and its standby if the settings name one.
 pub(crate) fn open<S: Server>(
     provider: &ComponentId,
     settings: &Settings,
@@ -109,14 +109,14 @@ fn read_age(text: &str) -> Result<Duration, InvalidValue> {
     wattle_node_local::timestamp::parse_age(text).map_err(InvalidValue::malformed)
 }
 
-/// A store on two servers.
+/// A store with a primary and a standby.
 struct WithStandBy<S> {
     primary: Arc<S>,
     stand_by: S,
     max_age: Duration,
-    /// Of the first server, while it does not answer.
+    /// Set while the primary is unreachable.
     away: Arc<Mutex<Option<AwaySince>>>,
-    /// How old the second server's data were, and when.
+    /// The last measured age of the standby's data, with the time of the measurement.
     age: Mutex<Option<(Instant, Duration)>>,
 }
 
@@ -159,7 +159,7 @@ impl<S: Server> WithStandBy<S> {
         outcome
     }
 
-    /// Whether the first server did not answer a moment ago. No read waits for it then: it is looked for beside them.
+    /// Whether the primary was unreachable a moment ago. Reads then skip it, and it is probed in the background.
     fn is_away(&self) -> bool {
         let mut away = self.away.lock();
         let Some(state) = away.as_mut() else { return false };
@@ -178,7 +178,7 @@ impl<S: Server> WithStandBy<S> {
         true
     }
 
-    /// Reads from the second server, if its data are not too old.
+    /// Reads from the standby, unless its data is too old.
     async fn read(&self, request: &KeyValueRequest) -> KeyValueReply {
         let unreachable = |why: &str| self.failed(ErrorKind::Unreachable, why);
         match self.age().await {
@@ -200,7 +200,7 @@ impl<S: Server> WithStandBy<S> {
         }
     }
 
-    /// The next page of a listing, from the server that has begun it: another one would leave keys out.
+    /// Continues a listing on the server that began it. The other one would omit keys.
     async fn go_on_listing(&self, request: &KeyValueRequest, cursor: u64) -> KeyValueReply {
         if cursor & ON_STAND_BY != 0 {
             let operation = Op::ListKeys(Some(cursor & !ON_STAND_BY));
@@ -227,7 +227,7 @@ impl<S: Server> WithStandBy<S> {
         Ok(age + at.elapsed())
     }
 
-    /// That the first server is away, since when, and what that means for an operation.
+    /// Builds the failed reply for an outage of the primary: its start, its cause, and the consequence `what`.
     fn failed(&self, kind: ErrorKind, what: &str) -> KeyValueReply {
         let state = self.away.lock().clone();
         let away = state.map_or_else(
@@ -257,7 +257,7 @@ fn note_away(away: &Mutex<Option<AwaySince>>, now: UnixMillis, why: &str) {
     *away = Some(AwaySince { since, why: why.to_owned(), looked_for: Instant::now() });
 }
 
-/// In whole seconds, which is all that servers tell.
+/// Formats an age in whole seconds, which is the precision that servers report.
 fn shown(age: Duration) -> String {
     match age.as_secs() {
         0 => format!("{age:?}"),
@@ -275,7 +275,7 @@ impl<S: Server> Store for WithStandBy<S> {
         })
     }
 
-    /// Who copies a whole store wants what is there now.
+    /// Uses only the primary, since copying a whole store needs current data.
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage, BackendError>> {
         self.primary.keys(from)
     }
@@ -295,7 +295,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers each read with its own name, as long as it is there.
+    /// A server that responds to each read with its own name, while it is up.
     struct Named(&'static str, Arc<AtomicBool>, Duration);
 
     impl Store for Named {
@@ -370,13 +370,13 @@ mod tests {
             "gone; its stand-by takes no writes",
         );
         failed(ask(&old, get()).await, "may be 1m 30s old, and the setting stand_by_age allows 1m");
-        // A listing goes on where it was begun.
+        // A listing continues on the server that began it.
         failed(ask(&young, Op::ListKeys(Some(1))).await, "begin the listing again");
         let KeyValueReply::Keys(_, next) = ask(&young, Op::ListKeys(None)).await else { panic!() };
         is_there.store(true, Ordering::Relaxed);
         let next = ask(&young, Op::ListKeys(next)).await;
         assert_eq!(next, KeyValueReply::Keys(vec!["second".into()], Some(2 | ON_STAND_BY)));
-        // A write finds out that it is back.
+        // A write detects that the primary is back.
         let written = ask(&young, Op::Set("k".into(), vec![1])).await;
         assert_eq!(written, KeyValueReply::Value(Some("first".into())));
         assert_eq!(ask(&young, get()).await, KeyValueReply::Value(Some("first".into())));

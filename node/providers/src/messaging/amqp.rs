@@ -1,9 +1,9 @@
-//! `wattle:messaging` on RabbitMQ, and on what else speaks AMQP 0.9.1. A subject is a routing key there, and the pattern
-//! `a.*.>` the binding key `a.*.#`.
+//! `wattle:messaging` on RabbitMQ and other brokers of AMQP 0.9.1. A subject is a routing key there, and the pattern
+//! `a.*.>` is the binding key `a.*.#`.
 //!
-//! Durable messages are persistent ones, which the broker confirms. What comes for a provider waits in one durable queue, and the
-//! broker gives each message to one of the nodes that are connected. What that has not acknowledged when its connection ends,
-//! another one gets.
+//! Durable messages are persistent, and the broker confirms them. A provider's incoming messages wait in one durable
+//! queue, and the broker delivers each to one of the connected nodes. If a node disconnects, its unacknowledged
+//! messages go to another.
 
 mod binding;
 mod error;
@@ -57,15 +57,15 @@ const SCHEME: Scheme = Scheme { plain: ("amqp", 5672), encrypted: ("amqps", 5671
 const VHOST: &str = "vhost";
 const DEFAULT_VHOST: &str = "/";
 const EXCHANGE: &str = "exchange";
-/// Every broker has this one.
+/// This exchange exists on every broker.
 const DEFAULT_EXCHANGE: &str = "amq.topic";
 
-/// Time limits for connecting, and for the response to a request.
+/// Timeouts for connecting, and for the response to a request.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Head start of each server over the next one in the list.
 const NEXT_SERVER_DELAY: Duration = Duration::from_secs(1);
-/// A connection ends when it has been silent for twice as long.
+/// The heartbeat interval. A connection ends after two intervals of silence.
 const HEARTBEAT_SECONDS: u16 = 5;
 
 /// A provider's client of an AMQP broker.

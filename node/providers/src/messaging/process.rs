@@ -1,5 +1,5 @@
-//! A broker of messages that a process is, or speaks to. The node asks for each message: so a program has no more to
-//! hold than the node can take, and only ever answers.
+//! The message broker of a process provider, or one that the process connects to. The node pulls each message, so the
+//! program only responds to requests, and holds no more than the node can take.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,12 @@ use crate::backends::processes::client::{Client, Failure};
 use crate::error::BackendError;
 use crate::messaging::{Broker, DropReason, Incoming, NotPublished, Outgoing, Session};
 
-/// How long a program may wait for a message before it answers that there is none. It is drained no sooner.
+/// Maximum time for which a program waits for a message before it responds that there is none. Draining waits for this
+/// too.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// Passes on what the program has for a subscription, until that fails.
+    /// Subscribes, and forwards the program's messages until that fails.
     async fn receive(&self, wanted: Session) -> Result<BackendError, Failure> {
         let Session { name, patterns, incoming, connected, report, .. } = wanted;
         let subjects = patterns.iter().map(ToString::to_string).collect();
@@ -39,13 +40,13 @@ impl Client {
             let acknowledge = receipt.map(|receipt| {
                 let (connection, time) = (Arc::clone(&connection), self.time());
                 let request = Request::Messages(Messages::Acknowledge { subscription, receipt });
-                // What is not acknowledged comes again.
+                // An unacknowledged message is redelivered.
                 Box::pin(async move {
                     _ = tokio::time::timeout(time, connection.ask_at_once(request, &[])).await;
                 }) as BoxFuture<'static, ()>
             });
             let subject: Option<Subject> = name.parse().ok();
-            // A program need not know the patterns of subjects.
+            // A program need not implement subject patterns, so filter here.
             let is_other = |subject: &Subject| !patterns.iter().any(|one| one.matches(subject));
             if subject.as_ref().is_some_and(is_other) {
                 // A provider that only publishes would count its own messages.

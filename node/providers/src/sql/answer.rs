@@ -1,17 +1,17 @@
-//! The answer to a query, as its rows come in.
+//! Collects the rows of a query's result.
 
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRows, SqlValue};
 
-/// Rows, as long as there are no more than an answer may have.
+/// The rows of a result, within the limits of a response.
 #[derive(Default)]
 pub struct Answer {
     rows: SqlRows,
-    /// How much their values count.
+    /// The total size of their values, in bytes.
     bytes: usize,
 }
 
 impl Answer {
-    /// What a component or a process has found, if that is an answer.
+    /// Validates the rows that a component or a process has returned.
     pub(crate) fn checked(found: SqlRows) -> Result<SqlReply, SqlError> {
         let SqlRows { columns, mut types, rows } = found;
         if rows.iter().any(|row| row.len() != columns.len()) {
@@ -25,7 +25,7 @@ impl Answer {
         Ok(answer.into())
     }
 
-    /// Says what the columns are: the name of each, and its type as the database calls it.
+    /// Sets the columns: the name of each, and the database's name for its type.
     pub(crate) fn describe(&mut self, columns: impl Iterator<Item = (String, String)>) {
         (self.rows.columns, self.rows.types) = columns.unzip();
     }

@@ -1,4 +1,4 @@
-//! SQL databases that are a component. Its answers have the bounds of every database's.
+//! The SQL databases of a component provider. Its results have the same limits as those of any backend.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl Databases for ComponentDatabases {
         })
     }
 
-    /// That a component runs is seen by its scheduler.
+    /// Always succeeds, since the scheduler monitors the component.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(std::future::ready(Ok(())))
     }

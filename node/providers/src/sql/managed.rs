@@ -14,7 +14,7 @@ use crate::error::BackendError;
 /// The name of a block's savepoint.
 const SAVEPOINT: &str = "wattle_block";
 
-/// A transaction control statement that can't do what it says.
+/// The error for a transaction control statement that can't be executed.
 #[derive(Debug, thiserror::Error)]
 enum ControlError {
     #[error(

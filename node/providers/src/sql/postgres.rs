@@ -1,8 +1,8 @@
 //! `wattle:sql` on PostgreSQL.
 //!
-//! Each statement is in a transaction of its own, so that a connection which breaks before that is committed has done
-//! nothing, and the statement can be repeated. What a statement has set for its connection ends with it. A plain query needs
-//! neither.
+//! Each statement runs in a transaction of its own. If the connection breaks before the commit, the statement has had
+//! no effect and can be retried. The session is reset after each statement. A plain query needs neither the
+//! transaction nor the reset.
 
 mod catalog;
 mod parameters;
@@ -66,7 +66,7 @@ fn prepared(number: &str) -> Result<usize, InvalidValue> {
     number_in(number, 0..=MAX_PREPARED)
 }
 
-/// To so many databases of a provider there are connections at a time.
+/// Maximum number of a provider's databases that have connections at the same time.
 const MAX_DATABASES: usize = 16;
 
 /// Timeout of the check when a provider is declared.
@@ -80,7 +80,7 @@ const RESET: &str = "SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; RESET ALL; S
 /// The databases of a server that a provider's user can use.
 struct PostgresDatabases {
     endpoint: Endpoint,
-    /// By their names.
+    /// The open databases, by name.
     open: Mutex<HashMap<String, Arc<Database>>>,
     /// The servers, for errors.
     servers: Arc<str>,
@@ -131,7 +131,7 @@ impl PostgresDatabases {
                 Ok(done) => return Ok(done),
                 Err(failure) => failure,
             };
-            // A missing table is the component's own business.
+            // The component must handle a missing table itself.
             let may_help = matches!(failure.remedy(), Some(Remedy::Repeat | Remedy::Reconnect));
             if !may_help || repeats.next().is_none() {
                 return Err(explain(&self.servers, failure));

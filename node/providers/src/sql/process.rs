@@ -1,4 +1,4 @@
-//! SQL databases that a process is: statements as its protocol has them.
+//! The SQL databases of a process provider: translates statements to its protocol.
 
 use futures::future::BoxFuture;
 use wattle_contracts::provider::{

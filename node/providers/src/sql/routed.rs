@@ -17,7 +17,7 @@ use wattle_runtime::{CallContext, SqlDatabase, SqlTransaction};
 /// Timeout for notifying the node of an abandoned transaction, which also ends by itself.
 const ROLL_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The link from a component to one database: it authorizes each operation, and takes it to the serving node.
+/// The link from a component to one database: it authorizes each operation, and forwards it to the serving node.
 pub trait DatabaseLink: Clone + Send + Sync + 'static {
     /// The calling component.
     fn source(&self) -> &ComponentId;
@@ -63,10 +63,10 @@ impl<L: DatabaseLink> SqlDatabase for RoutedDatabase<L> {
 /// A transaction that a component has open.
 struct OpenTransaction<L: DatabaseLink> {
     database: L,
-    /// The node that has it, and its number there.
+    /// The node on which it is open, and its id there.
     node: NodeId,
     transaction: u64,
-    /// Whether that node knows that it is over.
+    /// Whether that node knows that the transaction has ended.
     is_over: AtomicBool,
 }
 
@@ -99,7 +99,7 @@ impl<L: DatabaseLink> Drop for OpenTransaction<L> {
         if self.is_over.load(Ordering::Relaxed) {
             return;
         }
-        // Where there is none, the process ends.
+        // There is no runtime when the process exits.
         let Ok(runtime) = Handle::try_current() else { return };
         let (database, node, transaction) = (self.database.clone(), self.node, self.transaction);
         runtime.spawn(async move {

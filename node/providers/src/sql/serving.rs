@@ -26,7 +26,7 @@ pub struct ServedDatabases<'a, B> {
 }
 
 impl<B: BackendSource> ServedDatabases<'_, B> {
-    /// Executes `request` for a component on some node. It is given up at `until`.
+    /// Executes `request` for a component on any node. It is cancelled at `until`.
     pub async fn execute(
         self,
         (node, component): (NodeId, &ComponentId),

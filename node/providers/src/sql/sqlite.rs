@@ -1,4 +1,4 @@
-//! `wattle:sql` in a node itself: SQLite, with a folder for each database in that of its provider.
+//! The embedded `wattle:sql` backend: SQLite, with a folder for each database in the provider's folder.
 
 mod check;
 mod checksums;
@@ -41,7 +41,7 @@ pub(crate) const KIND: Kind = Kind {
     open: |_, files, _| Ok(Service::Sql(Arc::new(SqliteDatabases::new(files)))),
 };
 
-/// How many databases a provider may have: a component makes one by opening it.
+/// Maximum number of databases of a provider. A component creates one by opening it.
 const MAX_DATABASES: usize = 100;
 
 fn too_many_databases() -> SqlError {
@@ -52,7 +52,7 @@ fn too_many_databases() -> SqlError {
 /// The databases of one provider.
 struct SqliteDatabases {
     files: PathBuf,
-    /// Those that were used since the node has started, by their names.
+    /// The databases that were used since the node started, by name.
     open: Mutex<HashMap<String, Arc<Pool>>>,
 }
 
@@ -66,7 +66,7 @@ impl SqliteDatabases {
         if let Some(pool) = open.get(database) {
             return Ok(Arc::clone(pool));
         }
-        // What becomes a part of a path must not lead elsewhere.
+        // The name becomes part of a path, so guard against path traversal.
         SqlRequest::check_name(database)?;
         let folder = self.files.join(database);
         if !folder.exists()
@@ -113,7 +113,7 @@ impl Databases for SqliteDatabases {
     }
 }
 
-/// A transaction, on a connection of its own; none after an error.
+/// A transaction on a connection of its own, which is `None` after an error.
 struct SqliteTransaction(Option<InUse>);
 
 impl SqliteTransaction {
@@ -141,7 +141,7 @@ impl Transaction for SqliteTransaction {
     }
 }
 
-/// To roll back may take a moment.
+/// Rolls back on a blocking thread, since that may take a moment.
 impl Drop for SqliteTransaction {
     fn drop(&mut self) {
         if let (Some(connection), Ok(runtime)) = (self.0.take(), Handle::try_current()) {

@@ -1,5 +1,5 @@
-//! The transactions that components have open on this node. Each ends with its time at the latest, whatever has become of
-//! the component.
+//! The transactions that components have open on this node. Each is rolled back at its deadline, whatever has happened
+//! to its component.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -14,10 +14,10 @@ use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement}
 
 use super::Transaction;
 
-/// How many may be open on a node.
+/// Maximum number of open transactions on a node.
 const MAX_OPEN: usize = 10_000;
 
-/// Who has begun a transaction, and on what. Nobody else can use it.
+/// The component that began a transaction, and its database. No other caller can use the transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
     /// The node on which the component runs.
@@ -30,7 +30,7 @@ pub struct Owner {
     pub database: String,
 }
 
-/// What is open, by number.
+/// The open transactions, by id.
 #[derive(Default)]
 pub struct Transactions(Arc<Mutex<Table>>);
 
@@ -39,7 +39,7 @@ type Table = HashMap<u64, Open>;
 struct Open {
     owner: Owner,
     until: Instant,
-    /// None while a statement runs in it: given up, that leaves nothing here.
+    /// `None` while a statement runs, so that cancelling the statement drops the transaction.
     transaction: Option<Box<dyn Transaction>>,
     timer: AbortHandle,
 }
@@ -51,7 +51,7 @@ impl Drop for Open {
 }
 
 impl Transactions {
-    /// Keeps `transaction` for its owner, `until` then at the latest.
+    /// Stores `transaction` for its owner until the deadline `until`, and returns its id.
     pub fn insert(
         &self,
         owner: Owner,
@@ -63,7 +63,7 @@ impl Transactions {
             let why = format!("{MAX_OPEN} transactions are open on this node: try again");
             return Err(SqlError::new(SqlErrorKind::Busy, why));
         }
-        // A number that was not told to a component is not guessed by it.
+        // The id is random, so that other components can't guess it.
         let id = SmallRng::from_os_rng().random();
         let timer = tokio::spawn(end_in_time(Arc::downgrade(&self.0), id, until)).abort_handle();
         table.insert(id, Open { owner, until, transaction: Some(transaction), timer });
@@ -89,7 +89,7 @@ impl Transactions {
         })?;
         match self.0.lock().get_mut(&id) {
             Some(open) => open.transaction = Some(transaction),
-            // Its time has just passed.
+            // Its deadline has just passed.
             None => return Err(is_over()),
         }
         Ok(reply)
@@ -111,7 +111,7 @@ impl Transactions {
         }
     }
 
-    /// Rolls back what components have begun on nodes that are gone: other callers wait for what it has changed.
+    /// Rolls back the transactions of components on nodes that are gone, since their locks block other callers.
     pub fn end_all_of(&self, is_gone: impl Fn(NodeId) -> bool) {
         let ended: Vec<_> = self.0.lock().extract_if(|_, open| is_gone(open.owner.node)).collect();
         // Not under the lock: it may wait for the database.
@@ -205,7 +205,7 @@ mod tests {
             ran.map_err(|error| error.kind)
         }
 
-        /// How many were committed, and how many are gone.
+        /// The numbers of committed and of dropped transactions.
         fn counts(&self) -> [usize; 2] {
             self.counts.each_ref().map(|count| count.load(Ordering::SeqCst))
         }

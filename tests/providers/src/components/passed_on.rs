@@ -14,7 +14,7 @@ use super::{Behind, actors, context};
 use crate::backends::{FILES, SQLITE};
 use crate::blobstore::BlobStore;
 
-/// A database of a back end, as the node gives it to a component.
+/// A backend's database, as the node gives it to a component.
 pub(super) struct Opened(pub(super) Arc<dyn Databases>, pub(super) String);
 
 struct Begun(AsyncMutex<Option<Box<dyn Transaction>>>);
@@ -66,7 +66,7 @@ impl BlobStore for Arc<Actor> {
     }
 }
 
-/// What was dropped or has ended holds no instance.
+/// Waits until dropped and finished calls have released their instances.
 async fn comes_to_rest(actor: &Actor) {
     let begun = Instant::now();
     while actor.in_flight() > 0 {

@@ -1,4 +1,4 @@
-//! Models from ONNX files: one of sentence-transformers as it is published, and one that fits in here.
+//! ONNX models: a published one of sentence-transformers, and a tiny one that these tests generate.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,7 @@ use wattle_tests::requirement::left_out;
 use crate::backends::ONNX;
 use crate::inference::{Can, conforms, cosine, embed, models, texts};
 
-/// A model whose vectors everybody can compute who has the library: what it says of two texts is known. `cargo xtask
-/// setup` downloads it.
+/// A published model, whose results for the test texts are known and reproducible. `cargo xtask setup` downloads it.
 fn published() -> Option<PathBuf> {
     let models = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/models");
     models.join("all-MiniLM-L6-v2").canonicalize().ok()
@@ -35,7 +34,7 @@ async fn a_published_model_embeds_texts_as_its_authors_do() {
     };
     let onnx = models(&ONNX, &settings(&folder));
     conforms("`onnx`: all-MiniLM-L6-v2", &*onnx, &[(Can::Embed, "all-minilm-l6-v2")]).await;
-    // By ONNX Runtime, with the tokenizer and the pooling that the model's page describes.
+    // The expected values are from ONNX Runtime, with the tokenizer and the pooling that the model's page describes.
     let found = embed(
         &*onnx,
         &[
@@ -60,7 +59,7 @@ async fn a_model_with_labels_classifies_texts() {
     let onnx = models(&ONNX, &settings(folder.path()));
     let name = folder.path().file_name().unwrap().to_str().unwrap();
     conforms("`onnx`: a classifier", &*onnx, &[(Can::Classify, name)]).await;
-    // The same, as it comes with an app.
+    // The same model, packed as it is for an app.
     let packed = pack(folder.path());
     let mut signed = settings(&packed);
     signed.insert("name".into(), "small".into());
@@ -93,7 +92,7 @@ async fn a_model_that_is_missing_is_found_when_it_comes() {
     assert!(onnx.ask("default", request()).await.is_ok());
 }
 
-/// Puts a model's files into one file beside them, which is called by its digest.
+/// Packs a model's files into one file beside them, which is named after its digest.
 fn pack(folder: &Path) -> PathBuf {
     let files = ["config.json", "tokenizer.json", "model.onnx"]
         .map(|name| (name.to_owned(), fs::read(folder.join(name)).unwrap()));
@@ -103,7 +102,7 @@ fn pack(folder: &Path) -> PathBuf {
     path
 }
 
-/// The words that the small model knows, each with what it says for `NEGATIVE` and for `POSITIVE`.
+/// The small model's vocabulary, with each word's logits for `NEGATIVE` and `POSITIVE`.
 const WORDS: [(&str, [f32; 2]); 6] = [
     ("[PAD]", [0.0, 0.0]),
     ("[UNK]", [0.0, 0.0]),
@@ -113,7 +112,7 @@ const WORDS: [(&str, [f32; 2]); 6] = [
     ("bad", [1.0, -1.0]),
 ];
 
-/// Writes a model whose logits are the sums of what a text's words say.
+/// Writes a model whose logits are the sums of those of a text's words.
 fn write_classifier(folder: &Path) {
     let vocabulary: serde_json::Map<_, _> =
         WORDS.iter().enumerate().map(|(id, (word, _))| ((*word).into(), json!(id))).collect();
@@ -127,11 +126,11 @@ fn write_classifier(folder: &Path) {
     let config = json!({ "id2label": { "0": "NEGATIVE", "1": "POSITIVE" }, "pad_token_id": 0 });
     fs::write(folder.join("tokenizer.json"), tokenizer.to_string()).unwrap();
     fs::write(folder.join("config.json"), config.to_string()).unwrap();
-    // Last: a model is there when its graph is.
+    // Write the graph last: the model counts as present once it exists.
     fs::write(folder.join("model.onnx"), graph()).unwrap();
 }
 
-/// The model in ONNX, whose fields have the numbers of `onnx.proto`.
+/// Encodes the model in ONNX, with the field numbers of `onnx.proto`.
 fn graph() -> Vec<u8> {
     let numbers: Vec<u8> =
         WORDS.iter().flat_map(|(_, said)| said).flat_map(|number| number.to_le_bytes()).collect();
@@ -161,7 +160,7 @@ fn graph() -> Vec<u8> {
     [number(1, 6), bytes(7, &graph.concat()), version].concat()
 }
 
-/// Kinds of numbers, and of attributes.
+/// The ONNX codes of data types and attribute types.
 const FLOAT: u8 = 1;
 const INT64: u8 = 7;
 const INT: u8 = 2;

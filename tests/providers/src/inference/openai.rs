@@ -1,4 +1,4 @@
-//! Models on a server that speaks the protocol of OpenAI.
+//! Models on a server with an OpenAI-compatible API.
 
 pub(crate) mod server;
 
@@ -46,12 +46,12 @@ async fn what_a_server_has_not_begun_is_sent_again_and_refusals_are_told_apart()
     let ask = async |model: &str| models.ask(model, question("One two three", Some(2))).await;
     refuse(99, 429);
     assert!(matches!(ask("parrot").await, Err(InferenceError::Busy(_))));
-    // It may have done the work, and is paid for it.
+    // The server may have done the work and charged for it, so there is no retry.
     refuse(1, 500);
     let error = ask("parrot").await.unwrap_err();
     assert!(matches!(&error, InferenceError::Failed(why) if why.contains("Try again later.")));
     assert_eq!(refuse(0, 200), 1);
-    // It knows the limit by another name.
+    // This model has another name for the token limit.
     assert!(ask("newer-parrot").await.is_ok());
     let gone = ask("gone").await.unwrap_err();
     assert!(

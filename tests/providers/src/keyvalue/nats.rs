@@ -1,4 +1,4 @@
-//! The same on NATS JetStream.
+//! The key-value suite on NATS JetStream.
 
 use async_nats::ConnectOptions;
 use async_nats::jetstream::{self, stream};
@@ -8,7 +8,7 @@ use super::*;
 use crate::backends::NATS_STORE;
 use crate::messaging::nats_server::with_jetstream;
 
-/// A key of so many bytes fits into a subject, whatever signs it has.
+/// A key of this many bytes fits into a subject, whatever characters it has.
 const LONGEST: usize = 1_200;
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn nats_answers_as_every_store_does() {
     counted.sort_unstable();
     assert!(counted.into_iter().eq(1..=40));
 
-    // Other programs read the same, and nothing stays of what was deleted.
+    // Other programs can read the data, and deleted keys leave nothing behind.
     let options = ConnectOptions::new().user_and_password("shop".into(), "secret".into());
     let context = jetstream::new(options.connect(&*url).await.unwrap());
     let mut carts = context.get_stream("KV_carts").await.unwrap();
@@ -67,7 +67,7 @@ async fn nats_answers_as_every_store_does() {
     nats.listings_fail("foreign", "a=FF").await;
     carts.purge().filter("$KV.carts.foreign.>").await.unwrap();
 
-    // One that keeps older values has others than the latest, too.
+    // A bucket that keeps a history has more than the latest values.
     let old = stream::Config {
         name: "KV_old".into(),
         subjects: vec!["$KV.old.>".into()],
@@ -88,7 +88,7 @@ async fn nats_answers_as_every_store_does() {
     assert_eq!(nats.ask("counts", Op::Get("all".into())).await, KeyValueReply::Value(count));
     assert_eq!(nats.keys("counts").await, ["all"]);
 
-    // A bucket that somebody deletes is made again.
+    // A deleted bucket is created again.
     context.delete_stream("KV_carts").await.unwrap();
     let set = Op::Set("all".into(), b"1".to_vec());
     assert_eq!(nats.ask("counts", set).await, KeyValueReply::Done);

@@ -1,4 +1,4 @@
-//! Against a server of their own, on a port of this machine.
+//! The key-value store on PostgreSQL. Each test starts a local server.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,7 +30,7 @@ fn failed(reply: KeyValueReply) -> String {
     why
 }
 
-/// The one number that a query of another program gives.
+/// Runs a query that returns one number, as another program.
 async fn count(client: &Client, query: &str) -> i64 {
     client.query_typed_one(query, &[]).await.unwrap().get(0)
 }
@@ -60,7 +60,7 @@ async fn postgresql_answers_as_every_store_does() {
         KeyValueReply::Value(Some(largest.into_bytes()))
     );
 
-    // Other programs read and write the same.
+    // Other programs can read and write the same data.
     let client = server.client().await;
     let query = "SELECT value FROM wattle_keyvalue \
                  WHERE provider = 'shop/carts' AND bucket = 'b' AND digest = sha256('n')";
@@ -117,7 +117,7 @@ async fn a_pooler_may_give_each_statement_another_connection() {
 async fn requests_at_the_same_time_do_not_get_in_each_others_way() {
     let Some(server) = TestServer::start().await else { return };
     server.client().await.batch_execute("DROP TABLE wattle_keyvalue").await.unwrap();
-    // Each of them finds that there is no table.
+    // Each of them finds the table missing.
     let stores = [(); 4].map(|()| server.store(&[("connections", "2")]));
     let done = join_all(stores.iter().map(|store| ask(&**store, set("a", "1")))).await;
     assert!(done.iter().all(|reply| *reply == KeyValueReply::Done), "{done:?}");
@@ -147,7 +147,7 @@ async fn a_server_that_was_away_is_used_again() {
     let Some(mut server) = TestServer::start().await else { return };
     let postgres = server.store(&[]);
     assert_eq!(ask(&*postgres, Op::Increment("n".into(), 1)).await, KeyValueReply::Number(1));
-    // Some connections, which all break.
+    // Open several connections, which will all break.
     let done = join_all((0..5).map(|_| ask(&*postgres, get("n")))).await;
     assert!(done.iter().all(|reply| matches!(reply, KeyValueReply::Value(Some(_)))), "{done:?}");
 
@@ -159,7 +159,7 @@ async fn a_server_that_was_away_is_used_again() {
 
     server.go_on().await;
     assert_eq!(ask(&*postgres, get("n")).await, KeyValueReply::Value(Some(b"1".to_vec())));
-    // This time nobody has asked in between.
+    // This time, no request is sent during the outage.
     server.stop();
     server.go_on().await;
     assert_eq!(ask(&*postgres, set("n", "2")).await, KeyValueReply::Done);
@@ -191,7 +191,7 @@ async fn a_request_that_is_given_up_leaves_nothing_behind() {
 #[tokio::test]
 async fn a_server_that_does_not_answer_is_passed_over() {
     let Some(server) = TestServer::start().await else { return };
-    // The first one refuses, and the second takes connections without a word.
+    // The first host refuses connections, and the second accepts them but never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let ports = [free_port(), silent.local_addr().unwrap().port()];
     let hosts = ports.map(|port| format!("127.0.0.1:{port},")).concat();

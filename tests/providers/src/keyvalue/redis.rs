@@ -1,4 +1,4 @@
-//! The same on Redis.
+//! The key-value suite on Redis.
 
 mod healing;
 mod listing;
@@ -25,7 +25,7 @@ impl Server {
         Self::start_on(free_port(), folder, &[])
     }
 
-    /// None where this machine has no Redis.
+    /// Returns `None` if this machine has no Redis.
     fn start_on(port: u16, folder: &Path, more: &[&str]) -> Option<Self> {
         let port_name = port.to_string();
         let mut command = Command::new("redis-server");
@@ -36,7 +36,7 @@ impl Server {
         Some(Self(command.spawn().ok()?, port))
     }
 
-    /// A provider's store on it, with these settings besides.
+    /// Opens a provider's store on this server, with additional settings.
     fn store(&self, more: &[(&str, &str)]) -> Arc<dyn Store> {
         let url = self.url();
         let usual = [("url", &*url), ("password", "secret")];
@@ -48,7 +48,7 @@ impl Server {
         format!("redis://127.0.0.1:{}", self.1)
     }
 
-    /// A server that answers, with `more` options; `None` where this machine has no Redis.
+    /// Starts a server with `more` options, and waits until it responds. Returns `None` if this machine has no Redis.
     async fn ready(folder: &Path, more: &[&str]) -> Option<Self> {
         let Some(server) = Self::start_on(free_port(), folder, more) else {
             left_out("key-value stores on Redis", "this machine has no redis-server");
@@ -72,7 +72,7 @@ impl Server {
         command.query(&mut client.get_connection()?)
     }
 
-    /// The same for words between spaces.
+    /// Runs a space-separated command as the administrator.
     fn run(&self, words: &str) {
         self.query::<()>(Cmd::new().arg(words.split(' ').collect::<Vec<_>>())).unwrap();
     }

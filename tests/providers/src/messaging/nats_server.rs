@@ -8,7 +8,7 @@ use async_nats::jetstream::{self, stream};
 use super::*;
 use crate::backends::NATS_BROKER;
 
-/// One that lets `shop` in with the password `secret`, and keeps its streams in `folder`.
+/// Starts a server that accepts `shop` with the password `secret`, and keeps its streams in `folder`.
 pub(crate) fn with_jetstream(folder: &Path) -> Option<Server> {
     Server::start("nats-server", |port| {
         let config = folder.join("nats.conf");

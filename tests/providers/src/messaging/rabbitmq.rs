@@ -12,7 +12,7 @@ use super::subscriptions::{durable, received, refused_subscription_is_reported};
 use super::*;
 use crate::backends::AMQP;
 
-/// The server itself. What Debian has in the `PATH` runs it as another user, in folders of the system.
+/// The server's own script. The one in Debian's `PATH` runs it as another user, in system folders.
 const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 
 /// RabbitMQ, with the program by which Erlang's nodes find each other. Both end with the test.
@@ -25,8 +25,8 @@ pub(crate) struct RabbitMq {
 }
 
 impl RabbitMq {
-    /// Lets `shop` in with the password `secret`, and keeps all that it writes in `folder`. The user of the client
-    /// certificate may not use subjects that begin with `denied` on the exchange `goods`.
+    /// Starts a server that accepts `shop` with the password `secret`, and keeps all its files in `folder`. The user
+    /// of the client certificate may not use subjects that begin with `denied` on the exchange `goods`.
     pub(crate) fn start(folder: &Path) -> Option<Self> {
         if !Path::new(PROGRAM).is_file() {
             left_out(
@@ -72,7 +72,7 @@ impl RabbitMq {
                 "ERL_EPMD_ADDRESS=127.0.0.1".into(),
                 "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}"
                     .into(),
-                // So the script becomes the server, instead of having one as its child.
+                // Makes the script execute the server, instead of starting it as a child.
                 "RUNNING_UNDER_SYSTEMD=true".into(),
                 PROGRAM.into(),
             ]

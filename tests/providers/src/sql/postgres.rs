@@ -1,4 +1,4 @@
-//! Against a server of their own, on a port of this machine.
+//! `wattle:sql` on PostgreSQL. Each test starts a local server.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::sql::{conforms, execute, query, returning_gives_a_whole_real_as_a_rea
 
 const DEFAULT: &str = "default";
 
-/// The first row of an answer.
+/// The first row of a result.
 async fn first(databases: &dyn Databases, statement: SqlStatement) -> Vec<SqlValue> {
     match databases.run(DEFAULT, statement).await.unwrap() {
         SqlReply::Rows(mut found) => found.rows.remove(0),
@@ -38,14 +38,14 @@ async fn postgresql_answers_as_every_sql_database_does() {
     defaults_of_the_session(&server).await;
     behind_a_pooler(&server).await;
 
-    // Another name is another database of the server, which has to be there.
+    // Another name selects another database of the server, which must exist.
     let error = databases.run("archive", query("SELECT 1", &[])).await.unwrap_err();
     assert!(error.why.contains("CREATE DATABASE"), "{error}");
     server.client().await.batch_execute("CREATE DATABASE archive").await.unwrap();
     let error = databases.run("archive", query("SELECT 1 FROM goods", &[])).await.unwrap_err();
     assert_eq!(error.kind, SqlErrorKind::NoSuchTable, "{error}");
 
-    // What was not committed when the server went away can be repeated.
+    // Work that was not committed when the server stopped can be retried.
     let mut open = databases.begin(DEFAULT).await.unwrap();
     server.stop();
     let error = databases.run(DEFAULT, query("SELECT 1", &[])).await.unwrap_err();
@@ -83,7 +83,7 @@ async fn values(databases: &dyn Databases) {
     assert_eq!(found.types, ["int2", "int4", "int8", "text"]);
 }
 
-/// They are kept up to the limit, and answer as others do: also after their table has changed.
+/// Prepared queries are kept up to the limit, and give the same results as others, also after their table has changed.
 async fn prepared_queries(databases: &dyn Databases) {
     let run = async |text: &str| databases.run(DEFAULT, execute(text, &[])).await.unwrap();
     let kept =
@@ -145,7 +145,7 @@ async fn connections(databases: &dyn Databases) {
     }
     let mut open = databases.begin(DEFAULT).await.unwrap();
     open.run(execute("UPDATE goods SET price = 5 WHERE id = 1", &[])).await.unwrap();
-    // This one waits for the row, and is given up.
+    // This statement waits for the row's lock, and is cancelled.
     let waits = databases.run(DEFAULT, execute("UPDATE goods SET price = 6 WHERE id = 1", &[]));
     timeout(Duration::from_millis(100), waits).await.unwrap_err();
     drop(open);

@@ -25,7 +25,7 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The header that marks the message of [`Connection::round_trip`], which a subscription to `>` also receives.
 pub(crate) const PROBE: &str = "Wattle-Probe";
 
-/// Time for which a subject counts as denied after the server said so.
+/// Time for which a subject counts as denied after the server's denial.
 const DENIAL_MEMORY: Duration = Duration::from_secs(5);
 /// Maximum number of denials that are remembered, and that wait for a listener.
 const MAX_DENIALS: usize = 256;
@@ -209,7 +209,8 @@ impl Connection {
         }
     }
 
-    /// Asks for messages of a consumer to be sent to `inbox`. `subject` is that of its `CONSUMER.MSG.NEXT`.
+    /// Requests messages of a consumer, to be sent to `inbox`. `subject` is the consumer's `CONSUMER.MSG.NEXT`
+    /// subject.
     pub(crate) async fn pull(
         &self,
         subject: &str,

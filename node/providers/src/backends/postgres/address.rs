@@ -102,7 +102,7 @@ pub(crate) struct Security {
     pub(super) trusts_system: bool,
 }
 
-/// In the order of their strictness.
+/// The values of `sslmode`, from the least to the most strict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SslMode {
     Disable,
@@ -341,7 +341,7 @@ impl Parameters {
         text.map(|text| text.parse().map_err(|_| invalid(name, "a number"))).transpose()
     }
 
-    /// Zero or less stands for the default.
+    /// Parses a duration. Zero or less means the default.
     fn time(
         &mut self,
         name: &'static str,
@@ -351,7 +351,7 @@ impl Parameters {
         Ok(count.map(|count| unit(count.unsigned_abs().into())))
     }
 
-    /// An empty item stands for the default.
+    /// Parses a comma-separated list. An empty item means the default.
     fn list<T: FromStr>(
         &mut self,
         name: &'static str,

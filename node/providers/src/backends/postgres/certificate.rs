@@ -137,7 +137,7 @@ fn key_of<'a>(authority: &'a TrustAnchor<'_>) -> Option<(&'a [u8], BitString<'a>
     Some((algorithm.data, BitString::from_der(rest).ok()?.1))
 }
 
-/// A leading `*` stands for one label.
+/// Whether the certificate's common name matches `host`. A leading `*` matches one label.
 fn has_common_name(certificate: &X509Certificate<'_>, host: &str) -> bool {
     let name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     name.is_some_and(|name| match (name.strip_prefix("*."), host.split_once('.')) {

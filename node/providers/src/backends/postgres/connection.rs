@@ -18,12 +18,12 @@ const SILENCE: Duration = Duration::from_secs(3);
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 /// The slowest upload that does not count as silence, in bytes per second.
 const MIN_UPLOAD_RATE: usize = 16 * 1024;
-/// Timeout of each step of that check. An overloaded server must not pass for a lost one.
+/// Timeout of each step of that check. An overloaded server must not be mistaken for a lost one.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(7);
 /// Timeout of a session's first query, for which a pooler may have to wait for a free connection.
 const FIRST_QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Tells servers apart that share an address.
+/// An SQL expression that distinguishes servers that share an address.
 const START_TIME: &str = "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::bigint";
 
 /// An authenticated session.

@@ -158,7 +158,7 @@ impl Connections {
             let route = Route { address, tls, host: host.clone(), socket };
             match Connection::open(route, target, patience).await {
                 Ok(connection) => return Ok(connection),
-                // A server's refusal says more than a closed port at another address.
+                // A server's refusal is more informative than a closed port at another address.
                 Err(error) if matches!(failure, LoginError::Io(_)) => failure = error,
                 Err(_) => {}
             }

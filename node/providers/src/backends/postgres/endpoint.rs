@@ -38,7 +38,7 @@ fn public_address(url: &str) -> Result<Address, InvalidValue> {
     if address.password.is_some() { Err(NOT_PUBLIC) } else { Ok(address) }
 }
 
-/// Among several servers, one that takes writes would be chosen.
+/// Checks that the standby's URL names one server. With several, the client would choose a writable one.
 pub(crate) fn check_stand_by(url: &str) -> Result<(), InvalidValue> {
     if public_address(url)?.hosts.len() == 1 {
         Ok(())

@@ -107,7 +107,7 @@ struct Channel {
 }
 
 impl Route {
-    /// Opens a session. The server has `patience` for each step.
+    /// Opens a session. `step_timeout` applies to each step.
     pub(super) async fn log_in(
         &self,
         patience: Duration,

@@ -1,14 +1,14 @@
-//! How long a process that has ended is not started again.
+//! The backoff before a failed process is restarted.
 
 use std::time::Duration;
 
 const FIRST: Duration = Duration::from_millis(100);
 const LONGEST: Duration = Duration::from_secs(30);
 
-/// One that ran for so long begins anew: what ended it is not how it starts.
+/// A process that ran this long did not fail at startup, so it resets the backoff.
 const STEADY: Duration = Duration::from_secs(60);
 
-/// Twice as long each time.
+/// A delay that doubles with each failure.
 #[derive(Debug)]
 pub(super) struct Backoff {
     next: Duration,
@@ -19,7 +19,7 @@ impl Backoff {
         Self { next: FIRST }
     }
 
-    /// How long to wait after a process that has run for `ran`.
+    /// Returns the delay before restarting a process that ran for `ran`.
     pub(super) fn after(&mut self, ran: Duration) -> Duration {
         if ran >= STEADY {
             self.next = FIRST;

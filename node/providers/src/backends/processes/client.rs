@@ -1,4 +1,4 @@
-//! Asks the process of a provider, whichever process that is now, and whatever its contract.
+//! The client of a provider's process, for any contract. It follows the process across restarts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,23 +17,23 @@ use super::connection::{Answered, Connection, Gone};
 use super::supervisor::Supervisor;
 use crate::error::BackendError;
 
-/// Whether there is a process to ask.
+/// The state of the provider's process.
 #[derive(Clone)]
 pub(crate) enum State {
-    /// It is being started.
+    /// The process is starting.
     Starting,
     Ready(Arc<Connection>),
-    /// It has ended, for this reason, and is started again at that time.
+    /// The process has exited: the reason, and the time of its restart.
     Ended(String, Instant),
 }
 
-/// Why a request has failed.
+/// The failure of a request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The program says so.
+    /// The program returned an error.
     #[error("{why}")]
     Answered { why: String, kind: Option<String> },
-    /// There is no process, or it has not answered.
+    /// The process is not running, or did not respond.
     #[error("{0}")]
     Away(String),
     #[error("the provider's answer does not fit the request")]
@@ -56,21 +56,21 @@ impl From<Gone> for Failure {
     }
 }
 
-/// The way to the process.
+/// The client of a provider's process.
 pub(crate) struct Client {
     state: watch::Receiver<State>,
-    /// How long one request may take.
+    /// Timeout of one request.
     time: Duration,
-    /// How many sessions were begun.
+    /// The number of sessions begun so far.
     sessions: AtomicU64,
     /// Held by a subscription until the program has ended it.
     pub(crate) subscribed: Arc<Mutex<()>>,
-    /// Ends the process with this value.
+    /// Stops the process when the client is dropped.
     _stop: DropGuard,
 }
 
 impl Client {
-    /// With what keeps its process running.
+    /// Creates a client, and the supervisor that keeps its process running.
     pub(crate) fn new(program: Program, root: PathBuf) -> (Self, Supervisor) {
         let (sender, state) = watch::channel(State::Starting);
         let (time, stop) = (program.process.time, CancellationToken::new());
@@ -87,7 +87,7 @@ impl Client {
         )
     }
 
-    /// Asks for something that changes nothing. A process that ends meanwhile is asked again once it is back.
+    /// Sends a read-only request. If the process exits meanwhile, the request is retried after the restart.
     pub(crate) async fn read(&self, request: Request) -> Result<Answered, Failure> {
         let until = Instant::now() + self.time;
         let mut state = self.state.clone();
@@ -97,14 +97,14 @@ impl Client {
             if let Ok(answered) = asked.map_err(|_| late(self.time))? {
                 return succeeded(answered);
             }
-            // Not before there is news: this process is gone.
+            // This process is gone, so wait for the state to change before retrying.
             if !matches!(timeout_at(until, state.changed()).await, Ok(Ok(()))) {
                 return Err(Failure::Away("the provider's process has ended".into()));
             }
         }
     }
 
-    /// Asks once.
+    /// Sends a request that may change data. It is never retried.
     pub(crate) async fn change(
         &self,
         request: Request,
@@ -116,7 +116,8 @@ impl Client {
         succeeded(asked.map_err(|_| late(self.time))??)
     }
 
-    /// Begins a transaction, an upload or a subscription. Both requests are made of its number.
+    /// Begins a transaction, an upload or a subscription. `begin` and `give_up` build their requests from the
+    /// session's number.
     pub(crate) async fn begin(
         &self,
         begin: impl FnOnce(u64) -> Request,
@@ -132,36 +133,37 @@ impl Client {
         Ok(session)
     }
 
-    /// How long one request may take.
+    /// Timeout of one request.
     pub(crate) fn time(&self) -> Duration {
         self.time
     }
 
-    /// Whether it can serve; why not, for an operator.
+    /// Runs the health check. The error is meant for an operator.
     pub(crate) async fn check(&self) -> Result<(), BackendError> {
         Ok(self.read(Request::Health).await.map(drop)?)
     }
 }
 
-/// Requests that belong together, and so go to one process, one after the other. Dropped before its end, it is given up.
+/// A sequence of related requests, which all go to the same process in order. Dropping an unfinished session aborts
+/// it.
 pub(crate) struct Session {
     connection: Arc<Connection>,
     pub(crate) number: u64,
     time: Duration,
     give_up: Option<Request>,
-    /// The request that is not answered yet. It goes on when its caller gives up: the program hears of that after it.
+    /// The request in flight. It continues if its caller is cancelled, so that the abort reaches the program after it.
     last: Option<JoinHandle<Result<Answered, Gone>>>,
     /// Released once the program has ended this session.
     pub(crate) guard: Option<OwnedMutexGuard<()>>,
 }
 
 impl Session {
-    /// For what is asked of its process beside its requests.
+    /// The connection to the session's process, for requests outside of the sequence.
     pub(crate) fn connection(&self) -> Arc<Connection> {
         Arc::clone(&self.connection)
     }
 
-    /// It does not wait behind other requests, which may be waiting for it.
+    /// Sends a request. It bypasses the concurrency limit, since other requests may be waiting for this session.
     pub(crate) async fn ask(
         &mut self,
         request: Request,
@@ -175,7 +177,7 @@ impl Session {
         succeeded(outcome.map_err(|_| Gone)??)
     }
 
-    /// Its last request.
+    /// Sends the session's last request.
     pub(crate) async fn end(mut self, request: Request) -> Result<(), Failure> {
         self.ask(request, Vec::new()).await?;
         self.give_up = None;
@@ -185,7 +187,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // There is no runtime when the whole node ends, and the process with it.
+        // There is no runtime when the node exits, and the process then exits too.
         let (Some(give_up), Ok(runtime)) = (self.give_up.take(), Handle::try_current()) else {
             return;
         };
@@ -212,7 +214,7 @@ fn late(time: Duration) -> Failure {
     Failure::Away(format!("the provider's process did not answer within {time:?}"))
 }
 
-/// The process that can be asked, once there is one.
+/// Waits for a process that is ready, and returns its connection.
 async fn ready(
     state: &mut watch::Receiver<State>,
     until: Instant,

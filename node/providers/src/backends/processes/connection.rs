@@ -1,4 +1,4 @@
-//! The node's end of the socket to a provider: several requests at once, each with its answer.
+//! The node's end of the socket to a provider process. It multiplexes concurrent requests.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,16 +12,16 @@ use tokio::time::timeout;
 use wattle_contracts::call::CallError;
 use wattle_provider::protocol::{self, Answer, Call, Greeting, Request, Welcome};
 
-/// How long a program may take until it is ready.
+/// Timeout for a program to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How many requests a program is asked at once, whatever it would take.
+/// Maximum number of concurrent requests, even if the program accepts more.
 const MAX_REQUESTS: u32 = 64;
 
-/// An answer, with the values that go with it.
+/// A response and its payload.
 pub(crate) type Answered = (Answer, Vec<u8>);
 
-/// There will be no answer: the connection is gone. What was asked may have been done.
+/// The connection closed before the response. The request may have been executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Gone;
 
@@ -43,7 +43,7 @@ pub(super) enum GreetingError {
 /// Frames on their way to the program.
 pub(crate) type Frames = mpsc::Receiver<Vec<u8>>;
 
-/// Requests that go to one process.
+/// The connection to one process.
 pub(crate) struct Connection {
     frames: mpsc::Sender<Vec<u8>>,
     places: Semaphore,
@@ -58,21 +58,21 @@ struct Waiting {
 }
 
 impl Connection {
-    /// To a program that takes `requests` at once. [`speak`] writes the frames, and [`Connection::listen`] reads what
-    /// comes.
+    /// Creates a connection to a program that accepts `requests` concurrent requests. [`write_frames`] writes the
+    /// frames, and [`Connection::listen`] reads the responses.
     pub(crate) fn new(requests: u32) -> (Self, Frames) {
         let (frames, to_write) = mpsc::channel(1);
         let places = Semaphore::new(requests.clamp(1, MAX_REQUESTS) as usize);
         (Self { frames, places, waiting: Mutex::default() }, to_write)
     }
 
-    /// Asks something, and waits for the answer.
+    /// Sends a request and waits for the response.
     pub(crate) async fn ask(&self, request: Request, data: &[&[u8]]) -> Result<Answered, Gone> {
         let _place = self.places.acquire().await.map_err(|_| Gone)?;
         self.ask_at_once(request, data).await
     }
 
-    /// The same, however much it is asked already.
+    /// Like [`Self::ask`], but ignores the concurrency limit.
     pub(crate) async fn ask_at_once(
         &self,
         request: Request,
@@ -89,7 +89,7 @@ impl Connection {
             waiting.answers.insert(id, sender);
             id
         };
-        // Who gives up waits for no answer any more.
+        // Unregisters the request if the caller is cancelled.
         let _asked = Asked { connection: self, id };
         let frame = match protocol::frame(&Call { id, request }, data) {
             Ok(frame) => frame,
@@ -98,12 +98,12 @@ impl Connection {
                 return Ok((Answer { id, error, ..Answer::default() }, Vec::new()));
             }
         };
-        // Written by a task of its own: a request that is given up must not leave half a frame behind.
+        // A separate task writes the frame, so that a cancelled request can't leave half of one behind.
         self.frames.send(frame).await.map_err(|_| Gone)?;
         answer.await.map_err(|_| Gone)
     }
 
-    /// Takes answers until the connection ends, and says why it did.
+    /// Dispatches responses until the connection closes, and returns the reason.
     pub(super) async fn listen(&self, mut reader: impl AsyncRead + Unpin) -> String {
         loop {
             match read::<Answer>(&mut reader).await {
@@ -111,7 +111,7 @@ impl Connection {
                     answer.error = answer.error.map(CallError::truncate);
                     let asked = self.waiting().answers.remove(&answer.id);
                     if let Some(asked) = asked {
-                        // Who has given up meanwhile does not need it.
+                        // The caller may have been cancelled meanwhile.
                         let _ = asked.send((answer, data));
                     }
                 }
@@ -121,7 +121,7 @@ impl Connection {
         }
     }
 
-    /// Nothing is answered any more, which is told to all who wait.
+    /// Closes the connection, which fails all pending requests.
     pub(super) fn close(&self) {
         self.places.close();
         let mut waiting = self.waiting();
@@ -134,7 +134,7 @@ impl Connection {
     }
 }
 
-/// A request that waits for its answer.
+/// A request that waits for its response. Dropping it unregisters the request.
 struct Asked<'c> {
     connection: &'c Connection,
     id: u64,
@@ -146,7 +146,7 @@ impl Drop for Asked<'_> {
     }
 }
 
-/// Writes frames until that fails, and says why it did.
+/// Writes frames until that fails, and returns the reason.
 pub(super) async fn speak(mut writer: impl AsyncWrite + Unpin, frames: &mut Frames) -> String {
     while let Some(frame) = frames.recv().await {
         if let Err(error) = writer.write_all(&frame).await {
@@ -156,7 +156,7 @@ pub(super) async fn speak(mut writer: impl AsyncWrite + Unpin, frames: &mut Fram
     "nobody asks it any more".into()
 }
 
-/// Tells a program what it is to serve, and waits until it can.
+/// Sends `welcome` to a program, and waits until it is ready.
 pub(super) async fn greet(
     reader: &mut (impl AsyncRead + Unpin),
     writer: &mut (impl AsyncWrite + Unpin),
@@ -179,7 +179,7 @@ pub(super) async fn greet(
     }
 }
 
-/// The next frame; `None` where the connection has ended.
+/// Reads the next frame. Returns `None` at the end of the connection.
 async fn read<T: DeserializeOwned>(
     reader: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<Option<(T, Vec<u8>)>> {
@@ -215,7 +215,7 @@ mod tests {
             for _ in 0..3 {
                 ids.push(read::<Call>(&mut reader).await.unwrap().unwrap().0.id);
             }
-            // The second one first, one that nobody has asked, and none for the third.
+            // Respond to the second request first, then to an unknown id, and never to the third.
             for (id, data) in [(ids[1], b"b"), (99, b"x"), (ids[0], b"a")] {
                 writer.write_all(&answer(id, data)).await.unwrap();
             }

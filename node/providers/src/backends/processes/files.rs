@@ -1,4 +1,4 @@
-//! The files of a provider's process: its program, and a folder of its own that outlives it.
+//! The files of a provider's process: its program, and a data folder that outlives the process.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -10,31 +10,30 @@ use wattle_node_local::data_dir::replace_file;
 
 use super::{Program, as_own_users};
 
-/// The module for Python stands beside each program, so that one of a single file can use it.
+/// The Python module. It is written beside each program, so that a single-file program can import it.
 const PYTHON: &str = include_str!("../../../../provider-sdk/python/wattle_provider.py");
 const PYTHON_FILE: &str = "wattle_provider.py";
 
-/// The names of the program, and of the folder for its files. No name of a user's is among them.
+/// The names of the program and of its data folder. Neither comes from user input.
 const PROGRAM_FILE: &str = "provider";
 const FILES: &str = "files";
 
-/// The first of the users as which processes run, and how many there are. Linux distributions give these numbers to
-/// nobody.
+/// The first user id for processes, and the size of the range. Linux distributions leave these ids unassigned.
 const FIRST_USER: u32 = 50_000;
 const USERS: u32 = 10_000;
 
-/// What is ready to be started.
+/// The files of a process that is ready to start.
 pub(super) struct Files {
     pub(super) program: PathBuf,
     pub(super) folder: PathBuf,
-    /// As whom it runs, where that is not the node's own user.
+    /// The user to run as, if that is not the node's own user.
     pub(super) user: Option<u32>,
 }
 
-/// Writes the program below `root`, and removes others that the provider had before.
+/// Writes the program below `root`, and removes the provider's previous programs.
 pub(super) fn prepare(root: &Path, program: &Program) -> io::Result<Files> {
     let user = as_own_users().then(|| user_of(&program.provider));
-    // Others may pass through these folders where the process is one of them, and look into none but its program's.
+    // A process that runs as another user must traverse these folders. It can list only its program's folder.
     let passable = if user.is_some() { 0o711 } else { 0o700 };
     let app = root.join(program.provider.app.as_str());
     let home = app.join(program.provider.name.as_str());
@@ -42,7 +41,7 @@ pub(super) fn prepare(root: &Path, program: &Program) -> io::Result<Files> {
     for folder in [root, app.as_path(), home.as_path()] {
         make_folder(folder, passable)?;
     }
-    // Python finds the module beside a program in the list of the folder.
+    // Python lists the program's folder to find the module.
     make_folder(&code, if user.is_some() { 0o755 } else { 0o700 })?;
     let folder = home.join(FILES);
     make_folder(&folder, 0o700)?;
@@ -63,7 +62,7 @@ pub(super) fn prepare(root: &Path, program: &Program) -> io::Result<Files> {
 
 fn make_folder(path: &Path, mode: u32) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(mode).create(path)?;
-    // Whatever is masked for new files.
+    // Overrides the umask.
     fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
@@ -72,7 +71,7 @@ fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
-/// The same for a provider each time, and hardly ever that of another one.
+/// The user id of a provider. It is stable, and rarely collides with that of another provider.
 fn user_of(provider: &ComponentId) -> u32 {
     let digest = Digest::of(provider.to_string().as_bytes());
     let number = digest.as_bytes().first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));

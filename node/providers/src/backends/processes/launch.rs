@@ -13,20 +13,20 @@ use super::Program;
 use super::files::Files;
 use super::output::follow;
 
-/// Where it finds other programs, such as the interpreter of a script.
+/// The search path for other programs, such as a script's interpreter.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Sets the limits of a process, which then becomes the program: only a process itself can do that without a privilege
-/// that containers don't have. What it has in memory, secrets among it, goes to no file when it crashes.
+/// A shell script that sets the limits and then executes the program. Setting them from outside needs a privilege that
+/// containers lack. Core dumps are disabled, since the memory contains secrets.
 const LIMITED: &str = r#"ulimit -c 0 && ulimit -d "$0" && exec "$@""#;
 
-/// A process, with all that it starts in its turn. They end with this value.
+/// A process and its descendants. Dropping this kills them.
 pub(super) struct Running {
     child: Child,
     id: Pid,
 }
 
-/// Starts it with one end of a socket in the place of its standard input, and gives back the other end.
+/// Starts the process with one end of a socket as its standard input, and returns the other end.
 pub(super) fn launch(program: &Program, files: &Files) -> io::Result<(Running, UnixStream)> {
     let (ours, theirs) = StdUnixStream::pair()?;
     ours.set_nonblocking(true)?;
@@ -36,7 +36,7 @@ pub(super) fn launch(program: &Program, files: &Files) -> io::Result<(Running, U
         .arg(&files.program)
         .args(&program.process.arguments)
         .current_dir(&files.folder)
-        // What the node was started with is none of its business.
+        // The process must not inherit the node's environment.
         .env_clear()
         .envs([("PATH", PATH), ("LANG", "C.UTF-8")])
         .env("HOME", &files.folder)
@@ -65,7 +65,7 @@ impl Running {
         self.id.as_raw_nonzero().get()
     }
 
-    /// Ends whatever is left of it, and says how it ended.
+    /// Kills the process group, and returns the exit status as text.
     pub(crate) async fn end(mut self) -> String {
         self.kill();
         match self.child.wait().await {
@@ -75,7 +75,7 @@ impl Running {
     }
 
     fn kill(&self) {
-        // An error means that nothing is left. Until it is waited for, its number is nobody else's.
+        // An error means that no process is left. The id can't be reused until the child is reaped.
         if self.child.id().is_some() {
             let _ = kill_process_group(self.id, Signal::KILL);
         }

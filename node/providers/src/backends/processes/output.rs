@@ -1,4 +1,4 @@
-//! What a process writes, line by line, for the provider's log.
+//! Forwards the output of a process to the provider's log, line by line.
 
 use std::time::{Duration, Instant};
 
@@ -6,13 +6,13 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::Log;
 
-/// The longest line, in bytes: what is longer is several.
+/// Maximum length of a line, in bytes. Longer lines are split.
 const MAX_LINE: usize = 8 * 1024;
 
-/// How many lines are taken in a second: the log is everybody's.
+/// The rate limit for lines, since the log is shared.
 const MAX_LINES_PER_SECOND: u32 = 1000;
 
-/// How much is read at once, in bytes.
+/// The size of one read, in bytes.
 const CHUNK: usize = 4096;
 
 /// Passes on lines until the output ends.
@@ -42,7 +42,7 @@ struct Lines {
     log: Log,
     level: &'static str,
     context: &'static str,
-    /// When the second began in which they are counted.
+    /// The start of the second in which lines are being counted.
     since: Instant,
     count: u32,
 }

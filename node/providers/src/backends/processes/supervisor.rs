@@ -1,4 +1,4 @@
-//! Keeps the process of a provider running: starts it, looks after its health, starts it again, and lets it finish.
+//! Supervises a provider's process: starts it, checks its health, restarts it, and drains it.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,29 +19,29 @@ use super::connection::{Connection, Gone, greet, speak};
 use super::files::{Files, prepare};
 use super::launch::{Running, launch};
 
-/// How often a process is asked for its health.
+/// Interval between health checks.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long it may take to answer that. One that answers one request after the other has others before.
+/// Timeout of a health check. A program that handles requests one by one may have others queued before it.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a process may take for what it has begun when it is to end.
+/// Timeout for a stopping process to finish its requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long one that has ended its connection may take to end itself: then it is known how it did.
+/// Time for a process to exit by itself after its connection closes, so that its own exit status is known.
 const EXIT_TIME: Duration = Duration::from_millis(50);
 
 pub(crate) struct Supervisor {
     program: Arc<Program>,
     root: PathBuf,
     state: watch::Sender<State>,
-    /// Cancelled when nobody needs the process any more.
+    /// Cancelled when the process is no longer needed.
     stop: CancellationToken,
 }
 
-/// Why a process does not run any more.
+/// The reason why a process has ended.
 enum End {
-    /// Nobody needs it.
+    /// It is no longer needed.
     Drained,
     Failed(String),
 }
@@ -56,7 +56,7 @@ impl Supervisor {
         Self { program: Arc::new(program), root, state, stop }
     }
 
-    /// Returns once nobody needs the process, and it has ended.
+    /// Returns once the process is no longer needed and has exited.
     pub(crate) async fn run(self) {
         let mut backoff = Backoff::new();
         while !self.stop.is_cancelled() {
@@ -104,7 +104,7 @@ impl Supervisor {
         match why.filter(|_| !self.stop.is_cancelled()) {
             Some(why) => self.ended(running, &why).await,
             None => {
-                // It ends itself after its last answer; what is left is ended then.
+                // It exits by itself after its last response. Anything that remains is killed.
                 sleep(EXIT_TIME).await;
                 let how = running.end().await;
                 self.log("info", &format!("stopped ({how})"));
@@ -113,8 +113,8 @@ impl Supervisor {
         }
     }
 
-    /// The process, the node's end of its socket, and the folder for its files. Not on the thread of the mesh:
-    /// writing a program, and making a process of one as large as a node, takes a while.
+    /// Starts the process, and returns it with the node's end of its socket and its data folder. This runs off the
+    /// mesh's thread, since writing the program and forking a process as large as a node take a while.
     async fn start(&self) -> Result<(Running, UnixStream, PathBuf), String> {
         let (root, program) = (self.root.clone(), Arc::clone(&self.program));
         let start = move || -> Result<_, String> {
@@ -139,8 +139,8 @@ impl Supervisor {
         }
     }
 
-    /// Ends when the process does not answer any more. That it says what it lacks is for the log: a new process would
-    /// lack it, too.
+    /// Returns when the process stops responding to health checks. An error that it reports is only logged, since a
+    /// restart would not fix it.
     async fn falls_ill(&self, connection: &Connection) -> String {
         let mut told = None;
         loop {
@@ -152,14 +152,14 @@ impl Supervisor {
                     }
                     told = answer.error;
                 }
-                // Whoever reads and writes says why.
+                // The reader or the writer reports the reason.
                 Ok(Err(Gone)) => std::future::pending().await,
                 Err(_) => return format!("it said nothing of its health in {HEALTH_TIMEOUT:?}"),
             }
         }
     }
 
-    /// Waits until nobody needs the process any more, and then for what it has begun.
+    /// Waits until the process is no longer needed, and then until it has finished its requests.
     async fn drained(&self, connection: &Connection) {
         self.stop.cancelled().await;
         let drained = timeout(DRAIN_TIMEOUT, connection.ask_at_once(Request::Drain, &[])).await;
@@ -191,7 +191,7 @@ fn refused(files: &Files, error: &io::Error) -> String {
     }
 }
 
-/// Whether a setting is the node's, and none of the program's.
+/// Whether a setting is meant for the node, and not for the program.
 fn is_of_node(setting: &str) -> bool {
     Process::SETTINGS.contains(&setting)
 }

@@ -15,17 +15,18 @@ use super::{DRAFTS, names_in};
 use crate::blobstore::{ObjectPage, PAGE, no_container};
 use crate::error::{BackendError, Variant};
 
-/// So many digits of a file's name are that of its folder, too: one with all objects would be slow to list in pages.
+/// The number of leading digits of a file's name that select its subfolder. A single folder for all objects would be
+/// slow to list in pages.
 const SHARD: usize = 2;
 
-/// A container, which need not be there.
+/// A container, which may not exist.
 pub(super) struct Container {
     name: String,
     folder: PathBuf,
     drafts: PathBuf,
 }
 
-/// What an object's file, or the place where it would be, has failed at.
+/// Converts the I/O error of the operation `what` on an object or container.
 pub(super) fn failed(what: &str, name: &str, error: &io::Error) -> BackendError {
     let variant: Variant = match error.kind() {
         ErrorKind::InvalidData => {
@@ -48,7 +49,7 @@ pub(super) fn open_object(path: &Path) -> io::Result<Object> {
     if path.ends_with(file_name(&object.header.name)) { Ok(object) } else { Err(damaged()) }
 }
 
-/// The folders of a container's objects, in their order.
+/// The sorted subfolders that hold a container's objects.
 pub(super) fn shards(container: &Path) -> io::Result<Vec<String>> {
     let names = names_in(container)?.into_iter();
     let mut shards: Vec<String> = names.filter_map(|name| name.into_string().ok()).collect();
@@ -58,7 +59,7 @@ pub(super) fn shards(container: &Path) -> io::Result<Vec<String>> {
 }
 
 impl Container {
-    /// The one of this name in the folder of a provider.
+    /// The container `name` in the provider's folder `root`.
     pub(super) fn of(root: &Path, name: &str) -> Self {
         let (folder, drafts) = (root.join(file_name(name)), root.join(DRAFTS));
         Self { name: name.to_owned(), folder, drafts }
@@ -143,7 +144,7 @@ impl Container {
         clear().map_err(|error| failed("clear the container", &self.name, &error))
     }
 
-    /// In the order of their files' names, of which `after` is the last that was listed.
+    /// Lists objects in the order of their file names. `after` is the last file name of the previous page.
     pub(super) fn list(&self, after: Option<&str>) -> Result<ObjectPage, BackendError> {
         self.check_exists()?;
         self.page(after).map_err(|error| failed("list the container", &self.name, &error))
@@ -185,14 +186,14 @@ impl Container {
         }
     }
 
-    /// A file for an object that is about to be written.
+    /// Creates a draft file for an object that is about to be written.
     pub(super) fn draft(&self, object: &str) -> Result<(File, Draft), BackendError> {
         self.check_exists()?;
         Draft::new(&self.drafts, &Header::new(object), self.path(object))
             .map_err(|error| failed("write", object, &error))
     }
 
-    /// Makes the object that was written. Where its container is gone meanwhile, it does not come back with it.
+    /// Commits a written object. This fails if its container was deleted meanwhile, and does not recreate it.
     pub(super) fn keep(&self, file: &File, draft: Draft) -> Result<(), BackendError> {
         let keep = || {
             let shard = draft.folder();

@@ -1,4 +1,4 @@
-//! Files that are not whole yet. They stand beside the containers until they are, and are gone if that is never.
+//! Incomplete files. They are kept beside the containers until they are complete, and are deleted otherwise.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use wattle_node_storage::state::StoreWrite;
 use super::checksums::Hasher;
 use super::header::Header;
 
-/// A file on its way to its name. Dropped, it is deleted.
+/// A temporary file that is renamed when it is complete. Dropping it deletes the file.
 pub(super) struct Draft {
     path: TempPath,
     target: PathBuf,
@@ -24,7 +24,7 @@ impl Draft {
     pub(super) fn new(drafts: &Path, header: &Header, target: PathBuf) -> io::Result<(File, Self)> {
         make_private_folder(drafts)?;
         let (mut file, path) = Builder::new().prefix("new").tempfile_in(drafts)?.into_parts();
-        // Nobody else takes it for abandoned as long as it is open.
+        // The lock keeps others from treating the file as abandoned while it is open.
         file.lock()?;
         file.write_all(&header.encode())?;
         Ok((file, Self { path, target, hasher: Hasher::new(header) }))
@@ -35,12 +35,12 @@ impl Draft {
         self.hasher.update(data);
     }
 
-    /// Where it is to be.
+    /// The folder of the target path.
     pub(super) fn folder(&self) -> &Path {
         self.target.parent().unwrap_or(&self.target)
     }
 
-    /// Puts the file where it belongs, in the place of one that may be there, once all of it is on the disk.
+    /// Syncs the file and renames it to its target, replacing any file there.
     pub(super) fn keep(self, file: &File) -> io::Result<()> {
         let Self { path, target, hasher } = self;
         hasher.store(file)?;
@@ -53,18 +53,18 @@ impl Draft {
     }
 }
 
-/// Waits until it is on the disk what a folder has.
+/// Syncs the folder that contains `path`.
 pub(super) fn sync_folder_of(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
-/// A place for what is being deleted.
+/// Creates a temporary folder for data that is being deleted.
 pub(super) fn deleted(drafts: &Path) -> io::Result<TempDir> {
     make_private_folder(drafts)?;
     Builder::new().prefix("old").tempdir_in(drafts)
 }
 
-/// Deletes those of `names` that nobody works on any more: what a crash has left.
+/// Deletes those of `names` that are no longer in use: the leftovers of a crash.
 pub(super) fn delete_abandoned(drafts: &Path, names: Vec<OsString>) {
     for name in names {
         let path = drafts.join(name);

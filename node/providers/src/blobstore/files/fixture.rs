@@ -19,7 +19,7 @@ pub(super) fn containers(files: &Path) -> Arc<dyn Containers> {
     }
 }
 
-/// Data that comes in parts; byte number `i` is `i % 251`.
+/// A stream of several parts in which byte number `i` is `i % 251`.
 pub(super) fn data(size: usize) -> BlobData {
     // Whole periods: each part begins where the pattern begins.
     let pattern: Bytes = (0..400).flat_map(|_| 0..251).collect();

@@ -1,15 +1,15 @@
-//! What a file begins with: the name of its object, which the file's own name does not tell.
+//! The header of a file. It has the object's name, which can't be derived from the file's name.
 
 use std::io::{self, Read};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How each file begins. The digit is the version of all that follows.
+/// The first bytes of each file. The digit is the version of the format.
 const MAGIC: [u8; 8] = *b"wattleB1";
 
 /// The magic bytes, the time and the length of the name.
 const FIXED: usize = 18;
 
-/// About an object, or about the container that is called so.
+/// The header of an object or a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) name: String,
@@ -18,18 +18,18 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// One of something that is made now.
+    /// Creates a header with the current time.
     pub(super) fn new(name: &str) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self { name: name.to_owned(), created_at: now.as_secs() }
     }
 
-    /// How many bytes it has in a file.
+    /// Its encoded size, in bytes.
     pub(super) fn size(&self) -> u64 {
         (FIXED + self.name.len()) as u64
     }
 
-    /// Its bytes. A name has at most 64 KiB, as the contract bounds it.
+    /// Encodes the header. The contract limits a name to at most 64 KiB.
     pub(super) fn encode(&self) -> Vec<u8> {
         let length = u16::try_from(self.name.len()).unwrap_or(u16::MAX);
         let fixed =

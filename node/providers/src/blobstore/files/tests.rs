@@ -11,7 +11,7 @@ async fn a_long_list_comes_in_pages_without_a_gap_and_is_counted() {
     let containers = containers(&root);
     containers.create("photos").await.unwrap();
     let container = Container::of(&root, "photos");
-    // As they are written, but for the wait until each is on the disk.
+    // Write the files as the backend does, but without syncing each one.
     let mut written = Vec::new();
     for number in 0..PAGE + 10 {
         let name = format!("photo-{number}");

@@ -27,7 +27,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// In bytes per second.
 const MIN_UPLOAD_RATE: u64 = 1024;
 
-/// The longest timeout: a server takes minutes to copy a large object, or to put its parts together.
+/// The longest timeout: a server takes minutes to copy a large object, or to assemble its parts.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Timeout for the next bytes of a response.
@@ -35,21 +35,21 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 const MAY_BE_EXECUTED: &str = "; the change may or may not have been made";
 
-/// For so long a request can be sent after it was signed. Clocks may be off by that, too.
+/// The validity period of a request's signature. It also bounds the tolerated clock skew.
 const SIGNED_FOR: Duration = Duration::from_secs(900);
 
-/// The number of attempts if the server is busy or does not respond, and the delay before the second one.
-/// Before each further one it is twice as long.
+/// The number of attempts if the server is busy or does not respond, and the first delay, which doubles with each
+/// retry.
 const MAX_ATTEMPTS: u32 = 4;
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 
-/// The longest answer that is read as a whole, in bytes: a page of names, which are encoded.
+/// Maximum size of a response that is read into memory, in bytes. It fits a page of encoded names.
 const MAX_ANSWER: usize = 8 << 20;
 
 /// The parts of a request other than its signature.
 pub(super) type Headers<'a> = &'a [(HeaderName, &'a str)];
 
-/// When a request may be sent again.
+/// The retry policy of a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Repeat {
     /// It changes nothing: after any transient failure, and on a second connection if the first is silent.
@@ -76,11 +76,11 @@ enum Outcome {
 pub(super) struct S3Client {
     http: HttpPool<Client<HttpsConnector<HttpConnector>, Full<Bytes>>>,
     pub(super) credentials: Credentials,
-    /// The server, for errors; without what is secret.
+    /// The server's name for errors. It contains no secrets.
     server: String,
 }
 
-/// Why something was not done.
+/// The failure of a request to S3.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
 pub(super) struct Failure {
@@ -144,13 +144,13 @@ impl S3Client {
         let url = action.sign(SIGNED_FOR);
         let mut request = Request::builder().method(A::METHOD.to_str()).uri(url.as_str());
         if matches!(A::METHOD, Method::Put | Method::Post) {
-            // An empty body has one, too: some servers insist on it.
+            // Some servers require the header even for an empty body.
             request = request.header(CONTENT_LENGTH, body.len());
         }
         for (name, value) in headers {
             request = request.header(name, *value);
         }
-        // What can't be sent has the signature in it, and is not shown.
+        // The error is not shown, since it could contain the signature.
         let unfit = |_| Failure::new(format!("S3 at {}: the request can't be sent", self.server));
         request.body(Full::new(body)).map_err(unfit)
     }
@@ -231,8 +231,8 @@ impl S3Client {
         Err((failure, outcome))
     }
 
-    /// Reads an XML response, which must have a complete element `expected`. A server that needs long sends the status 200
-    /// before it knows the outcome, so the body may be an error, or end early.
+    /// Reads an XML response, which must have a complete element `expected`. For a slow operation, the server sends
+    /// the status 200 before it knows the outcome, so the body may be an error, or end early.
     pub(super) async fn document(
         &self,
         response: Response<Incoming>,
@@ -253,7 +253,7 @@ impl S3Client {
         let mut body = Limited::new(response.into_body(), MAX_ANSWER).into_data_stream();
         let read = async {
             let mut text = Vec::new();
-            // A server that works for long sends spaces meanwhile.
+            // During a long operation, the server sends spaces to keep the connection alive.
             while let Some(part) = timeout(READ_TIMEOUT, body.next()).await.map_err(|_| {
                 self.failure(&format!("the response has stalled for {READ_TIMEOUT:?}"))
             })? {
@@ -292,7 +292,7 @@ impl S3Client {
     }
 }
 
-/// The text of the first element of this name. An error has no others within it.
+/// The text of the first element `name`. The elements of an error are not nested.
 pub(super) fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     Some(rest.split_once("</")?.0.trim())

@@ -1,4 +1,4 @@
-//! Where the containers of a provider are in S3, by its settings.
+//! Maps a provider's containers to S3 buckets and prefixes, according to its settings.
 
 use rusty_s3::{Bucket, Credentials, UrlStyle};
 use url::Url;
@@ -18,7 +18,7 @@ const SESSION_TOKEN: &str = "session_token";
 
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// The values of `style`, with what they mean.
+/// The values of `style`, and their meanings.
 const STYLES: [(&str, UrlStyle); 2] =
     [("path", UrlStyle::Path), ("virtual-hosted", UrlStyle::VirtualHost)];
 
@@ -41,20 +41,20 @@ pub(super) const SETTINGS: &[Setting] = &[
     SET_KEY,
 ];
 
-/// Where a provider has its containers.
+/// The location of a provider's containers.
 pub(super) struct Places {
     endpoint: Url,
     region: String,
     style: UrlStyle,
-    /// The bucket that has all containers, each behind its name. Without it, each is a bucket.
+    /// The bucket that holds all containers, each under its name as a prefix. Without it, each container is a bucket.
     shared: Option<String>,
 }
 
-/// A container.
+/// The location of one container.
 #[derive(Clone)]
 pub(super) struct Place {
     pub(super) bucket: Bucket,
-    /// What the keys of its objects begin with.
+    /// The prefix of its objects' keys.
     pub(super) prefix: String,
 }
 
@@ -74,7 +74,7 @@ fn endpoint(text: &str) -> Result<Url, InvalidValue> {
     }
 }
 
-/// It may become a part of the server's name.
+/// Validates a region, which may become part of the server's host name.
 fn check_region(text: &str) -> Result<(), InvalidValue> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     match !text.is_empty() && text.bytes().all(fits) {
@@ -145,7 +145,7 @@ impl Places {
         }
     }
 
-    /// Whether a container is a part of a bucket that others have made.
+    /// Whether containers are prefixes in an existing shared bucket.
     pub(super) fn are_shared(&self) -> bool {
         self.shared.is_some()
     }

@@ -1,4 +1,4 @@
-//! The requests about buckets and objects that several operations need, and what their answers say.
+//! The bucket and object requests that several operations share, and the parsing of their responses.
 
 use std::time::UNIX_EPOCH;
 
@@ -19,16 +19,16 @@ use super::place::Place;
 use crate::blobstore::{ObjectPage, PAGE, no_container};
 use crate::error::BackendError;
 
-/// So many objects are deleted at a time.
+/// Maximum number of concurrent deletions.
 const DELETED_AT_ONCE: usize = 16;
 
-/// Whether a bucket or an object is not there. To a request without a body, a server has only the status.
+/// Whether a bucket or an object does not exist. A response without a body has only the status.
 pub(super) fn is_missing(failure: &Failure) -> bool {
     matches!(failure.code.as_str(), "NoSuchBucket" | "NoSuchKey" | "NotFound" | "404")
 }
 
 impl S3 {
-    /// Sends a request that could be made.
+    /// Sends `request`, unless building it has failed.
     pub(super) async fn ask(
         &self,
         request: Result<Request<Full<Bytes>>, Failure>,
@@ -38,7 +38,7 @@ impl S3 {
         self.client.send(request, if is_read { Repeat::Read } else { Repeat::Write }).await
     }
 
-    /// What is said of an object, or of its bucket where `key` is empty; none if it is not there.
+    /// Returns the headers of an object, or of its bucket if `key` is empty. Returns `None` if it does not exist.
     pub(super) async fn head(
         &self,
         place: &Place,
@@ -60,7 +60,7 @@ impl S3 {
         }
     }
 
-    /// Some of the keys behind a place's prefix, without it, and where the next page begins.
+    /// Lists a page of the keys under the prefix of `place`, without the prefix, and the token of the next page.
     pub(super) async fn keys(
         &self,
         place: &Place,
@@ -140,7 +140,7 @@ pub(super) fn length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// The body of an answer, which breaks off when nothing more comes.
+/// Streams the body of a response, with a read timeout.
 pub(super) fn data_of(response: Response<Incoming>) -> BlobData {
     let data = stream::unfold(Some(response.into_body().into_data_stream()), |data| async move {
         let mut data = data?;

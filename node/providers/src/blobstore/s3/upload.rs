@@ -1,4 +1,4 @@
-//! Objects of unknown length on their way to S3: a short one in one request, any other in parts.
+//! Uploads objects of unknown length to S3: a small one in one request, and any other as a multipart upload.
 
 use std::sync::Arc;
 
@@ -13,23 +13,23 @@ use wattle_runtime::BlobData;
 use super::client::{Failure, Repeat, S3Client, element};
 use super::place::Place;
 
-/// The size of a part, in bytes: the node holds two at a time, one that is sent and one that comes. Some servers want
-/// all but the last to be as long as the first.
+/// The size of a part, in bytes. The node holds two at a time: one being sent and one being received. Some servers
+/// require all parts but the last to have the same size.
 pub(super) const PART: usize = 8 << 20;
 
-/// How many parts an object may have.
+/// Maximum number of parts of an object.
 const MAX_PARTS: usize = 10_000;
 
 /// Data in pieces of [`PART`].
 struct Parts {
     data: BlobData,
-    /// What did not fit into the last one.
+    /// The bytes that did not fit into the previous part.
     rest: Bytes,
     has_ended: bool,
 }
 
 impl Parts {
-    /// The next one; a shorter one at the end, and then empty ones.
+    /// Returns the next part. The last one may be shorter, and is followed by empty ones.
     async fn next(&mut self) -> Result<Bytes, Failure> {
         let mut part = BytesMut::new();
         while part.len() < PART {
@@ -78,7 +78,7 @@ pub(super) async fn write(
     upload.complete(&etags).await
 }
 
-/// An object of which some parts are on the server. Dropped before it is complete, they are deleted there.
+/// A multipart upload in progress. Dropping it before completion deletes its parts on the server.
 struct Upload {
     client: Arc<S3Client>,
     place: Place,
@@ -107,7 +107,7 @@ impl Upload {
         })
     }
 
-    /// Sends a part, and returns what the server calls it.
+    /// Uploads a part, and returns its ETag.
     async fn send(&self, number: usize, part: Bytes) -> Result<String, Failure> {
         let number = u16::try_from(number).unwrap_or(u16::MAX);
         let Self { client, place, key, id, .. } = self;
@@ -117,7 +117,7 @@ impl Upload {
         etag.map(str::to_owned).ok_or_else(|| Failure::new("S3 has given a part no ETag"))
     }
 
-    /// Makes the object of its parts.
+    /// Completes the upload, which creates the object from its parts.
     async fn complete(mut self, etags: &[String]) -> Result<(), Failure> {
         let client = Arc::clone(&self.client);
         let response = client.send(self.completion(etags)?, Repeat::SlowWrite).await?;

@@ -1,4 +1,4 @@
-//! The bodies of requests and responses beyond the mesh.
+//! The bodies of requests to hosts outside the mesh, and of their responses.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use http_body::Body as _;
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use wattle_runtime::{BodyError, HttpBody, HttpOutError};
 
-/// What a component writes later than this is sent in chunks, whether it is anything or not.
+/// Timeout for the first part of a body. After it, the body is sent chunked, even if it turns out to be empty.
 const FIRST_PART_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// Says in the head of a request how long its body is, or that it comes in chunks. The client does that by itself
-/// but for a method that seldom has a body (GET), whose body it would leave out without a word; and a component that
-/// has begun a body and written nothing has none.
+/// Sets the framing of a request: a length, or chunked encoding. The client does this itself, except for methods that
+/// rarely have a body (GET), whose body it would silently drop. A body to which a component wrote nothing counts as
+/// absent.
 pub(super) async fn with_length(request: Request<HttpBody>) -> Request<HttpBody> {
     let (mut parts, mut body) = request.into_parts();
     let is_known = body.size_hint().exact().is_some();
@@ -31,14 +31,14 @@ pub(super) async fn with_length(request: Request<HttpBody>) -> Request<HttpBody>
             parts.headers.insert(header::TRANSFER_ENCODING, chunked);
         }
     }
-    // Of these, a server wants to be told that there is nothing (RFC 9110, section 8.6).
+    // For these methods, servers expect an explicit length of 0 (RFC 9110, section 8.6).
     if body.is_end_stream() && [Method::POST, Method::PUT, Method::PATCH].contains(&parts.method) {
         parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
     }
     Request::from_parts(parts, body)
 }
 
-/// A body that breaks off where nothing of it comes for so long.
+/// Makes `body` fail if no frame arrives for the duration `most`.
 pub(super) fn in_pace(body: HttpBody, most: Duration) -> HttpBody {
     let frames = stream::unfold(Some(BodyStream::new(body)), move |frames| async move {
         let mut frames = frames?;
@@ -60,7 +60,7 @@ mod tests {
 
     use super::*;
 
-    /// A body in one part whose length nobody knows beforehand, as components write them.
+    /// A body of unknown length, as components write them.
     fn written(parts: &'static [&'static str]) -> HttpBody {
         let frames = parts.iter().map(|part| Ok::<_, Infallible>(Frame::data(Bytes::from(*part))));
         HttpBody::new(StreamBody::new(stream::iter(frames)))

@@ -1,11 +1,11 @@
-//! The error codes of `wasi:http` for what the client meets.
+//! Maps the client's errors to the error codes of `wasi:http`.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
 
 use wattle_runtime::{BodyError, HttpOutError};
 
-/// Why there is no response.
+/// The error code for a request that got no response.
 pub(super) fn of_request(error: &hyper_util::client::legacy::Error) -> HttpOutError {
     known(error).unwrap_or_else(|| match error.is_connect() {
         true => HttpOutError::Unavailable,
@@ -13,7 +13,7 @@ pub(super) fn of_request(error: &hyper_util::client::legacy::Error) -> HttpOutEr
     })
 }
 
-/// Why a response that has begun is not complete.
+/// The error for a response body that was interrupted.
 pub(super) fn of_body(error: &hyper::Error) -> BodyError {
     match known(error) {
         Some(HttpOutError::Terminated) => BodyError(HttpOutError::Incomplete),
@@ -39,7 +39,7 @@ fn known(error: &(dyn Error + 'static)) -> Option<HttpOutError> {
                 return Some(HttpOutError::Terminated);
             }
         }
-        // hyper-util does not make the type of a failed look-up public, only its words.
+        // hyper-util does not export the type of a failed DNS lookup, so match its text.
         error
             .to_string()
             .contains("dns error")
@@ -48,7 +48,7 @@ fn known(error: &(dyn Error + 'static)) -> Option<HttpOutError> {
 }
 
 fn of_socket(error: &io::Error) -> Option<HttpOutError> {
-    // One of these may be within another, which `source` leaves out.
+    // An I/O error may wrap another error, which `source` skips.
     if let Some(inner) = error.get_ref() {
         if let Some(tls) = inner.downcast_ref::<rustls::Error>() {
             return Some(of_tls(tls));

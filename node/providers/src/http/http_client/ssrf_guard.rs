@@ -1,9 +1,9 @@
-//! The SSRF guard for names: a provider connects to the node's own machine only where its `hosts`
-//! name that ([`hosts_allow`](wattle_contracts::record::hosts_allow)).
+//! The SSRF guard for host names: a provider connects to the node's own machine only if its `hosts` name it
+//! ([`hosts_allow`](wattle_contracts::record::hosts_allow)).
 //!
-//! The owner of a domain can make its name point there, also after it was checked (server-side
-//! request forgery, CWE-918). So the address that was found for a name is checked where it is
-//! connected to, and no name but `localhost` leads there.
+//! The owner of a domain can point it to that machine, even after it was checked (server-side request forgery,
+//! CWE-918). So the resolved address is checked when connecting, and no name but `localhost` may resolve to a local
+//! one.
 
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,7 @@ use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
 use tower_service::Service;
 use wattle_contracts::record::{is_local_address, is_loopback_target};
 
-/// A name that points to the node's own machine, and does not say so.
+/// A host name that unexpectedly resolves to the node's own machine.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{name}` leads to {address}, on the node's own machine: if that is meant, name the address in the \
@@ -25,7 +25,7 @@ pub(crate) struct ResolvesToLocalHost {
     address: IpAddr,
 }
 
-/// Looks names up as the system does, and leaves out what is inside.
+/// The system's resolver, with local addresses filtered out.
 #[derive(Debug, Clone)]
 pub(crate) struct Resolver(GaiResolver);
 
@@ -50,7 +50,7 @@ impl Service<Name> for Resolver {
     }
 }
 
-/// Those of the addresses of a name to which it may lead.
+/// Keeps the addresses to which `name` may resolve.
 fn host_services(
     name: &str,
     found: Vec<SocketAddr>,

@@ -1,4 +1,4 @@
-//! The bodies of HTTP messages between nodes: in records, or for nodes of version 0.1 as nothing but their bytes.
+//! The bodies of HTTP messages between nodes: as records, or as raw bytes for nodes of version 0.1.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -16,11 +16,11 @@ use wattle_contracts::http::{HttpBodyDecoder, HttpBodyEnd, HttpBodyPart, encode_
 use wattle_mesh_net::BodyStream;
 use wattle_runtime::{BodyError, HttpBody, http_heads};
 
-/// The end of a stream comes just after the record that says so. Given up before that, the call would count as cancelled.
+/// The wait for the end of a stream, which follows its last record. Dropping the stream earlier would cancel the call.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The body that goes the other way in the same call, as long as it is read. A call between nodes
-/// is over with its response; a server may have sent all of that, and still read the request.
+/// Tracks whether the body in the opposite direction of the same call is still being read. A call between nodes ends
+/// with its response, but a server may finish its response and still read the request.
 pub(super) struct OtherBody(Option<oneshot::Receiver<()>>);
 
 impl OtherBody {
@@ -42,7 +42,7 @@ impl OtherBody {
     }
 }
 
-/// The same body, and what tells when it is done with.
+/// Returns the same body, and a handle that completes when the body is dropped.
 pub(super) fn watched(body: HttpBody) -> (HttpBody, OtherBody) {
     if body.is_end_stream() {
         return (body, OtherBody::none());
@@ -55,8 +55,8 @@ pub(super) fn watched(body: HttpBody) -> (HttpBody, OtherBody) {
     (HttpBody::new(body), OtherBody(Some(done)))
 }
 
-/// What is sent for a body. The stream does not end before `other` is done with; what reads it knows from the last
-/// record that nothing more comes.
+/// Encodes a body as records. The stream stays open until `other` is dropped; the last record tells the reader that
+/// the body is complete.
 pub(super) fn records_out(body: HttpBody, mut other: OtherBody) -> Option<BodyStream> {
     if body.is_end_stream() && !other.is_read() {
         return None;
@@ -77,15 +77,15 @@ pub(super) fn records_out(body: HttpBody, mut other: OtherBody) -> Option<BodySt
         let end = end.encode().or_else(|error| {
             HttpBodyEnd::Failed(BodyError::new(error.to_string()).0.into()).encode()
         });
-        // Without it, the body is seen to be truncated.
+        // Without the last record, the reader detects a truncated body.
         Some((vec![end.unwrap_or_default()], None))
     });
     let wait = stream::once(other.done()).filter_map(async |()| None);
     Some(BodyStream::new(records.flat_map(stream::iter).map(Ok).chain(wait)))
 }
 
-/// The body that is read from `records`, of which its head may say that it has `length` bytes. As long as `other` is
-/// read, the call goes on after its end.
+/// Decodes a body from `records`. `length` is the length that its head announces. The call stays open after the body's
+/// end for as long as `other` is being read.
 pub(super) fn records_in(
     records: Option<BodyStream>,
     other: OtherBody,
@@ -103,18 +103,18 @@ pub(super) fn records_in(
 }
 
 struct RecordBody {
-    /// Until the end was read.
+    /// `None` once the end was read.
     records: Option<(BodyStream, OtherBody)>,
     decoder: HttpBodyDecoder,
-    /// What has come and is not read yet.
+    /// Bytes that were received and not decoded yet.
     rest: Bytes,
-    /// How many bytes are still to come, if that is known.
+    /// The number of remaining bytes, if known.
     left: Option<u64>,
 }
 
 impl Drop for RecordBody {
     fn drop(&mut self) {
-        // Who knows the length does not wait for the end.
+        // A reader that knows the length does not wait for the last record.
         if let Some((records, other)) = self.records.take()
             && self.left == Some(0)
         {
@@ -123,9 +123,10 @@ impl Drop for RecordBody {
     }
 }
 
-/// Lets a call go on whose response was read: until the request is done with, and the other node has said so.
+/// Keeps a call open after its response was read, until the request's body is finished and the other node has ended
+/// the stream.
 fn finish(mut records: BodyStream, other: OtherBody) {
-    // Of most responses it has said so with the last record, and nothing is left to wait for.
+    // The stream of most responses ends with the last record, so there is nothing to wait for.
     if let Some(None) = records.next().now_or_never() {
         return;
     }
@@ -202,7 +203,7 @@ impl Body for RecordBody {
     }
 }
 
-/// What nodes of version 0.1 are sent for a body.
+/// Encodes a body for nodes of version 0.1.
 pub(super) fn plain_out(body: HttpBody) -> Option<BodyStream> {
     if body.is_end_stream() { None } else { Some(bytes_of(body)) }
 }

@@ -117,7 +117,7 @@ async fn a_request_is_read_on_after_its_response_is_complete() {
     let reply = answer.response(Response::new(HttpBody::full("early"))).unwrap();
     let mut stream = reply.body.unwrap();
     let mut records = Vec::new();
-    // What the caller reads as the end is not the end of the call.
+    // The end of the body is not the end of the call.
     for _ in 0..2 {
         records.extend(stream.next().await.unwrap().unwrap());
     }

@@ -1,4 +1,4 @@
-//! Where a model is, and what is set of it.
+//! The location and the settings of a model.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -31,15 +31,15 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting { name: TRUNCATE, check: |text| truth(text).map(drop) },
 ];
 
-/// The most threads that one model may have.
+/// Maximum number of threads for one model.
 const MAX_THREADS: usize = 256;
 
-/// How the vectors of a text's tokens become that of the text.
+/// The method that combines the vectors of a text's tokens into the text's vector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pooling {
     /// Their mean.
     Mean,
-    /// The first one, that of a token which stands for the text.
+    /// The vector of the first token, which represents the whole text.
     Cls,
 }
 
@@ -58,12 +58,12 @@ impl Pooling {
 pub(super) struct ModelFiles {
     folder: PathBuf,
     name: String,
-    /// The graph in it; none for the usual one.
+    /// The graph's file in the folder; `None` for the default.
     pub(super) file: Option<String>,
-    /// None where the model's own files say it.
+    /// `None` to use the method in the model's own files.
     pub(super) pooling: Option<Pooling>,
     pub(super) threads: usize,
-    /// Whether texts that are too long are cut, and not refused.
+    /// Whether texts that are too long are truncated instead of refused.
     pub(super) truncate: bool,
 }
 
@@ -79,18 +79,18 @@ impl ModelFiles {
             name: called(set(NAME).unwrap_or(&own))?,
             file: set(FILE).map(within).transpose()?,
             pooling: set(POOLING).map(Pooling::of).transpose()?,
-            // Calls of components need the others.
+            // Leave the other half of the cores to components.
             threads: set(THREADS).map(threads).transpose()?.unwrap_or_else(half),
             truncate: set(TRUNCATE).map(truth).transpose()?.unwrap_or_default(),
         })
     }
 
-    /// What the model is called.
+    /// The model's name.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
 
-    /// The files themselves.
+    /// Opens the model's files.
     pub(super) fn open(&self) -> Result<Folder, BackendError> {
         Folder::open(&self.folder)
     }

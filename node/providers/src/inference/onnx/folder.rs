@@ -20,13 +20,13 @@ pub(super) enum Folder {
 }
 
 impl Folder {
-    /// What is at a path that the settings name.
+    /// Opens the folder or signed file at `path`.
     pub(super) fn open(path: &Path) -> Result<Self, BackendError> {
         if !path.is_file() {
             return Ok(Self::OnDisk(path.to_owned()));
         }
         let file = fs::read(path).map_err(|error| unreadable(path, &error))?;
-        // It was verified when the provider was opened, which may be long ago. Its name is its digest.
+        // It was verified when the provider was opened, which may be long ago. The file is named after its digest.
         let is_intact = path.file_stem().is_some_and(|name| *name == *Digest::of(&file).hex());
         let files = artifact::files(&file).filter(|_| is_intact);
         let files = files.ok_or_else(|| {
@@ -36,7 +36,7 @@ impl Folder {
         Ok(Self::Signed(files.collect()))
     }
 
-    /// The model's graph: that of this name, or the first one that is where exporters put it.
+    /// Loads the model's graph from `file`, or else from the first of the exporters' usual paths that exists.
     pub(super) fn graph(&self, file: Option<&str>) -> Result<rten::Model, BackendError> {
         let all = file.map_or(ModelFolder::GRAPHS.to_vec(), |file| vec![file]);
         let name = all.iter().find(|name| self.size(name).is_some()).ok_or_else(|| {
@@ -53,7 +53,7 @@ impl Folder {
             Self::Signed(files) => {
                 let mut options = ModelOptions::with_all_ops();
                 for name in &data {
-                    // The graph names it as a neighbour.
+                    // The graph refers to it by a path relative to its own folder.
                     let own = name.rsplit('/').next().unwrap_or(name);
                     if let Some(numbers) = files.get(name) {
                         options.external_data(own, numbers.clone());
@@ -84,7 +84,7 @@ impl Folder {
         }
     }
 
-    /// What a file says in JSON.
+    /// Parses a JSON file.
     pub(super) fn json<T: DeserializeOwned>(&self, file: &str) -> Result<T, BackendError> {
         serde_json::from_str(&self.text(file)?).map_err(|error| {
             BackendError::Unsupported(
@@ -93,7 +93,7 @@ impl Folder {
         })
     }
 
-    /// The same of a file that not every model has.
+    /// Parses an optional JSON file. Returns the default if it is missing.
     pub(super) fn json_if_there<T: DeserializeOwned + Default>(
         &self,
         file: &str,
@@ -101,7 +101,7 @@ impl Folder {
         if self.size(file).is_some() { self.json(file) } else { Ok(T::default()) }
     }
 
-    /// How many bytes a file has, if it is there.
+    /// The size of a file in bytes, if it exists.
     fn size(&self, file: &str) -> Option<u64> {
         match self {
             Self::OnDisk(folder) => {
@@ -112,7 +112,7 @@ impl Folder {
         }
     }
 
-    /// For errors.
+    /// The folder's name in errors.
     fn name(&self) -> String {
         match self {
             Self::OnDisk(folder) => folder.display().to_string(),
@@ -125,9 +125,9 @@ fn unreadable(path: &Path, error: &std::io::Error) -> BackendError {
     BackendError::Misconfigured(format!("can't read {}: {error}", path.display()).into())
 }
 
-/// Refuses a model for which there is no memory: the system would end the node, or others.
+/// Refuses a model that does not fit into memory, for which the system would kill the node or other processes.
 fn fits_memory(size: u64) -> Result<(), BackendError> {
-    // It is read, and then laid out for the processor.
+    // Loading needs two copies: the file, and its layout for the processor.
     let needed = size.saturating_mul(2);
     match free_memory() {
         Some(free) if free < needed => Err(BackendError::Full(

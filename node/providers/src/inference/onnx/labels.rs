@@ -1,4 +1,4 @@
-//! From what a model says of a text to labels with scores.
+//! Converts a model's logits to labels with scores.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use wattle_runtime::value::inference::Label;
 
 /// The labels of a model.
 pub(super) struct Labels {
-    /// By their number.
+    /// The labels' names, by number.
     names: BTreeMap<usize, String>,
     /// Whether a text has exactly one of them.
     are_exclusive: bool,
 }
 
 impl Labels {
-    /// Those of a model that calls them by `names`, with their numbers as text.
+    /// Creates the labels from `names`, whose keys are their numbers as text.
     pub(super) fn new(names: BTreeMap<String, String>, are_exclusive: bool) -> Self {
         let numbered = |(number, name): (String, String)| Some((number.parse().ok()?, name));
         Self { names: names.into_iter().filter_map(numbered).collect(), are_exclusive }
@@ -21,7 +21,7 @@ impl Labels {
 
     /// Each label with its score, the highest first.
     pub(super) fn scores(&self, logits: &[f32]) -> Vec<Label> {
-        // With one label alone there is nothing to choose from.
+        // Softmax is meaningless for a single label.
         let scores = match self.are_exclusive && logits.len() > 1 {
             true => softmax(logits),
             false => logits.iter().map(|logit| 1.0 / (1.0 + (-logit).exp())).collect(),
@@ -37,7 +37,7 @@ impl Labels {
 }
 
 fn softmax(logits: &[f32]) -> Vec<f32> {
-    // Without the highest, the powers would be too large for numbers.
+    // Subtract the highest logit, so that the exponentials don't overflow.
     let highest = logits.iter().copied().fold(f32::NEG_INFINITY, f32::max);
     let powers: Vec<f32> = logits.iter().map(|logit| (logit - highest).exp()).collect();
     let sum: f32 = powers.iter().sum();

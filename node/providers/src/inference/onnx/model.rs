@@ -1,4 +1,4 @@
-//! A model: its graph, what it reads and what comes out of it.
+//! A loaded model: its graph, inputs and output.
 
 use std::collections::BTreeMap;
 use std::iter;
@@ -17,11 +17,11 @@ use super::tokenizer::TextTokenizer;
 use crate::error::BackendError;
 use crate::inference::normalize;
 
-/// How many tokens go through the graph at once, the padding of shorter texts included. The memory for that grows with
-/// this, and with the square of the longest text.
+/// Maximum number of tokens in one batch, including padding. Memory use grows with this, and with the square of the
+/// longest text.
 const MAX_BATCH_TOKENS: usize = 2048;
 
-/// How many tokens of a text a model reads that does not say it.
+/// The maximum number of tokens per text for a model that specifies none.
 const USUAL_TOKENS: usize = 512;
 
 pub(super) struct Model {
@@ -31,33 +31,33 @@ pub(super) struct Model {
     inputs: Vec<(NodeId, Input)>,
     output: (NodeId, Output),
     tokenizer: TextTokenizer,
-    /// The token that fills up shorter texts.
+    /// The token that pads shorter texts.
     padding: i32,
 }
 
-/// What a graph reads of each token.
+/// An input of the graph, with one value per token.
 enum Input {
     Token,
-    /// Whether it is one, and no padding.
+    /// The attention mask: 1 for a token, and 0 for padding.
     Mask,
-    /// Of which text it is: they come one by one.
+    /// The segment of a token. It is always 0, since texts are not paired.
     Segment,
 }
 
-/// What comes out of a graph.
+/// The kind of output of a graph.
 enum Output {
     /// A vector for each token.
     Tokens(Pooling),
-    /// One for each text.
+    /// A vector for each text.
     Texts,
     /// A number for each label.
     Labels(Labels),
 }
 
-/// A text by its place among those that were asked for, and its tokens.
+/// A text's index in the request, and its tokens.
 type Text = (usize, Vec<i32>);
 
-/// The parts of `config.json` that count here.
+/// The relevant parts of `config.json`.
 #[derive(Deserialize)]
 struct Config {
     id2label: Option<BTreeMap<String, String>>,
@@ -66,13 +66,13 @@ struct Config {
     pad_token_id: Option<i32>,
 }
 
-/// The same of `tokenizer_config.json`. Some write a number there that no integer has.
+/// The relevant parts of `tokenizer_config.json`. Some models have a length there that overflows any integer.
 #[derive(Default, Deserialize)]
 struct TokenizerConfig {
     model_max_length: Option<f64>,
 }
 
-/// The same of `1_Pooling/config.json`, which models of sentence-transformers have.
+/// The relevant parts of `1_Pooling/config.json`, which models of sentence-transformers have.
 #[derive(Default, Deserialize)]
 struct PoolingConfig {
     pooling_mode_cls_token: Option<bool>,
@@ -80,7 +80,7 @@ struct PoolingConfig {
 }
 
 impl Model {
-    /// Loads a model from its files. Of a large one, that takes seconds.
+    /// Loads a model from its files. This takes seconds for a large one.
     pub(super) fn load(files: &ModelFiles) -> Result<Self, BackendError> {
         let (folder, name) = (files.open()?, files.name().to_owned());
         let graph = folder.graph(files.file.as_deref())?;
@@ -96,7 +96,7 @@ impl Model {
         Ok(Self { name, graph, threads, inputs, output, tokenizer, padding })
     }
 
-    /// Does what `request` says, unless it is given up meanwhile.
+    /// Executes `request`, unless it is cancelled meanwhile.
     pub(super) fn ask(
         &self,
         request: InferenceRequest,
@@ -133,7 +133,8 @@ impl Model {
         }
     }
 
-    /// What `read` makes of each text, in their order, and how many tokens they have.
+    /// Runs `texts` in batches, and converts the outputs with `read`. Returns the results in the order of the texts,
+    /// and the total number of tokens.
     fn each<T>(
         &self,
         texts: &[String],
@@ -145,7 +146,7 @@ impl Model {
         let mut texts: Vec<Text> =
             texts.iter().enumerate().map(tokens).collect::<Result<_, InferenceError>>()?;
         let tokens = texts.iter().map(|(_, tokens)| tokens.len()).sum::<usize>();
-        // Those of a length go together: shorter ones are filled up.
+        // Batch texts of similar length, since shorter ones are padded.
         texts.sort_by_key(|(_, tokens)| tokens.len());
         let mut found: Vec<(usize, T)> = Vec::with_capacity(texts.len());
         let mut rest = texts.as_slice();
@@ -166,9 +167,9 @@ impl Model {
         Ok((found, u32::try_from(tokens).unwrap_or(u32::MAX)))
     }
 
-    /// Lets texts go through the graph.
+    /// Runs the graph on one batch.
     fn run(&self, texts: &[Text]) -> Result<Value, String> {
-        // The longest is the last. A text without any token has one that is padding.
+        // The longest text is the last. A text without tokens gets one padding token.
         let width = texts.last().map_or(1, |(_, tokens)| tokens.len().max(1));
         let mut inputs: Vec<(NodeId, ValueOrView<'_>)> = Vec::with_capacity(self.inputs.len());
         for (id, input) in &self.inputs {
@@ -192,7 +193,7 @@ impl Model {
     }
 }
 
-/// How many of these texts, which are sorted by their length, go through a graph together.
+/// The number of `texts` in the next batch. They must be sorted by length.
 fn batch_size(texts: &[Text]) -> usize {
     let fits = |(index, (_, tokens)): &(usize, &Text)| {
         (index + 1).saturating_mul(tokens.len()) <= MAX_BATCH_TOKENS
@@ -200,7 +201,7 @@ fn batch_size(texts: &[Text]) -> usize {
     texts.iter().enumerate().take_while(fits).count().max(1)
 }
 
-/// How many tokens of one text the model reads.
+/// The model's maximum number of tokens per text.
 fn most_tokens(config: &Config, tokenizer: &TokenizerConfig) -> usize {
     let by_tokenizer = tokenizer.model_max_length.map(|most| most as usize);
     let known = [config.max_position_embeddings, by_tokenizer].into_iter().flatten().min();
@@ -222,7 +223,7 @@ fn inputs(graph: &rten::Model) -> Result<Vec<(NodeId, Input)>, String> {
     graph.input_ids().iter().map(input).collect()
 }
 
-/// What is read of all that comes out of a graph.
+/// Selects the output of the graph to read.
 fn output(
     graph: &rten::Model,
     config: Config,
@@ -268,7 +269,7 @@ fn rows(output: Value) -> Result<Vec<Vec<f32>>, String> {
     Ok(numbers.chunks_exact(width.max(1)).map(<[f32]>::to_vec).collect())
 }
 
-/// The vector of each text, made of those of its tokens.
+/// Pools the vectors of each text's tokens into one vector.
 fn pooled(output: Value, texts: &[Text], pooling: Pooling) -> Result<Vec<Vec<f32>>, String> {
     let ([_, length, width], numbers) =
         output.into_shape_vec::<f32, 3>().map_err(|error| error.to_string())?;
@@ -282,7 +283,7 @@ fn pooled(output: Value, texts: &[Text], pooling: Pooling) -> Result<Vec<Vec<f32
         for token in numbers.chunks_exact(width).take(count) {
             vector.iter_mut().zip(token).for_each(|(sum, part)| *sum += part);
         }
-        // Of length 1, the sum is the mean.
+        // After normalization, the sum equals the mean.
         normalize(&mut vector);
         vector
     };

@@ -1,4 +1,4 @@
-//! From texts to the tokens that a model reads: what `tokenizer.json` says, with the tokens around a text.
+//! Tokenizes texts as `tokenizer.json` describes, including the special tokens around a text.
 
 use rten_text::Tokenizer;
 use serde_json::{Map, Value, json};
@@ -6,23 +6,23 @@ use wattle_runtime::value::inference::InferenceError;
 
 use crate::error::BackendError;
 
-/// What the library puts around a text for models of the kind WordPiece, whatever they call it themselves.
+/// The tokens that the library puts around a text for WordPiece models, regardless of the model's own special tokens.
 const AROUND_WORD_PIECES: [&str; 2] = ["[CLS]", "[SEP]"];
 
 pub(super) struct TextTokenizer {
     tokenizer: Tokenizer,
     is_word_piece: bool,
-    /// What stands before and behind each text.
+    /// The special tokens before and after each text.
     before: Vec<i32>,
     after: Vec<i32>,
-    /// How many tokens of one text the model reads, those around it included.
+    /// The model's maximum number of tokens per text, including the special tokens.
     most: usize,
-    /// Whether longer texts are cut.
+    /// Whether longer texts are truncated.
     truncate: bool,
 }
 
 impl TextTokenizer {
-    /// The one that the text of a `tokenizer.json` describes.
+    /// Creates a tokenizer from the content of a `tokenizer.json`.
     pub(super) fn new(text: &str, most: usize, truncate: bool) -> Result<Self, BackendError> {
         let mut file: Value =
             serde_json::from_str(text).map_err(|error| BackendError::Unsupported(error.into()))?;
@@ -40,7 +40,7 @@ impl TextTokenizer {
         Ok(Self { tokenizer, is_word_piece, before, after, most, truncate })
     }
 
-    /// The tokens of a text; `place` says which one it is, from 0.
+    /// Tokenizes a text. `place` is its index in the request, from 0.
     pub(super) fn tokens(&self, place: usize, text: &str) -> Result<Vec<i32>, InferenceError> {
         let failed = |error| InferenceError::Failed(format!("text {}: {error}", place + 1));
         let encoded =
@@ -60,7 +60,7 @@ impl TextTokenizer {
     }
 }
 
-/// The tokens before and behind each text, by the part of the file that says so.
+/// The special tokens before and after each text, according to the file's `post_processor`.
 fn around(processor: &Value) -> (Vec<i32>, Vec<i32>) {
     let ids = |ids: &Value| -> Vec<i32> {
         let ids = ids.as_array().into_iter().flatten();
@@ -97,7 +97,7 @@ fn around(processor: &Value) -> (Vec<i32>, Vec<i32>) {
     }
 }
 
-/// Fills in what older files leave out, and the library wants to read. Says whether the tokenizer is a WordPiece.
+/// Adds the fields that older files omit and the library requires. Returns whether the tokenizer is a WordPiece.
 fn complete(file: &mut Value) -> bool {
     let missing = |object: &mut Map<String, Value>, name: &str, value: Value| {
         object.entry(name).or_insert(value);
@@ -113,7 +113,7 @@ fn complete(file: &mut Value) -> bool {
     missing(model, "ignore_merges", json!(false));
     let is_word_piece = model.get("type").is_some_and(|kind| kind == "WordPiece");
     if let (true, Some(Value::Object(words))) = (is_word_piece, model.get_mut("vocab")) {
-        // They are taken away again from around each text.
+        // These are stripped from each text after encoding.
         AROUND_WORD_PIECES.iter().for_each(|name| missing(words, name, json!(0)));
     }
     is_word_piece

@@ -1,5 +1,5 @@
-//! The thread that has a model. It loads it, and then does one request after another: the graph has threads of its own to
-//! share, and none of this is done where calls wait for the network.
+//! The worker thread of a model. It loads the model, and then executes one request at a time. The graph has a thread
+//! pool of its own, and none of this runs on the threads that serve the network.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,15 +14,15 @@ use super::files::ModelFiles;
 use super::model::Model;
 use crate::error::BackendError;
 
-/// How many requests wait for a model.
+/// Maximum number of queued requests for a model.
 const MAX_WAITING: usize = 64;
 
-/// How long an operator waits for a model to be loaded, before the answer is that it takes longer.
+/// The time that a health check waits for the model to load, before it reports that loading continues.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
 const BROKEN: &str = "the model broke off in the middle of its work: the node's log says where";
 
-/// A way to the thread, which ends with the last of these.
+/// A handle to the thread, which exits when the last handle is dropped.
 #[derive(Clone)]
 pub(super) struct Worker {
     jobs: mpsc::Sender<Job>,
@@ -38,12 +38,12 @@ enum State {
 
 struct Job {
     request: InferenceRequest,
-    /// Closed when nobody waits any more.
+    /// Closed when the request is cancelled.
     answer: oneshot::Sender<Result<InferenceReply, InferenceError>>,
 }
 
 impl Worker {
-    /// Begins to load a model.
+    /// Starts the thread, which loads the model.
     pub(super) fn start(files: ModelFiles) -> io::Result<Self> {
         let (jobs, waiting) = mpsc::channel(MAX_WAITING);
         let (is, state) = watch::channel(State::Loading);
@@ -74,7 +74,7 @@ impl Worker {
         })
     }
 
-    /// Whether the model is loaded; why not, for an operator.
+    /// Checks that the model is loaded. The error is meant for an operator.
     pub(super) async fn check(&self) -> Result<(), BackendError> {
         let mut state = self.state.clone();
         let known = async {
@@ -92,7 +92,7 @@ impl Worker {
     }
 }
 
-/// What the thread does, until nobody can ask it any more.
+/// The thread's main loop. It returns when the last handle is dropped.
 fn run(files: &ModelFiles, mut waiting: mpsc::Receiver<Job>, is: &watch::Sender<State>) {
     let begun = Instant::now();
     let model = match Model::load(files) {
@@ -107,7 +107,7 @@ fn run(files: &ModelFiles, mut waiting: mpsc::Receiver<Job>, is: &watch::Sender<
     is.send_replace(State::Loaded);
     while let Some(Job { request, answer }) = waiting.blocking_recv() {
         let done = model.ask(request, &|| answer.is_closed());
-        // Whoever has asked may have gone.
+        // The caller may have been cancelled.
         _ = answer.send(done);
     }
 }

@@ -1,4 +1,4 @@
-//! Requests to the server: sent again where it has not begun them, and refusals as errors of the contract.
+//! Requests to the server. It retries those that the server has not begun, and maps refusals to the contract's errors.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,19 +20,19 @@ use crate::backends::http_pool::{self, HttpPool};
 use crate::error::SettingsError;
 use crate::http::http_client::{HttpClient, NoResponse};
 
-/// How often a request is sent that the server has no time for, and how long is waited before the second time. Before each
-/// further one it is twice as long, or as long as the server says, up to the last of these.
+/// The number of attempts if the server is busy, and the first and the longest delay between them. The delay doubles
+/// with each retry, unless the server specifies one.
 const MAX_ATTEMPTS: u32 = 5;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long nothing of an answer may come that has begun.
+/// Timeout for the next bytes of a response.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The longest answer, in bytes: vectors are written in digits.
+/// Maximum size of a response, in bytes. Vectors are sent as decimal digits.
 const MAX_ANSWER: usize = 16 << 20;
 
-/// How much of what the server says of an error is passed on, in characters.
+/// Maximum length of a server's error message that is passed on, in characters.
 const MAX_REASON: usize = 500;
 
 /// A shorter key is a placeholder for a server that needs none, and may be part of any word.
@@ -40,9 +40,9 @@ const MIN_SECRET_KEY: usize = 6;
 
 pub(super) struct Client {
     http: HttpPool<HttpClient>,
-    /// The URL that all others begin with.
+    /// The base URL of all requests.
     base: String,
-    /// The one host that is asked.
+    /// The only host that requests may go to.
     hosts: Vec<String>,
     key: Option<HeaderValue>,
     /// Timeout for the head of a response.
@@ -51,14 +51,14 @@ pub(super) struct Client {
     is_verified: AtomicBool,
 }
 
-/// Why there is no answer.
+/// The failure of a request.
 pub(super) struct Failure {
     error: InferenceError,
     /// `None` without a response.
     status: Option<StatusCode>,
     /// The parameter that the server does not know.
     pub(super) parameter: Option<String>,
-    /// Whether the request may be sent again, as nobody has begun it; and when, if the server says so.
+    /// Set if the server has not begun the request, so that it can be retried. Contains the server's delay, if any.
     again: Option<Option<Duration>>,
 }
 
@@ -69,7 +69,7 @@ impl From<Failure> for InferenceError {
 }
 
 impl Client {
-    /// One for the server at `base`, which knows the provider by `key`.
+    /// Creates a client for the server at `base`, with the API key `key`.
     pub(super) fn new(
         base: &Uri,
         key: Option<&str>,
@@ -97,7 +97,7 @@ impl Client {
         })
     }
 
-    /// What the server answers to `body`, sent to its function `path`.
+    /// Posts `body` to the function `path`, with retries, and returns the body of the response.
     pub(super) async fn post(&self, path: &str, body: &impl Serialize) -> Result<Bytes, Failure> {
         let body = serde_json::to_vec(body)
             .map_err(|error| self.failure(InferenceError::Failed, &error.to_string()))?;
@@ -220,7 +220,7 @@ impl Client {
         }
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         let said = |name: &str| answer.pointer(name).and_then(Value::as_str);
-        // The code of llama.cpp is the status once more.
+        // The error code of llama.cpp only repeats the status.
         let (code, parameter) =
             (said("/error/code").or_else(|| said("/error/type")), said("/error/param"));
         let why = said("/error/message").or_else(|| said("/error")).or_else(|| said("/message"));
@@ -234,7 +234,7 @@ impl Client {
         if is_refused {
             self.is_verified.store(false, Ordering::Relaxed);
         }
-        // By these, the server says that it has not begun.
+        // A busy server has not begun the request.
         let is_busy = matches!(failure.error, InferenceError::Busy(_));
         let after =
             head.headers.get(RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse().ok());
@@ -248,12 +248,12 @@ impl Client {
     }
 }
 
-/// The error of the contract for a refusal with this status, and the code and the words that the server has for it.
+/// Maps the status, code and message of a refusal to the contract's error.
 fn kind(status: StatusCode, code: Option<&str>, why: &str) -> fn(String) -> InferenceError {
     match (status, code) {
         (_, Some("context_length_exceeded" | "exceed_context_size_error"))
         | (StatusCode::PAYLOAD_TOO_LARGE, _) => InferenceError::TooLarge,
-        // Of a text to embed, llama.cpp says it in words alone.
+        // For embeddings, llama.cpp reports this only in the message.
         _ if why.contains("is too large to process") => InferenceError::TooLarge,
         (StatusCode::NOT_IMPLEMENTED, _) => InferenceError::Unsupported,
         // Waiting does not help.

@@ -145,7 +145,7 @@ pub(super) fn embeddings(
     Ok(Embeddings { vectors, model: response.model.unwrap_or_else(|| model.into()), tokens })
 }
 
-/// Sorts by index. Embeddings without one fill the remaining places in their own order.
+/// Sorts by index. Embeddings without one fill the remaining positions in their own order.
 fn in_order(data: Vec<Embedding>) -> Result<Vec<Vec<f32>>, InvalidResponse> {
     let (mut places, mut unnumbered) = (vec![None; data.len()], Vec::new());
     for Embedding { index, embedding } in data {

@@ -1,4 +1,4 @@
-//! What a store is asked, as JetStream does it.
+//! The operations of a key-value store on JetStream.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,17 +19,17 @@ use super::name;
 use crate::backends::nats::connection::{Connection, REQUEST_TIMEOUT};
 use crate::backends::nats::error::Error;
 
-/// The header by which clients know that a key was deleted, and what stands in it for one that was not.
+/// The header that marks a key as deleted, and its values for a deleted and a written key.
 const OPERATION: &str = "KV-Operation";
 const DELETED: &str = "DEL";
 const WRITTEN: &str = "PUT";
-/// Newer servers write this one in its place, for keys that have expired.
+/// The header that newer servers write instead, for expired keys.
 const REASON: &str = "Nats-Marker-Reason";
 
-/// The longest subject of a key, in bytes. With what stands beside it in one line of the protocol, that is a little less than the
-/// 4,096 that a server takes by default (`max_control_line`). It ends the connection over which more comes.
+/// Maximum length of a key's subject, in bytes. With the rest of a protocol line, this stays below the server's
+/// default `max_control_line` of 4,096. The server closes a connection that exceeds that limit.
 const MAX_SUBJECT: usize = 3_900;
-/// How many keys of one request are read or written at a time.
+/// Maximum number of keys of one request that are read or written concurrently.
 const KEYS_AT_ONCE: usize = 32;
 
 /// A bucket of JetStream, over one connection.
@@ -43,10 +43,10 @@ pub(super) struct Bucket {
     is_retired: AtomicBool,
 }
 
-/// What there is of a key.
+/// The latest entry of a key.
 #[derive(Default)]
 struct Entry {
-    /// 0 if there is nothing.
+    /// 0 if the key has no entry.
     revision: u64,
     /// None if the key was deleted.
     value: Option<Bytes>,
@@ -101,7 +101,7 @@ impl Bucket {
                 Ok(KeyValueReply::Values(pairs.collect()))
             }
             Op::SetMany(pairs) => {
-                // Each key once: the last value counts.
+                // Write each key once. The last value wins.
                 let pairs = pairs.iter().map(|(key, value)| Ok((at(key)?, value.as_slice())));
                 let pairs = pairs.collect::<Result<BTreeMap<_, _>, Failure>>()?;
                 let written = pairs.iter().map(|(subject, value)| self.write(subject, value, None));
@@ -131,10 +131,10 @@ impl Bucket {
         }
     }
 
-    /// From the server that leads the bucket: another one may not have yet what this component has just written.
+    /// Reads a key from the bucket's leader. Another server may not have this component's latest write yet.
     async fn entry(&self, subject: &str) -> Result<Entry, Failure> {
         let Some(message) = self.last_message(subject).await? else { return Ok(Entry::default()) };
-        // Others may have written it.
+        // Another program may have written a larger value.
         let most = KeyValueRequest::MAX_VALUE;
         if message.payload.len() > most {
             return Err(Failure::Refused(format!("the value has more than {most} bytes")));
@@ -176,7 +176,7 @@ impl Bucket {
         Ok(values)
     }
 
-    /// Writes a value; only in the place of the revision `instead_of`, if there is one.
+    /// Writes a value. With `instead_of`, the write succeeds only if the key has that revision.
     async fn write(
         &self,
         subject: &str,
@@ -231,7 +231,7 @@ impl Bucket {
                 Failure::Refused(format!("`{key}` would pass the largest number of 64 bits"))
             })?;
             match self.write(subject, sum.to_string().as_bytes(), Some(revision)).await {
-                // By somebody who was faster: so one of all is always done.
+                // Another client won the race, so retry. One of the competing increments always succeeds.
                 Err(Failure::Changed) => {}
                 outcome => return outcome.map(|_| sum),
             }
@@ -239,7 +239,7 @@ impl Bucket {
     }
 }
 
-/// A counter is its decimal digits, as in the other stores.
+/// Parses a counter, which is stored as decimal digits as in the other stores.
 fn number(value: &[u8]) -> Option<u64> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
@@ -251,7 +251,7 @@ pub(super) fn deletion() -> HeaderMap {
     headers
 }
 
-/// Whether a message says that its key was deleted.
+/// Whether a message marks its key as deleted.
 pub(super) fn is_deletion(headers: &HeaderMap) -> bool {
     let is_other = headers.get(OPERATION).is_some_and(|operation| operation.as_str() != WRITTEN);
     is_other || headers.get(REASON).is_some()

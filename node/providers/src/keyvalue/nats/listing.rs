@@ -1,7 +1,7 @@
-//! Listing keys: those of a bucket, and those of all.
+//! Lists the keys of one bucket, or of all.
 //!
-//! Each key stands in the stream where it was written last. So the number from which a listing goes on is a place there, which
-//! needs no memory on any node, and nothing that is written or deleted meanwhile moves the other keys.
+//! A key's position in the stream is that of its last write, and a cursor is such a position. So a listing needs no
+//! state on any node, and concurrent writes and deletions don't move the other keys.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::backends::nats::error::Error;
 use crate::backends::nats::jetstream::{Delivery, pull_error};
 use crate::keyvalue::UnnamableKey;
 
-/// After so long the server forgets a listing that no node goes on with.
+/// Time after which the server deletes the consumer of an abandoned listing.
 const MAX_ABSENCE: Duration = Duration::from_secs(30);
 
 /// Keys, each with its bucket, and the sequence number at which the next page begins.
@@ -95,8 +95,8 @@ impl Bucket {
         page
     }
 
-    /// Reads one page from `consumer`. Only the server's word ends a listing: the library's `fetch` also ends without an
-    /// error after a timeout, and does not notice a lost message.
+    /// Reads one page from `consumer`. Only the server decides when a listing ends: the library's `fetch` also ends
+    /// without an error after a timeout, and does not notice a lost message.
     async fn fetch(&self, consumer: &Info) -> Result<Page, Failure> {
         let connection = &self.connection;
         let mut denials = connection.denials();

@@ -1,18 +1,19 @@
-//! How the keys of components are called in JetStream: `BUCKET.KEY`.
+//! The encoding of a component's keys in JetStream: `BUCKET.KEY`.
 //!
-//! A key there is a subject, so few signs may stand in it. Any other one is `=` and the two digits of each of its bytes: the
-//! key `a b` is `a=20b`. Dots stay where they part something, so that other programs can watch `orders.eu.*`.
+//! A JetStream key is a subject, which allows few characters. Any other character is escaped as `=` and two hex digits
+//! for each byte: the key `a b` is `a=20b`. Dots between tokens are kept, so that other programs can watch
+//! `orders.eu.*`.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 const IN_BUCKET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'/');
 const IN_KEY: &AsciiSet = &IN_BUCKET.remove(b'.');
 
-/// The empty text, as nothing stands between two dots there.
+/// The encoding of the empty string, since a subject can't have an empty token.
 const EMPTY: &str = "=";
 const DOT: &str = "=2E";
 
-/// What the keys of a bucket begin with.
+/// The prefix of a bucket's keys.
 pub(super) fn of_bucket(bucket: &str) -> String {
     format!("{}.", written(bucket, IN_BUCKET))
 }
@@ -23,7 +24,7 @@ pub(super) fn of_key(bucket: &str, key: &str) -> String {
     let mut rest = key.chars().peekable();
     while let Some(sign) = rest.next() {
         match sign {
-            // Nothing would stand before or behind it.
+            // This dot would create an empty token.
             '.' if name.ends_with('.') || rest.peek().is_none() => name.push_str(DOT),
             sign => name.push(sign),
         }
@@ -31,7 +32,7 @@ pub(super) fn of_key(bucket: &str, key: &str) -> String {
     name
 }
 
-/// The bucket and the key that are called so, if a component can have written them.
+/// Decodes a name to its bucket and key. Returns `None` if no component can have written it.
 pub(super) fn read(name: &str) -> Option<(String, String)> {
     let text = |part: &str| {
         let part = if part == EMPTY { "" } else { part };
@@ -39,7 +40,7 @@ pub(super) fn read(name: &str) -> Option<(String, String)> {
     };
     let (bucket, key) = name.split_once('.')?;
     let (bucket, key) = (text(bucket)?, text(key)?);
-    // Another program may have written the same in other signs, where no component would find it.
+    // Another program may have encoded the same key differently, so that no component would find it.
     (of_key(&bucket, &key) == name).then_some((bucket, key))
 }
 

@@ -1,7 +1,7 @@
 //! The pages of a listing.
 //!
-//! Keys come in the order of their hashes, and the number that a listing goes on from is the beginning of the next one.
-//! So it needs no memory on any node, and nothing that is written or deleted meanwhile moves the other keys.
+//! Keys are listed in the order of their hashes, and the cursor is the start of the next hash. So a listing needs no
+//! state on any node, and concurrent writes and deletions don't move the other keys.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!((keys.len(), next), (1_000, Some(1_001)));
         assert_eq!(first(next), 1_001_u64.to_be_bytes());
         assert_eq!(first(None), [0; 8]);
-        // Two hashes that begin alike are on one page.
+        // Two hashes with the same prefix are on one page.
         let (keys, next) = page_of((1..=1_000).chain([1_000]));
         assert_eq!((keys.len(), next), (999, Some(1_000)));
     }

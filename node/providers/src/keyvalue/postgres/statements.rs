@@ -1,10 +1,10 @@
-//! What PostgreSQL is asked. Only the table's name is put into these texts; all else goes beside them.
+//! The SQL statements of the key-value store. Only the table's name is interpolated; all else is a parameter.
 //!
-//! A row is found by its key's hash: an index takes no entry of more than 2,704 bytes, and a key may be longer. In the
-//! order of these hashes a bucket is listed, too, since a place in it fits into the number that a listing goes on from.
+//! A row is looked up by its key's hash, since an index entry is limited to 2,704 bytes and a key may be longer.
+//! Buckets are also listed in hash order, because a position in that order fits into a numeric cursor.
 //!
-//! A bucket may have grown a lot since PostgreSQL has last looked at what the table contains, and then it takes reading
-//! all of the bucket for the least work. So many keys are looked up by LATERAL, one by one.
+//! If a bucket has grown since PostgreSQL last analyzed the table, the planner may wrongly choose to scan all of it.
+//! Statements on several keys therefore look them up one by one, with LATERAL.
 
 use std::io;
 
@@ -17,17 +17,17 @@ use wattle_contracts::provider::KeyValueRequest;
 use crate::backends::postgres::wire::{Format, Parameter};
 use crate::error::InvalidValue;
 
-/// The longest name that PostgreSQL does not cut, in bytes.
+/// The longest identifier that PostgreSQL does not truncate, in bytes.
 const MAX_NAME: usize = 63;
 
-/// A value with more digits than this is no number, even if most of them are zeros before it.
+/// A value with more digits than this is not a number, even if most of them are leading zeros.
 pub(super) const MAX_DIGITS: usize = 64;
 
-/// One more than there may be on a page, to know where the next one begins.
+/// One more than the page size, to find the start of the next page.
 const LISTED: usize = KeyValueRequest::MAX_KEYS + 1;
 
-/// Whether a server follows another one, and how old its data are at the most, in milliseconds. What it has heard last of
-/// that one tells more than the last transaction, if it has done all of it and the user may see it.
+/// Selects whether a server is a standby, and the maximum age of its data in milliseconds. The primary's last message
+/// gives a tighter bound than the last transaction, if everything is replayed and the user may see it.
 pub(super) const AGE: &str = "SELECT pg_is_in_recovery(), \
     (extract(epoch FROM clock_timestamp() - greatest(pg_last_xact_replay_timestamp(), \
     (SELECT last_msg_send_time FROM pg_stat_wal_receiver \
@@ -84,33 +84,33 @@ pub(crate) struct Statement {
 
 /// The statements on one table. `$1` is the provider and `$2` the bucket.
 pub(super) struct Statements {
-    /// The table's name, as it stands in them.
+    /// The table's quoted name.
     pub(crate) table: String,
     pub(crate) create: Statement,
-    /// `$3` is the key. A value that is too long comes as NULL.
+    /// `$3` is the key. A value that is too long is returned as NULL.
     pub(crate) get: Statement,
-    /// `$3` has the keys. Each value with its key's place among these and the size of all together; if that is too much,
-    /// as NULL.
+    /// `$3` has the keys. Returns each value with its key's index and the total size. If the total is too large, the
+    /// values are NULL.
     pub(super) get_many: Statement,
     /// `$3` is the key.
     pub(super) exists: Statement,
-    /// `$3` is the first hash. Here and below, a key that is too long comes as NULL.
+    /// `$3` is the first hash. Here and below, a key that is too long is returned as NULL.
     pub(crate) list: Statement,
-    /// `$2` and `$3` are the bucket and the hash after which it goes on.
+    /// `$2` and `$3` are the bucket and the hash after which the listing continues.
     pub(super) list_all: Statement,
     /// `$3` is the key, `$4` its value.
     pub(crate) set: Statement,
-    /// `$3` has the keys, each of them once, in their order; `$4` their values.
+    /// `$3` has the keys, sorted and without duplicates, and `$4` their values.
     pub(super) set_many: Statement,
-    /// `$3` is the key, `$4` what is added, in digits. Nothing comes back if the value is no number, or would become too
-    /// large.
+    /// `$3` is the key, and `$4` the increment in digits. Returns no row if the value is not a number, or would
+    /// overflow.
     pub(super) increment: Statement,
-    /// `$3` has the keys, each of them once, in their order.
+    /// `$3` has the keys, sorted and without duplicates.
     pub(super) delete: Statement,
 }
 
 impl Statements {
-    /// Those on `table`, which is [quoted](quoted).
+    /// Builds the statements for `table`, which is [quoted](quoted).
     pub(super) fn on(table: String) -> Self {
         let max_key = KeyValueRequest::MAX_KEY;
         let max_value = KeyValueRequest::MAX_VALUE;
@@ -165,7 +165,7 @@ impl Statements {
                      AND encode(held.value, 'escape') ~ '^[+]?[0-9]+$' THEN {sum} <= {max_number} ELSE false END \
                      RETURNING value"
             )),
-            // The rows are locked in the order of `$3` first: so none of two requests waits for the other one.
+            // The rows are first locked in the order of `$3`, so that two requests can't deadlock.
             delete: write(format!(
                 "WITH found AS MATERIALIZED (SELECT held.* FROM unnest($3) AS asked (key) CROSS JOIN LATERAL (\
                  SELECT provider, bucket, digest FROM {table} \
@@ -187,7 +187,7 @@ fn write(text: String) -> Statement {
     Statement { text, is_write: true }
 }
 
-/// The name of a table, or of one in a schema, as it stands in a statement.
+/// Validates and quotes the name of a table, which may include a schema.
 pub(super) fn quoted(table: &str) -> Result<String, InvalidValue> {
     let parts: Vec<&str> = table.split('.').collect();
     let is_name = |part: &&str| {

@@ -54,7 +54,7 @@ impl Client {
         loop {
             let connection = match self.usable() {
                 Some(connection) => connection,
-                // Boxed, since each request's future would have room for it.
+                // Boxed, since it would otherwise enlarge the future of every request.
                 None => Box::pin(self.connect()).await?,
             };
             let failure = match operation(Arc::clone(&connection)).await {

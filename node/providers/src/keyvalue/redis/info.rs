@@ -25,8 +25,8 @@ pub(super) fn age(info: &str) -> Result<Duration, BackendError> {
             "it is copying all data from the server that it follows".into(),
         ));
     }
-    // As Redis Cluster reckons it for its elections: since the last word while they are connected, and else since they
-    // are not.
+    // As Redis Cluster computes it for elections: the time since the last contact while the link is up, and otherwise
+    // the time since it went down.
     let since = match said("master_link_status") {
         Some("up") => "master_last_io_seconds_ago",
         _ => "master_link_down_since_seconds",
@@ -35,7 +35,7 @@ pub(super) fn age(info: &str) -> Result<Duration, BackendError> {
     let seconds = seconds.ok_or_else(|| {
         BackendError::Unreachable("it has not reached the server yet that it follows".into())
     })?;
-    // Only whole seconds are told.
+    // The server reports whole seconds, so round up.
     Ok(Duration::from_secs(seconds.saturating_add(1)))
 }
 

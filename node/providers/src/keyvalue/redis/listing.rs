@@ -91,7 +91,7 @@ fn key_text(bucket: &str, key: &[u8]) -> Result<String, UnnamableKey> {
     str::from_utf8(key).map(str::to_owned).map_err(|_| UnnamableKey::new(bucket, key))
 }
 
-/// A text as a pattern that matches it alone.
+/// Escapes `text` for use in a pattern.
 fn escaped(text: &str) -> String {
     let special = |c: char| matches!(c, '*' | '?' | '[' | ']' | '\\' | '^');
     text.chars().flat_map(|c| special(c).then_some('\\').into_iter().chain([c])).collect()
@@ -138,7 +138,7 @@ mod tests {
                 let read = redis.split(written.as_bytes(), start, end);
                 assert_eq!(read, Some((bucket.into(), key.as_bytes())), "{prefix}: {written}");
             }
-            // Of another program.
+            // A key of another program.
             assert_eq!(redis.split(b"a b/c d:e", start, end), None, "{prefix}");
         }
     }

@@ -1,9 +1,9 @@
-//! What a queue is bound for, as AMQP writes patterns.
+//! Converts subject patterns to AMQP binding keys.
 
 use wattle_contracts::id::SubjectPattern;
 
-/// The binding key for all subjects that `pattern` matches. `a.#` has the subject `a`, too, and `a.>` has not: the node looks
-/// again at what comes. No other sign of a pattern means something else there.
+/// The binding key for all subjects that `pattern` matches. Unlike `a.>`, `a.#` also matches the subject `a`, so the
+/// node filters incoming messages again. All other characters of a pattern have the same meaning in AMQP.
 pub(super) fn key(pattern: &SubjectPattern) -> String {
     pattern.as_str().replace('>', "#")
 }

@@ -1,5 +1,5 @@
-//! How the bytes go to a broker. The library is given open streams, so that TLS is what it is for the other brokers: its own
-//! takes thirty packages more.
+//! The transport to a broker. The library is given open streams, so that TLS works as for the other brokers. Its own
+//! TLS support would add thirty packages.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr};
@@ -51,7 +51,7 @@ impl Drop for Socket {
     }
 }
 
-/// Connects to `server`, with `tls` if its URL asks for it, and logs in as `uri` says.
+/// Connects to `server`, with `tls` if its URL requires it, and logs in with the credentials of `uri`.
 pub(super) async fn open(
     server: &Server,
     tls: Option<&Arc<ClientConfig>>,
@@ -80,7 +80,7 @@ async fn connect(
 ) -> lapin::Result<Connection> {
     let runtime = Runtime::new(RuntimeParts::new(Tokio::current(), Sockets(Tokio::current())));
     let stream = Mutex::new(Some(stream));
-    // For a second one it asks if the broker closes the first at once.
+    // The library requests a second stream if the broker closes the first one immediately.
     let connect = async move |_: AMQPUri,
                               _: Runtime<RuntimeParts<Tokio, Sockets>>|
                 -> lapin::Result<AsyncTcpStream<Box<dyn Duplex>>> {

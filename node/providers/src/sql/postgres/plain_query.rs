@@ -1,9 +1,9 @@
-//! Queries of which their text shows that they change nothing, neither data nor their connection.
+//! Recognizes plain queries, whose text shows that they change neither data nor the session.
 //!
-//! Such a one needs no transaction around it and no reset after it. The text is not parsed: what is in quotes counts as if
-//! it were not, and in doubt a statement is no plain query, which costs it nothing but time.
+//! Such a query needs no transaction around it and no reset after it. The text is not parsed: quoted text is treated
+//! like any other. A doubtful statement does not count as plain, which only costs time.
 
-/// What may stand before a `(`: key words, and functions of PostgreSQL's own that only compute.
+/// The words that may precede a `(`: keywords, and built-in functions without side effects.
 const HARMLESS: &[&str] = &[
     "abs",
     "all",
@@ -59,11 +59,11 @@ const HARMLESS: &[&str] = &[
     "where",
 ];
 
-/// Whether `text` is a `SELECT` that makes no table and calls no function but harmless ones.
+/// Whether `text` is a `SELECT` that creates no table and calls only harmless functions.
 pub(super) fn is_plain_query(text: &str) -> bool {
     let mut words = text.split(|c| !is_in_word(c)).filter(|word| !word.is_empty());
     let mut before_brackets = text.rsplit('(').skip(1);
-    // A comment could stand between a function and its bracket.
+    // A comment could separate a function's name from its parenthesis.
     !text.contains("--")
         && !text.contains("/*")
         && words.next().is_some_and(|first| first.eq_ignore_ascii_case("select"))
@@ -75,7 +75,7 @@ fn ends_harmlessly(before_bracket: &str) -> bool {
     let text = before_bracket.trim_end();
     let (rest, word) = text.split_at(text.trim_end_matches(is_in_word).len());
     match word {
-        // Behind a name in quotes, which may have its escapes explained in other quotes.
+        // A quote may end a quoted function name, or the `UESCAPE` clause of one.
         "" => !rest.ends_with(['"', '\'']),
         // With a schema, it may be a user-defined function.
         _ => {

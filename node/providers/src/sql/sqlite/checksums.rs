@@ -33,7 +33,7 @@ fn entry_offset(offset: u64) -> u64 {
 }
 
 impl PageChecksums {
-    /// Creates the file for an existing database, unless it is there.
+    /// Creates the checksum file for an existing database, unless it exists.
     pub(super) fn create(database: &Path) -> io::Result<()> {
         let path = path_of(database);
         if path.exists() {
@@ -63,7 +63,7 @@ impl PageChecksums {
     /// Verifies the page at `offset`. If it has no checksum, it gets one if it `is_complete`.
     pub(super) fn verify(&self, offset: u64, page: &[u8], is_complete: bool) -> io::Result<bool> {
         let stored = self.stored(offset)?;
-        // A bit that flips in the checksum is no damage of the page, which would change about half of its bits.
+        // Tolerate one flipped bit in the checksum itself. A damaged page would change about half of the bits.
         if stored.count_ones() > 1 {
             return Ok((stored ^ xxh3_64(page)).count_ones() <= 1);
         }

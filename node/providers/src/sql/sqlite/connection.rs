@@ -18,10 +18,10 @@ use wattle_node_storage::state::Reserve;
 use super::foreign_keys::ForeignKeys;
 use super::quota::heap;
 
-/// How long a statement waits for others that write.
+/// Timeout of a statement's wait for other writers.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What SQLite has in one page, in bytes, unless it is told otherwise.
+/// SQLite's default page size, in bytes.
 pub(super) const PAGE: u64 = 4096;
 
 /// The size to which a long write-ahead log is cut back, in bytes.
@@ -30,14 +30,15 @@ pub(super) const MAX_IDLE_WAL: u64 = 16 << 20;
 /// The length of the log at which a checkpoint is due, in pages: SQLite's default, or less on a nearly full disk.
 const CHECKPOINT_PAGES: RangeInclusive<u64> = 32..=1000;
 
-/// The largest row, in bytes: the largest parameters, and what else stands in it.
+/// Maximum size of a row, in bytes: the largest parameters, and room for its other columns.
 const MAX_ROW: i32 = (SqlRows::MAX_BYTES + (1 << 20)) as i32;
 
-/// What is written is on the disk when a statement is done.
+/// The pragmas of each connection. A write is durable when its statement completes.
 const SETTINGS: &str =
     "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON";
 
-/// The pragmas that tell something, or keep something for the component alone. Full-text search uses the last one.
+/// The pragmas that only report information, or that store something for the component alone. Full-text search uses
+/// the last one.
 const HARMLESS: [&str; 15] = [
     "application_id",
     "defer_foreign_keys",
@@ -66,12 +67,12 @@ pub(super) struct Guarded {
     reserve: Reserve,
 }
 
-/// What whoever checks a statement and this node tell each other.
+/// The state that the authorizer shares with the node.
 #[derive(Default)]
 struct Marks {
-    /// The statement is one of this node, and may do anything.
+    /// The statement is the node's own, and is not restricted.
     is_own: AtomicBool,
-    /// There is something temporary, which the next one who gets the connection would see.
+    /// The connection has temporary objects, which its next user would see.
     is_marked: AtomicBool,
     /// A write has begun since [`Guarded::take_written`].
     has_written: AtomicBool,
@@ -79,7 +80,7 @@ struct Marks {
 }
 
 impl Guarded {
-    /// Opens the database in the file `path`, made if it is not there.
+    /// Opens the database in the file `path`, and creates it if it is missing.
     pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
         anyhow::ensure!(heap::is_installed(), "this build can't limit SQLite's memory");
         let folder = path.parent().unwrap_or(path);
@@ -101,7 +102,7 @@ impl Guarded {
         for (setting, is_on) in [
             (DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true),
             (DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false),
-            // Between double quotes is a name, as in every other database.
+            // Double quotes enclose an identifier, as in every other database.
             (DbConfig::SQLITE_DBCONFIG_DQS_DDL, false),
             (DbConfig::SQLITE_DBCONFIG_DQS_DML, false),
         ] {
@@ -128,7 +129,7 @@ impl Guarded {
         &self.marks.foreign_keys
     }
 
-    /// Stops what runs on it, from any thread.
+    /// A handle that interrupts the running statement, from any thread.
     pub(super) fn interrupt_handle(&self) -> InterruptHandle {
         self.connection.get_interrupt_handle()
     }
@@ -165,21 +166,21 @@ impl Guarded {
         self.marks.has_written.swap(false, Ordering::Relaxed)
     }
 
-    /// Lets the database grow only as far as the disk has room for what components store. Where it has none, one can still
-    /// delete. To be called before each write.
+    /// Limits the database's growth to the disk space that is available for components' data. Deleting still works
+    /// when none is left. Call this before each write.
     pub(super) fn leave_room(&self) -> rusqlite::Result<()> {
         self.marks.has_written.store(true, Ordering::Relaxed);
         let Some(left) = self.reserve.left() else { return Ok(()) };
         let path = self.connection.path().unwrap_or_default();
         let size = fs::metadata(path).map_or(0, |file| file.len());
-        // For a while a change is there twice: in the log, too.
+        // A change is temporarily stored twice: in the database and in the log.
         let pages = ((size + left / 2) / PAGE).clamp(1, u64::from(u32::MAX) - 1);
         // The log must start over before it reaches its limit.
         let log = (left / PAGE / 8).clamp(*CHECKPOINT_PAGES.start(), *CHECKPOINT_PAGES.end());
         self.run(&format!("PRAGMA max_page_count = {pages}; PRAGMA wal_autocheckpoint = {log}"))
     }
 
-    /// Ends what was left open. Says whether the next one can have the connection.
+    /// Rolls back an open transaction. Returns whether the connection can be reused.
     pub(super) fn settle(&self) -> bool {
         let is_settled = self.connection.is_autocommit() || self.run("ROLLBACK").is_ok();
         is_settled
@@ -189,7 +190,7 @@ impl Guarded {
 }
 
 impl Marks {
-    /// Whether a statement may do something. SQLite asks while it reads the statement.
+    /// Authorizes an action. SQLite calls this while it compiles a statement.
     fn judge(&self, action: &AuthAction<'_>) -> Authorization {
         use AuthAction as Action;
         if self.is_own.load(Ordering::Relaxed) {

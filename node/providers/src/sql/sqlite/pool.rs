@@ -1,4 +1,4 @@
-//! Connections to one database, and the threads that wait for it.
+//! The connection pool of one database, and the blocking threads that use it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use super::connection::Guarded;
 use super::quota::{MAX_HEAP, Quota};
 use super::reclaim;
 
-/// How many connections there may be. One writes at a time, and the others read meanwhile.
+/// Maximum number of connections. One writes at a time, while the others read.
 const MAX_CONNECTIONS: usize = 8;
 
-/// How long a request waits for one of them.
+/// Timeout of the wait for a free connection.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The connections to one database.
@@ -35,9 +35,9 @@ pub(super) struct Pool {
     opening: Mutex<()>,
 }
 
-/// A connection for one statement or transaction. Dropped, it is rolled back, which may take a moment.
+/// A connection for one statement or transaction. Dropping it rolls back, which may take a moment.
 pub(super) struct InUse {
-    /// None until it is needed.
+    /// `None` until it is needed.
     connection: Option<Guarded>,
     pool: Arc<Pool>,
     _place: OwnedSemaphorePermit,
@@ -96,8 +96,8 @@ impl Pool {
 }
 
 impl InUse {
-    /// Does `work` on a thread that may wait for the disk. It is interrupted when nobody waits for it any more. After an
-    /// error the connection is given back.
+    /// Runs `work` on a blocking thread. Dropping the future interrupts it. After an error, the connection returns to
+    /// the pool.
     pub(super) async fn work<T, F>(mut self, work: F) -> Result<(T, Self), SqlError>
     where
         T: Send + 'static,
@@ -146,7 +146,7 @@ impl Drop for InUse {
     }
 }
 
-/// What is closed last writes what is in the log into the database, which may take a moment.
+/// Closes the connections on a blocking thread: the last one checkpoints the log, which may take a moment.
 impl Drop for Pool {
     fn drop(&mut self) {
         // Ends the task that returns free space.
@@ -158,7 +158,8 @@ impl Drop for Pool {
     }
 }
 
-/// What runs on a connection. It must not be interrupted once it is done: the connection may be another one's then.
+/// The work that runs on a connection. It must not be interrupted once it is done, since the connection may have
+/// another user by then.
 #[derive(Default)]
 struct Running(Mutex<State>);
 
@@ -183,7 +184,7 @@ impl Running {
     }
 }
 
-/// Whoever waits for it. Dropped, it is given up.
+/// Held by the caller that waits for the work. Dropping it interrupts the work.
 struct Waiting(Arc<Running>);
 
 impl Drop for Waiting {

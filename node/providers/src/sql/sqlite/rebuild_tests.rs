@@ -66,7 +66,7 @@ async fn the_standard_rebuild_keeps_the_rows_that_refer_to_the_table() {
         shop.assert_intact().await;
         let twin = shop.run("INSERT INTO guests VALUES (3, 'anna')").await.unwrap_err();
         assert_eq!(twin.kind, Constraint, "{action}");
-        // As a script of SQLite's manual has it.
+        // The sequence of statements from SQLite's manual.
         let on = "PRAGMA foreign_keys=ON";
         shop.transaction(&[OFF, "BEGIN", CREATE, COPY, DROP, RENAME, "COMMIT", on]).await.unwrap();
         shop.assert_intact().await;

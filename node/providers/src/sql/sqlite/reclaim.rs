@@ -25,7 +25,7 @@ const STEP_TIME: Duration = Duration::from_millis(100);
 /// Maximum number of pages that one step frees.
 const MAX_STEP_PAGES: u64 = 4096;
 
-/// The pause when readers or writers are in the way.
+/// The pause when readers or writers block a step.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
 
 /// The pause after a failure.
@@ -105,7 +105,7 @@ pub(super) async fn run(pool: Weak<Pool>, written: Arc<Notify>, app: Arc<AppUsag
     }
 }
 
-/// Returns some space. Once it `has_begun`, it goes on until no page is free.
+/// Reclaims some space. Once it `has_begun`, it continues until no page is free.
 pub(super) fn step(connection: &Guarded, has_begun: bool) -> rusqlite::Result<Progress> {
     let bytes = |pages: &str| Ok::<_, rusqlite::Error>(connection.number(pages)? * PAGE);
     let (size, free) = (bytes("PRAGMA page_count")?, bytes("PRAGMA freelist_count")?);

@@ -1,4 +1,4 @@
-//! Statements on one connection, and what a component is told when they fail.
+//! Executes statements on one connection, and converts their errors for the component.
 
 use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::types::{Null, ValueRef};
@@ -37,7 +37,7 @@ pub(super) fn run_alone(
         }
         return Ok(reply);
     }
-    // What is not committed in the end is rolled back with the connection.
+    // If this fails before the commit, returning the connection rolls it back.
     begin(connection)?;
     let reply = run_prepared(connection, prepared, statement)?;
     end(connection, true)?;
@@ -52,12 +52,13 @@ fn is_vacuum(text: &str) -> bool {
         && words.all(|word| word.eq_ignore_ascii_case("main"))
 }
 
-/// Runs a statement in the transaction that was begun.
+/// Runs a statement in the open transaction.
 pub(super) fn run(connection: &Guarded, statement: &SqlStatement) -> Result<SqlReply, SqlError> {
     run_prepared(connection, prepare(connection, statement)?, statement)
 }
 
-/// Begins a transaction that may write. One that would find out later that it can't would have done its work for nothing.
+/// Begins a write transaction. Taking the lock now avoids wasted work in a transaction that would fail to get it
+/// later.
 pub(super) fn begin(connection: &Guarded) -> Result<(), SqlError> {
     reclaim::make_room(connection).map_err(explain)?;
     connection.leave_room().map_err(explain)?;
@@ -72,7 +73,7 @@ pub(super) fn end(connection: &Guarded, commit: bool) -> Result<(), SqlError> {
     connection.run(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)
 }
 
-/// Reads a statement, with its parameters in their places.
+/// Compiles a statement and binds its parameters.
 pub(super) fn prepare<'c>(
     connection: &'c Guarded,
     statement: &SqlStatement,
@@ -82,8 +83,8 @@ pub(super) fn prepare<'c>(
     let wrong = |why: String| SqlError::new(SqlErrorKind::Syntax, why);
     let (given, mut last) = (statement.parameters.len(), 0);
     for index in 1..=prepared.parameter_count() {
-        // To SQLite, `$2` is a name like any other. What has no number (`?`, `:name`, `@name`) counts by its place.
-        // A cast in PostgreSQL's style, as in `$2::text`, is part of the name.
+        // To SQLite, `$2` is a name like any other. A parameter without a number (`?`, `:name`, `@name`) is numbered
+        // by its position. A cast in PostgreSQL's style, as in `$2::text`, is part of the name.
         let digits =
             prepared.parameter_name(index).and_then(|name| name.get(1..)?.split("::").next());
         let number = digits.and_then(|digits| digits.parse().ok()).unwrap_or(index);
@@ -169,13 +170,13 @@ fn run_prepared(
     foreign_keys.finish_statement(connection, total_changes)?;
     match statement.returns_rows {
         true => Ok(answer.into()),
-        // A statement that changes no rows leaves the number of the one before it.
+        // After a statement that changes no rows, `changes` still has the previous statement's count.
         false if total_changes == 0 => Ok(SqlReply::Changed(0)),
         false => Ok(SqlReply::Changed(connection.changes())),
     }
 }
 
-/// SQLite keeps what a table declares as boolean as 0 and 1.
+/// Whether a column is declared as boolean. SQLite stores its values as 0 and 1.
 fn is_boolean(declared: Option<&str>) -> bool {
     declared.is_some_and(|of| of.eq_ignore_ascii_case("boolean") || of.eq_ignore_ascii_case("bool"))
 }
@@ -198,7 +199,7 @@ fn found(value: ValueRef<'_>, column: &str, is_boolean: bool) -> Result<SqlValue
     })
 }
 
-/// What a component is told of a failure.
+/// Converts an error of SQLite to the error that a component gets.
 pub(super) fn explain(error: Error) -> SqlError {
     if is_damage(&error) {
         return damaged();
@@ -232,7 +233,7 @@ pub(super) fn explain(error: Error) -> SqlError {
             );
             return SqlError::new(SqlErrorKind::TooLarge, why);
         }
-        // SQLite has no codes of their own for these.
+        // SQLite has no specific codes for these errors.
         ErrorCode::Unknown if message.starts_with("no such table") => SqlErrorKind::NoSuchTable,
         ErrorCode::Unknown if message.starts_with("not authorized") => {
             return SqlError::new(SqlErrorKind::Refused, REFUSED);

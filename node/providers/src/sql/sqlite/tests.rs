@@ -1,4 +1,4 @@
-//! What SQLite has to itself: files, threads, and what a statement may not do.
+//! Behaviour specific to SQLite: files, threads, and the restrictions on statements.
 
 use std::time::{Duration, Instant};
 
@@ -144,7 +144,7 @@ async fn a_statement_that_is_given_up_is_interrupted() {
         "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
     let ran = databases.run(DEFAULT, query(endless, &[]));
     tokio::time::timeout(Duration::from_millis(100), ran).await.unwrap_err();
-    // All places are free again soon: an endless statement would hold one of them.
+    // All connections must soon be free again: an endless statement would hold one of them.
     let begun = Instant::now();
     let all = join_all((0..8).map(|_| databases.begin(DEFAULT).map_ok(drop))).await;
     assert!(all.iter().all(Result::is_ok) && begun.elapsed() < Duration::from_secs(5));

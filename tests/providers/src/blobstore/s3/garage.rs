@@ -17,10 +17,10 @@ pub(crate) const ACCESS_KEY: &str = "GK0123456789abcdef01234567";
 pub(crate) const SECRET_KEY: &str =
     "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-/// A server that was just started takes a moment, and so does a busy machine.
+/// The timeout of a wait. It allows for a server that is starting, and for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A cluster of one, which ends with the test.
+/// A single-node cluster, which ends with the test.
 pub(crate) struct Garage {
     process: Child,
     program: PathBuf,
@@ -91,7 +91,7 @@ impl Drop for Garage {
     }
 }
 
-/// The machine's, or the one that `cargo xtask setup` installs.
+/// Finds Garage on this machine, or where `cargo xtask setup` installs it.
 pub(crate) fn program() -> Option<PathBuf> {
     let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/garage/bin");
     let path = std::env::var_os("PATH").unwrap_or_default();

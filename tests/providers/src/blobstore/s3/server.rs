@@ -28,13 +28,13 @@ type Answer = Response<Full<Bytes>>;
 /// The status and the code of an error.
 type Refusal = (u16, &'static str);
 
-/// What it has.
+/// The server's state.
 #[derive(Default)]
 pub(super) struct Kept {
     pub(super) buckets: BTreeMap<String, BTreeMap<String, Bytes>>,
-    /// The parts of objects that are not whole, by what they are called.
+    /// The parts of incomplete uploads, by upload id.
     pub(super) uploads: BTreeMap<String, BTreeMap<u16, Bytes>>,
-    /// So many requests are refused next, because it is busy.
+    /// The number of next requests that are refused as busy.
     pub(super) busy: usize,
     /// The session token that requests must have.
     pub(super) token: Option<&'static str>,
@@ -42,7 +42,7 @@ pub(super) struct Kept {
     pub(super) scripted: VecDeque<(u16, String)>,
 }
 
-/// A server that has nothing yet.
+/// Starts an empty server.
 pub(super) async fn start() -> TestServer<Kept> {
     TestServer::start(answer).await
 }
@@ -52,7 +52,7 @@ pub(super) async fn answer(
     request: Request<Incoming>,
 ) -> test_server::Answer {
     let (head, body) = request.into_parts();
-    // One whose sender has given up is cut off, and changes nothing.
+    // A request whose sender has aborted it is truncated, and changes nothing.
     let Ok(body) = body.collect().await else { return Ok(error(400, "IncompleteBody")) };
     let mut kept = kept.lock().unwrap();
     if kept.busy > 0 {
@@ -113,7 +113,7 @@ fn is_signed(head: &Parts, query: &BTreeMap<String, String>) -> bool {
         let value = head.headers.get(name).map_or("", |value| value.to_str().unwrap());
         format!("{name}:{}\n", value.trim())
     });
-    // What is not signed of these is refused by AWS.
+    // AWS refuses a request in which any of these headers is not signed.
     let mut amazon = head.headers.keys().filter(|name| name.as_str().starts_with("x-amz-"));
     if !amazon.all(|name| names.split(';').any(|signed| signed == name.as_str())) {
         return false;

@@ -1,5 +1,5 @@
-//! A server for the tests, which answers as the reference of OpenAI's API describes it ("Create embeddings", "Create chat
-//! completion", "Error codes"). Its models know words: texts are alike that have words in common.
+//! A mock server that follows the reference of OpenAI's API ("Create embeddings", "Create chat completion", "Error
+//! codes"). Its models consider texts similar if they have words in common.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Arc, Mutex};
@@ -17,24 +17,24 @@ pub(crate) const KEY: &str = "test-key";
 /// The most words that its models read.
 const MAX_WORDS: usize = 1000;
 
-/// How many numbers a vector has.
+/// The number of dimensions of a vector.
 const WIDTH: usize = 1024;
 
-/// A status, and the error that is told with it.
+/// A status, and the error in the response's body.
 type Refusal = (u16, Value);
 
-/// What it is told, and what it has seen.
+/// The server's scripted behaviour, and its record of requests.
 #[derive(Default)]
 pub(crate) struct Kept {
-    /// So many requests are refused next, with this status.
+    /// The number of next requests to refuse, and the status for them.
     pub(super) refuses: (usize, u16),
-    /// How many requests have come.
+    /// The number of requests received.
     pub(super) requests: usize,
     /// The status and body of `/v1/models` for any key, instead of the list.
     pub(super) list: Option<(u16, &'static str)>,
 }
 
-/// A server that has nothing yet.
+/// Starts a server with the default state.
 pub(crate) async fn start() -> TestServer<Kept> {
     TestServer::start(answer).await
 }
@@ -114,14 +114,14 @@ fn embeddings(request: &Value) -> Result<Value, Refusal> {
         vector
     };
     let one = |(index, words): (usize, &Vec<String>)| json!({ "object": "embedding", "index": index, "embedding": vector(words) });
-    // Their order is that of the numbers, and not that in the list.
+    // Reverse the list: the client must order embeddings by their index.
     let data: Vec<Value> = texts.iter().enumerate().rev().map(one).collect();
     let tokens = texts.iter().map(Vec::len).sum::<usize>();
     let usage = json!({ "prompt_tokens": tokens, "total_tokens": tokens });
     Ok(json!({ "object": "list", "data": data, "model": model, "usage": usage }))
 }
 
-/// Repeats what the user has said last.
+/// Echoes the user's last message.
 fn chat(request: &Value) -> Result<Value, Refusal> {
     let model = model(request, &["parrot", "newer-parrot"])?;
     let limit = match model.as_str() {

@@ -47,7 +47,8 @@ async fn mqtt_works_with_a_private_authority_and_a_client_certificate() {
     }
 }
 
-/// Stands in front of `server`, and answers the first `refusals` logins of MQTT 5 with `response` before it closes.
+/// Starts a proxy for `server` that responds to the first `refusals` logins of MQTT 5 with `response`, and then
+/// closes.
 async fn old_broker(
     server: &Mosquitto,
     response: &'static [u8],
