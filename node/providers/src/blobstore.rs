@@ -157,7 +157,7 @@ pub(crate) fn no_object(container: &str, object: &str) -> BackendError {
 
 pub(crate) fn no_bytes(object: &str, size: u64, start: u64) -> BackendError {
     BackendError::Rejected(
-        format!("`{object}` has {size} bytes: there are none from {start}").into(),
+        format!("`{object}` has {size} bytes: the offset {start} is beyond its end").into(),
     )
 }
 
@@ -176,7 +176,7 @@ pub async fn serve(
     };
     let done = match backends.open_backend(provider, backend).await {
         Ok(Service::Blobs(containers)) => handle(&*containers, request, data).await,
-        Ok(_) => Err(BackendError::other(format!("`{provider}` is no blob store"))),
+        Ok(_) => Err(BackendError::other(format!("`{provider}` is not a blob store"))),
         Err(error) => Err(error),
     };
     Ok(done.unwrap_or_else(|error| BlobReply::Failed(error.to_string()).into()))
@@ -214,7 +214,7 @@ pub async fn handle(
         }
         Op::WriteData(object) => {
             let data = data.ok_or_else(|| {
-                BackendError::Other("internal: no data came with the request to write it".into())
+                BackendError::Other("internal: the write request has no data".into())
             })?;
             containers.write(container, &object, data).await?;
             BlobReply::Done

@@ -164,7 +164,8 @@ pub enum InvalidValue {
     OutOfRange(RangeInclusive<usize>),
     /// A secret is written in the manifest.
     #[error(
-        "everybody in the mesh can read a manifest; put {noun} as a secret of the provider: wattle secret put APP/PROVIDER {name}"
+        "everybody in the mesh can read a manifest; store {noun} as a secret of the provider: \
+         wattle secret put APP/PROVIDER {name}"
     )]
     NotPublic {
         /// The term for the secret in the text.

@@ -78,7 +78,8 @@ pub async fn serve(
         models.ask(&model, request).await
     };
     let late = |_| {
-        let why = "the model did not answer within the time of the call: ask for less, or raise `limits.time`";
+        let why = "the model did not respond before the call's timeout: request less, or raise \
+             `limits.time`";
         Err(InferenceError::Failed(why.into()))
     };
     let answer = InferenceReply::write(&timeout_at(until, done).await.unwrap_or_else(late));
@@ -87,7 +88,7 @@ pub async fn serve(
         return Ok(answer);
     }
     let why = format!(
-        "the answer has {size} bytes, where {most} are allowed: pass fewer texts at a time"
+        "the response has {size} bytes, but the limit is {most}: pass fewer texts at a time"
     );
     Ok(InferenceReply::write(&Err(InferenceError::TooLarge(why))))
 }

@@ -135,9 +135,10 @@ pub async fn whole(payload: Bytes, body: Option<BodyStream>) -> Result<Bytes, Ca
 /// Splits a request or reply for a node that accepts it as a body. [`whole`] reassembles it.
 pub fn in_parts(message: impl Into<Bytes>) -> (Bytes, Option<BodyStream>) {
     let message = message.into();
-    match message.len() > MAX_PAYLOAD {
-        true => (Bytes::new(), Some(BodyStream::from_bytes(message))),
-        false => (message, None),
+    if message.len() > MAX_PAYLOAD {
+        (Bytes::new(), Some(BodyStream::from_bytes(message)))
+    } else {
+        (message, None)
     }
 }
 

@@ -152,7 +152,7 @@ async fn a_program_that_ends_at_once_is_told_of_with_how_it_did() {
     let mut program = program(KEY_VALUE, b"#!/bin/sh\necho no such table >&2\nexit 3\n", &logged);
     program.process.time = Duration::from_secs(2);
     let why = processes.start(program).check().await.unwrap_err().to_string();
-    assert!(why.contains("does not run") && why.contains("exit status: 3"), "{why}");
+    assert!(why.contains("is not running") && why.contains("exit status: 3"), "{why}");
     assert!(logged.lock().unwrap().iter().any(|line| line == "no such table"));
     processes.ended(Duration::from_secs(10)).await;
 }

@@ -9,8 +9,8 @@ pub fn of_this_machine() -> RootCertStore {
     _ = authorities.add_parsable_certificates(found.certs);
     if authorities.is_empty() {
         tracing::info!(
-            "this machine trusts no certificate authority, so HTTPS to hosts outside fails until it does: on Debian, install \
-             ca-certificates"
+            "this machine trusts no certificate authority, so outgoing HTTPS requests will fail: \
+             on Debian, install ca-certificates"
         );
     }
     authorities

@@ -31,9 +31,10 @@ pub(crate) struct Server {
 
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
         }
     }
 }
@@ -48,15 +49,16 @@ impl Scheme {
         let (plain, encrypted) = (self.plain.0, self.encrypted.0);
         let expected = || {
             InvalidValue::expected(format!(
-                "a URL such as \"{plain}://broker.example:{}\" ({encrypted}:// with TLS), or \
-                 several with commas between them",
+                "a URL such as \"{plain}://broker.example:{}\" ({encrypted}:// with TLS), or a \
+                 comma-separated list of them",
                 self.plain.1
             ))
         };
         let uri: Uri = url.parse().map_err(|_| expected())?;
         if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
             return Err(InvalidValue::malformed(format!(
-                "a URL has no user here: set `{USERNAME}`, and put the `{PASSWORD}` as a secret of the provider"
+                "the URL must not contain a user: set `{USERNAME}`, and store the `{PASSWORD}` as \
+                 a secret of the provider"
             )));
         }
         let (_, port) = [self.plain, self.encrypted]
@@ -82,9 +84,8 @@ impl Scheme {
     ) -> Result<Vec<Server>, SettingsError> {
         let urls = settings.get(URL).ok_or_else(|| {
             SettingsError::Incomplete(format!(
-                "`{provider}` does not say where its broker is: add settings = {{ url = \
-                 \"{}://HOST:{}\" }} to it in the manifest, or say: wattle secret put \
-                 {provider} url",
+                "`{provider}` has no broker URL: add settings = {{ url = \"{}://HOST:{}\" }} to \
+                 it in the manifest, or run: wattle secret put {provider} url",
                 self.plain.0, self.plain.1
             ))
         })?;

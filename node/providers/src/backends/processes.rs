@@ -114,7 +114,7 @@ impl Processes {
     pub async fn ended(&self, patience: Duration) {
         self.tasks.close();
         if tokio::time::timeout(patience, self.tasks.wait()).await.is_err() {
-            tracing::warn!("some providers' processes did not end in time; they are ended now");
+            tracing::warn!("some provider processes did not exit in time; killing them");
         }
     }
 

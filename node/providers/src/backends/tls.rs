@@ -32,13 +32,13 @@ pub(crate) enum TlsError {
     Certificate { setting: &'static str, why: PemError },
     #[error("the secret `{KEY}` is not an unencrypted private key in PEM: {0}")]
     Key(PemError),
-    #[error("`{CERTIFICATE}` is set without `{KEY}`: put that as a secret of the provider")]
+    #[error("`{CERTIFICATE}` is set without `{KEY}`: store the key as a secret of the provider")]
     MissingKey,
     #[error("`{KEY}` is set without the `{CERTIFICATE}` that belongs to it")]
     MissingCertificate,
     #[error(
-        "everybody in the mesh can read a manifest; put the private key as a secret of the provider: wattle secret put \
-         APP/PROVIDER key --file FILE"
+        "everybody in the mesh can read a manifest; store the private key as a secret of the \
+         provider: wattle secret put APP/PROVIDER key --file FILE"
     )]
     KeyInManifest,
     #[error("`{0}` is set, but the URL does not use TLS: change the URL, or remove `{0}`")]

@@ -225,7 +225,7 @@ impl Containers for Files {
         Box::pin(async move {
             make_private_folder(&self.root).map_err(|error| {
                 BackendError::Other(error.into())
-                    .context(format!("can't make the folder {}", self.root.display()))
+                    .context(format!("failed to create the folder {}", self.root.display()))
             })
         })
     }

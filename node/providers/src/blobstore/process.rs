@@ -76,7 +76,10 @@ impl Containers for ProcessContainers {
         Box::pin(async move {
             let request = Blobs::ListObjects { container: self.existing(container).await?, from };
             let (answer, _) = self.0.read(Request::Blobs(request)).await?;
-            let names = answer.keys.filter(|names| names.len() <= PAGE).ok_or(Failure::Misfit)?;
+            let names = answer
+                .keys
+                .filter(|names| names.len() <= PAGE)
+                .ok_or(Failure::UnexpectedResponse)?;
             Ok((names, answer.next))
         })
     }
@@ -116,7 +119,11 @@ impl Containers for ProcessContainers {
                 let client = Arc::clone(&client);
                 async move {
                     let (_, data) = client.read(request).await?;
-                    if data.len() as u64 == length { Ok(data.into()) } else { Err(Failure::Misfit) }
+                    if data.len() as u64 == length {
+                        Ok(data.into())
+                    } else {
+                        Err(Failure::UnexpectedResponse)
+                    }
                 }
             };
             let parts = stream::iter((start..end).step_by(PART_BYTES)).then(part);

@@ -71,7 +71,7 @@ impl S3 {
 }
 
 /// Converts a failure, distinguishing a missing container from a missing object.
-fn told(container: &str, object: &str, failure: Failure) -> BackendError {
+fn to_backend_error(container: &str, object: &str, failure: Failure) -> BackendError {
     match failure.code.as_str() {
         "NoSuchBucket" => no_container(container),
         "NoSuchKey" => no_object(container, object),
@@ -80,24 +80,21 @@ fn told(container: &str, object: &str, failure: Failure) -> BackendError {
 }
 
 fn no_length(object: &str) -> BackendError {
-    BackendError::Protocol(format!("S3 does not say how long `{object}` is").into())
+    BackendError::Protocol(format!("S3 did not report the size of `{object}`").into())
 }
 
 impl Containers for S3 {
     fn create<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), BackendError>> {
         Box::pin(async move {
             let place = self.places.of(container)?;
-            let request = match self.places.are_shared() {
+            let request = if self.places.are_shared() {
                 // The marker object by which S3 consoles show an empty folder.
-                true => {
-                    let key = &place.prefix;
-                    let action = place.bucket.put_object(Some(&self.client.credentials), key);
-                    self.client.request(&action, &[], Bytes::new())
-                }
-                false => {
-                    let action = place.bucket.create_bucket(&self.client.credentials);
-                    self.client.request(&action, &[], action.body().into())
-                }
+                let key = &place.prefix;
+                let action = place.bucket.put_object(Some(&self.client.credentials), key);
+                self.client.request(&action, &[], Bytes::new())
+            } else {
+                let action = place.bucket.create_bucket(&self.client.credentials);
+                self.client.request(&action, &[], action.body().into())
             };
             match self.ask(request).await {
                 Err(failure) if failure.code != "BucketAlreadyOwnedByYou" => Err(failure.into()),
@@ -146,16 +143,13 @@ impl Containers for S3 {
             }
             self.clear(container).await?;
             let place = self.places.of(container)?;
-            let request = match self.places.are_shared() {
-                true => {
-                    let key = &place.prefix;
-                    let action = place.bucket.delete_object(Some(&self.client.credentials), key);
-                    self.client.request(&action, &[], Bytes::new())
-                }
-                false => {
-                    let action = place.bucket.delete_bucket(&self.client.credentials);
-                    self.client.request(&action, &[], Bytes::new())
-                }
+            let request = if self.places.are_shared() {
+                let key = &place.prefix;
+                let action = place.bucket.delete_object(Some(&self.client.credentials), key);
+                self.client.request(&action, &[], Bytes::new())
+            } else {
+                let action = place.bucket.delete_bucket(&self.client.credentials);
+                self.client.request(&action, &[], Bytes::new())
             };
             match self.ask(request).await {
                 Err(failure) if !is_missing(&failure) => Err(failure.into()),
@@ -173,7 +167,8 @@ impl Containers for S3 {
             let place = self.places.of(container)?;
             let is_first = from.is_none();
             let page = self.keys(&place, from, PAGE).await;
-            let (mut keys, next) = page.map_err(|failure| told(container, "", failure))?;
+            let (mut keys, next) =
+                page.map_err(|failure| to_backend_error(container, "", failure))?;
             if is_first && keys.is_empty() {
                 self.existing(container).await?;
             }
@@ -236,14 +231,15 @@ impl Containers for S3 {
                 Err(failure) if matches!(failure.code.as_str(), "InvalidRange" | "416") => {
                     let info = self.info(container, object).await?;
                     let size = info.ok_or_else(|| no_object(container, object))?.size;
-                    return match start == size {
-                        true => Ok((0, stream::empty().boxed())),
-                        false => Err(no_bytes(object, size, start)),
+                    return if start == size {
+                        Ok((0, stream::empty().boxed()))
+                    } else {
+                        Err(no_bytes(object, size, start))
                     };
                 }
                 Err(failure) => {
                     self.existing(container).await?;
-                    return Err(told(container, object, failure));
+                    return Err(to_backend_error(container, object, failure));
                 }
             };
             let size = length(response.headers()).ok_or_else(|| no_length(object))?;
@@ -265,7 +261,7 @@ impl Containers for S3 {
             let place = self.existing(container).await?;
             self.write_need.set(&place, object);
             let written = upload::write(&self.client, &place, object, data).await;
-            written.map_err(|failure| told(container, object, failure))
+            written.map_err(|failure| to_backend_error(container, object, failure))
         })
     }
 
@@ -306,7 +302,7 @@ impl Containers for S3 {
                 let header = (HeaderName::from_static(COPY_SOURCE), source.as_str());
                 self.client.request(&action, &[header], Bytes::new())
             };
-            let failed = |failure| told(&to.container, object, failure);
+            let failed = |failure| to_backend_error(&to.container, object, failure);
             let sent = self.client.send(request.map_err(failed)?, Repeat::SlowWrite).await;
             let copied = self.client.document(sent.map_err(failed)?, "CopyObjectResult").await;
             copied.map(drop).map_err(failed)

@@ -17,18 +17,18 @@ pub const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 thread_local! {
     /// The values for the last request on this thread. The next request usually needs the same ones.
-    static LAST: RefCell<Option<Told>> = const { RefCell::new(None) };
+    static LAST: RefCell<Option<CachedValues>> = const { RefCell::new(None) };
 }
 
 /// The cached header values for one client and host.
-struct Told {
+struct CachedValues {
     client: DirectClient,
     host: Option<HeaderValue>,
     forwarded: Option<HeaderValue>,
     address: Option<HeaderValue>,
 }
 
-impl Told {
+impl CachedValues {
     fn new(client: DirectClient, host: Option<HeaderValue>) -> Self {
         let forwarded = forwarded(client, host.as_ref());
         let address = client.address.to_string().try_into().ok();
@@ -42,15 +42,16 @@ pub(crate) fn set(headers: &mut HeaderMap, client: DirectClient) {
     headers.reserve(4);
     LAST.with_borrow_mut(|last| {
         let host = headers.get(HOST);
-        let is_told = |told: &Told| told.client == client && told.host.as_ref() == host;
-        let told = match last.take().filter(is_told) {
-            Some(told) => told,
-            None => Told::new(client, host.cloned()),
+        let is_same_client =
+            |cached: &CachedValues| cached.client == client && cached.host.as_ref() == host;
+        let cached = match last.take().filter(is_same_client) {
+            Some(cached) => cached,
+            None => CachedValues::new(client, host.cloned()),
         };
-        let told = last.insert(told);
-        put(headers, FORWARDED, told.forwarded.clone());
-        put(headers, FOR, told.address.clone());
-        put(headers, FORWARDED_HOST, told.host.clone());
+        let cached = last.insert(cached);
+        put(headers, FORWARDED, cached.forwarded.clone());
+        put(headers, FOR, cached.address.clone());
+        put(headers, FORWARDED_HOST, cached.host.clone());
     });
     put(headers, PROTO, Some(HeaderValue::from_static(scheme(client))));
 }
@@ -86,8 +87,9 @@ pub fn quoted(text: &str) -> Cow<'_, str> {
     // Skip the parsing for a single colon: that is a port, which is common during development.
     let is_ipv6 = text.bytes().filter(|byte| *byte == b':').count() > 1
         && text.parse::<std::net::Ipv6Addr>().is_ok();
-    match is_ipv6 {
-        true => format!("\"[{text}]\"").into(),
-        false => format!("\"{}\"", text.replace(['"', '\\'], "")).into(),
+    if is_ipv6 {
+        format!("\"[{text}]\"").into()
+    } else {
+        format!("\"{}\"", text.replace(['"', '\\'], "")).into()
     }
 }

@@ -31,7 +31,7 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(600);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The hop-by-hop headers. (`trailer` is not one: a proxy may forward the trailers with the body.)
-static ONE_HOP: [HeaderName; 8] = [
+static HOP_BY_HOP: [HeaderName; 8] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
@@ -65,7 +65,7 @@ impl HttpClient {
         connector.enforce_http(false);
         let authorities = authorities::of_this_machine();
         if authorities.is_empty() {
-            tracing::info!("this machine trusts no certificate authority: https is out of reach");
+            tracing::info!("this machine trusts no certificate authority: HTTPS will fail");
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = rustls::ClientConfig::builder_with_provider(provider)
@@ -111,12 +111,12 @@ impl HttpClient {
         // The `Host` header must name the host that was allowed, so the client derives it from the URI.
         request.headers_mut().remove(header::HOST);
         let takes_trailers = takes_trailers(request.headers());
-        of_one_hop(request.headers_mut());
+        remove_hop_by_hop(request.headers_mut());
         if takes_trailers {
             request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
             request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("te"));
         }
-        as_long_as_it_is(&mut request);
+        remove_unchecked_length(&mut request);
         let mut request = body::with_length(request).await;
         let mut connection = capture_connection(&mut request);
         let mut response = pin!(self.client.request(request));
@@ -141,7 +141,7 @@ impl HttpClient {
         let response = response.map_err(|error| explain(&error))?;
         let mut response =
             response.map(|body| HttpBody::new(body.map_err(|error| failure::of_body(&error))));
-        of_one_hop(response.headers_mut());
+        remove_hop_by_hop(response.headers_mut());
         Ok(in_pace(response, timeouts.between_bytes))
     }
 }
@@ -165,14 +165,14 @@ fn takes_trailers(headers: &HeaderMap) -> bool {
 }
 
 /// Removes the hop-by-hop headers (RFC 9110, section 7.6.1), which a member of the mesh could have forged.
-fn of_one_hop(headers: &mut HeaderMap) {
+fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let named = headers.get_all(header::CONNECTION).iter();
     let named: Vec<HeaderName> = named
         .filter_map(|names| names.to_str().ok())
         .flat_map(|names| names.split(','))
         .filter_map(|name| name.trim().parse().ok())
         .collect();
-    for name in named.iter().chain(&ONE_HOP) {
+    for name in named.iter().chain(&HOP_BY_HOP) {
         headers.remove(name);
     }
 }
@@ -180,7 +180,7 @@ fn of_one_hop(headers: &mut HeaderMap) {
 /// Removes a `Content-Length` that may not match the body. If it is too large, the server reads the start of the next
 /// request on this connection, possibly another component's, as the rest of this one ("request smuggling", RFC 9112,
 /// section 11.2).
-fn as_long_as_it_is(request: &mut Request<HttpBody>) {
+fn remove_unchecked_length(request: &mut Request<HttpBody>) {
     let lengths = request.headers().get_all(header::CONTENT_LENGTH).iter();
     let lengths: Vec<Option<u64>> =
         lengths.map(|length| length.to_str().ok()?.parse().ok()).collect();
@@ -194,7 +194,7 @@ fn as_long_as_it_is(request: &mut Request<HttpBody>) {
 /// Checks that a provider declared for `hosts` may send requests to `uri`, for any component.
 pub fn served(hosts: &[String], uri: &Uri) -> Result<(), Denial> {
     let Some((host, port, usual)) = destination(uri) else {
-        return Err(Denial::new(Rule::Host, "a request that names no host goes nowhere"));
+        return Err(Denial::new(Rule::Host, "the request names no host"));
     };
     hosts_allow(hosts, host, port, usual)
 }
@@ -242,7 +242,7 @@ mod tests {
             let hosts = ["*".to_owned(), format!("{name}:{port}")];
             let sent = client.send(request, &hosts, HttpTimeouts::default()).await;
             let Err(NoResponse::NotAllowed(denial)) = sent else { panic!("{name} was asked") };
-            assert!(denial.what.contains(&format!("`{name}` leads to 127.0.0.1")), "{denial}");
+            assert!(denial.what.contains(&format!("`{name}` resolves to 127.0.0.1")), "{denial}");
         }
     }
 

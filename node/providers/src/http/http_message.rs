@@ -59,7 +59,7 @@ impl OlderRequest {
             None => wire::encode(&self.head),
             Some(client) => {
                 let request = http_heads::request_from(self.head.clone(), ()).map_err(malformed)?;
-                wire::encode(&http_heads::request_head(&of_client(request, client)))
+                wire::encode(&http_heads::request_head(&with_client_headers(request, client)))
             }
         };
         Ok(encoded.map_err(malformed)?.into())
@@ -67,7 +67,7 @@ impl OlderRequest {
 }
 
 /// Adds the forwarding headers of `client` to a request that was sent without them.
-fn of_client<B>(mut request: Request<B>, client: DirectClient) -> Request<B> {
+fn with_client_headers<B>(mut request: Request<B>, client: DirectClient) -> Request<B> {
     forwarding_headers::set(request.headers_mut(), client);
     request
 }
@@ -76,7 +76,7 @@ fn of_client<B>(mut request: Request<B>, client: DirectClient) -> Request<B> {
 /// extension.
 pub fn for_component<B>(request: Request<B>) -> Request<B> {
     let client = request.extensions().get::<DirectClient>().copied();
-    client.into_iter().fold(request, of_client)
+    client.into_iter().fold(request, with_client_headers)
 }
 
 /// Encodes `request` for another node. A [`DirectClient`] is sent instead of its forwarding headers.
@@ -144,7 +144,7 @@ pub fn request_in(
         None => (plain_in(body), ResponseOut(None)),
     };
     let request = http_heads::request_from(head, body).map_err(malformed)?;
-    Ok((client.into_iter().fold(request, of_client), response))
+    Ok((client.into_iter().fold(request, with_client_headers), response))
 }
 
 /// Encodes a response in the format that the request's sender understands.

@@ -41,8 +41,8 @@ impl Onnx {
     fn open(provider: &ComponentId, settings: &Settings) -> Result<Self, SettingsError> {
         if !settings.contains_key(MODEL) {
             return Err(SettingsError::Incomplete(format!(
-                "`{provider}` does not say where its model is: add settings = {{ {MODEL} = \"/FOLDER\" }} to it in the \
-                 manifest"
+                "`{provider}` has no model folder: add settings = {{ {MODEL} = \"/FOLDER\" }} to \
+                 it in the manifest"
             )));
         }
         let files = ModelFiles::new(settings)
@@ -73,7 +73,8 @@ impl Models for Onnx {
         Box::pin(async move {
             named(&self.names, model)?;
             if let InferenceRequest::Generate { .. } = request {
-                let why = "the back end `onnx` writes no texts: link `generate` to a provider with the back end `openai`";
+                let why = "the backend `onnx` can't generate text: link `generate` to a provider \
+                     with the backend `openai`";
                 return Err(InferenceError::Unsupported(why.into()));
             }
             self.worker()

@@ -69,8 +69,8 @@ impl OpenAi {
         let wrong = |name: &str, why| SettingsError::invalid_of(name, provider, why);
         let url = settings.get(URL).ok_or_else(|| {
             SettingsError::Incomplete(format!(
-                "`{provider}` does not say where its models are: add settings = {{ url = \
-                 \"http://HOST:PORT/v1\", model = \"NAME\" }} to it in the manifest"
+                "`{provider}` has no server URL: add settings = {{ url = \"http://HOST:PORT/v1\", \
+                 model = \"NAME\" }} to it in the manifest"
             ))
         })?;
         let of = |name: &str| match settings.get(name) {
@@ -106,8 +106,8 @@ impl OpenAi {
             embeddings.vectors.iter_mut().for_each(|vector| normalize(vector));
             Ok::<_, InvalidResponse>(embeddings)
         });
-        let read = read.await.map_err(|error| self.client.misunderstood(error))?;
-        read.map_err(|why| self.client.misunderstood(why))
+        let read = read.await.map_err(|error| self.client.invalid_response(error))?;
+        read.map_err(|why| self.client.invalid_response(why))
     }
 
     async fn generate(
@@ -127,7 +127,7 @@ impl OpenAi {
             answer => answer,
         };
         let generation = protocol::generation(&answer?, model);
-        let generation = generation.map_err(|why| self.client.misunderstood(why))?;
+        let generation = generation.map_err(|why| self.client.invalid_response(why))?;
         Ok(InferenceReply::Generation(generation))
     }
 }
@@ -147,7 +147,8 @@ impl Models for OpenAi {
                     self.generate(model, &messages, (max_tokens, temperature)).await
                 }
                 InferenceRequest::Classify(_) => Err(InferenceError::Unsupported(
-                    "the protocol of OpenAI has no classification: link `classify` to a provider with the back end `onnx`"
+                    "the OpenAI API has no classification: link `classify` to a provider with the \
+                     backend `onnx`"
                         .into(),
                 )),
             }
@@ -176,7 +177,9 @@ impl Models for OpenAi {
 /// Finds the model `name` among `models`. Fails as unsupported if `setting` names no model.
 fn of_kind<'m>(models: &'m [String], setting: &str, name: &str) -> Result<&'m str, InferenceError> {
     if models.is_empty() {
-        let why = format!("the provider has no model for this: its setting `{setting}` names one");
+        let why = format!(
+            "the provider has no model for this operation: name one in its setting `{setting}`"
+        );
         return Err(InferenceError::Unsupported(why));
     }
     named(models, name)
@@ -185,11 +188,10 @@ fn of_kind<'m>(models: &'m [String], setting: &str, name: &str) -> Result<&'m st
 /// Parses a comma-separated list of model names.
 fn models(names: &str) -> Result<Vec<String>, InvalidValue> {
     let names: Vec<String> = names.split(',').map(|name| name.trim().to_owned()).collect();
-    match names.iter().any(String::is_empty) {
-        true => {
-            Err(InvalidValue::expected("the name of a model, or several with commas between them"))
-        }
-        false => Ok(names),
+    if names.iter().any(String::is_empty) {
+        Err(InvalidValue::expected("the name of a model, or a comma-separated list of names"))
+    } else {
+        Ok(names)
     }
 }
 
@@ -208,13 +210,14 @@ fn base(url: &str) -> Result<Uri, InvalidValue> {
     let authority = uri.authority().ok_or_else(expected)?;
     if authority.as_str().contains('@') {
         return Err(InvalidValue::malformed(format!(
-            "a URL has no user here: put the `{API_KEY}` as a secret"
+            "the URL must not contain a user: store the `{API_KEY}` as a secret"
         )));
     }
     let is_http = matches!(uri.scheme_str(), Some("http" | "https"));
-    match is_http && !authority.host().is_empty() && uri.query().is_none() {
-        true => Ok(uri),
-        false => Err(expected()),
+    if is_http && !authority.host().is_empty() && uri.query().is_none() {
+        Ok(uri)
+    } else {
+        Err(expected())
     }
 }
 

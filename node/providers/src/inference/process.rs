@@ -21,7 +21,7 @@ impl Models for Client {
         Box::pin(async move {
             let (answer, _) = self.read(Request::Inference(request(model, &asked))).await?;
             let reply = answer.inferred.and_then(|inferred| reply(&asked, inferred));
-            Ok(reply.ok_or(Failure::Misfit)?)
+            Ok(reply.ok_or(Failure::UnexpectedResponse)?)
         })
     }
 
@@ -59,7 +59,7 @@ fn reply(asked: &InferenceRequest, inferred: Inferred) -> Option<InferenceReply>
             InferenceReply::Embeddings(Embeddings { vectors, model, tokens: read })
         }),
         InferenceRequest::Classify(texts) => (labels.len() == texts.len()).then(|| {
-            let labels = labels.into_iter().map(surest_first).collect();
+            let labels = labels.into_iter().map(sorted_by_score).collect();
             InferenceReply::Classification(Classification { labels, model, tokens: read })
         }),
         InferenceRequest::Generate { .. } => {
@@ -73,7 +73,7 @@ fn reply(asked: &InferenceRequest, inferred: Inferred) -> Option<InferenceReply>
     }
 }
 
-fn surest_first(mut labels: Vec<(String, f32)>) -> Vec<Label> {
+fn sorted_by_score(mut labels: Vec<(String, f32)>) -> Vec<Label> {
     labels.sort_by(|(_, one), (_, other)| other.total_cmp(one));
     labels.into_iter().map(|(name, score)| Label { name, score }).collect()
 }

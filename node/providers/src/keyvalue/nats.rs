@@ -82,11 +82,12 @@ struct KeyValue {
 
 fn check_bucket(name: &str) -> Result<(), InvalidValue> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
-    match !name.is_empty() && name.len() <= MAX_BUCKET && name.chars().all(is_allowed) {
-        true => Ok(()),
-        false => Err(InvalidValue::expected(format!(
+    if !name.is_empty() && name.len() <= MAX_BUCKET && name.chars().all(is_allowed) {
+        Ok(())
+    } else {
+        Err(InvalidValue::expected(format!(
             "up to {MAX_BUCKET} letters, digits, `-` and `_`, such as \"carts\""
-        ))),
+        )))
     }
 }
 

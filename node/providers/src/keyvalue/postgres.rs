@@ -298,7 +298,7 @@ fn number(value: &[u8]) -> Option<u64> {
 
 impl Server for Postgres {
     /// All servers list in the order of the keys' hashes.
-    const LISTINGS_GO_ON: bool = true;
+    const HAS_PORTABLE_CURSORS: bool = true;
 
     fn attempt<'a>(
         &'a self,
@@ -333,12 +333,12 @@ impl Server for Postgres {
                     // The clocks of two servers are compared.
                     return Ok(Duration::from_millis(u64::try_from(millis).unwrap_or_default()));
                 }
-                (true, None) => BackendError::Unreachable(
-                    "it has not heard from the server yet that it follows".into(),
-                ),
+                (true, None) => {
+                    BackendError::Unreachable("it has not heard from its primary yet".into())
+                }
                 (false, _) => BackendError::Misconfigured(
-                    "it follows no other server, so nobody knows how old its data are; \
-                     if it has taken over, make it the `url`"
+                    "it follows no other server, so the age of its data is unknown; if it is the \
+                     new primary, make it the `url`"
                         .into(),
                 ),
             };

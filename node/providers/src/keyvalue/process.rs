@@ -19,35 +19,35 @@ impl Client {
 
     async fn operate(&self, request: KeyValueRequest) -> Result<KeyValueReply, BackendError> {
         let KeyValueRequest { bucket, operation } = request;
-        let misfit = || BackendError::from(Failure::Misfit);
+        let unexpected = || BackendError::from(Failure::UnexpectedResponse);
         match operation {
             Op::Open => Ok(KeyValueReply::Done),
             Op::Get(key) => {
                 let answered = self.read(Request::Get { bucket, key }).await?;
-                let value = values(answered)?.into_iter().next().ok_or_else(misfit)?;
+                let value = values(answered)?.into_iter().next().ok_or_else(unexpected)?;
                 Ok(KeyValueReply::Value(value))
             }
             Op::Set(key, value) => self.done(Request::Set { bucket, key }, &[&value]).await,
             Op::Delete(key) => self.done(Request::Delete { bucket, key }, &[]).await,
             Op::Exists(key) => {
                 let (answer, _) = self.read(Request::Exists { bucket, key }).await?;
-                answer.exists.map(KeyValueReply::Exists).ok_or_else(misfit)
+                answer.exists.map(KeyValueReply::Exists).ok_or_else(unexpected)
             }
             Op::ListKeys(cursor) => {
                 let (answer, _) = self.read(Request::ListKeys { bucket, cursor }).await?;
-                let keys = answer.keys.ok_or_else(misfit)?;
+                let keys = answer.keys.ok_or_else(unexpected)?;
                 Ok(KeyValueReply::Keys(keys, answer.cursor))
             }
             Op::Increment(key, delta) => {
                 let (answer, _) =
                     self.change(Request::Increment { bucket, key, delta }, &[]).await?;
-                answer.number.map(KeyValueReply::Number).ok_or_else(misfit)
+                answer.number.map(KeyValueReply::Number).ok_or_else(unexpected)
             }
             Op::GetMany(keys) => {
                 let request = Request::GetMany { bucket, keys: keys.clone() };
                 let found = values(self.read(request).await?)?;
                 if found.len() != keys.len() {
-                    return Err(misfit());
+                    return Err(unexpected());
                 }
                 let pairs = keys.into_iter().zip(found);
                 let pairs = pairs.map(|(key, value)| value.map(|value| (key, value)));
@@ -82,7 +82,7 @@ impl Store for Client {
         Box::pin(async move {
             let (answer, _) = self.read(Request::AllKeys { from }).await?;
             let keys = answer.pairs.ok_or_else(|| {
-                BackendError::Protocol("the provider's answer has no keys".into())
+                BackendError::Protocol("the provider's response has no keys".into())
             })?;
             Ok(KeyPage { keys, next: answer.next })
         })
@@ -96,7 +96,7 @@ impl Store for Client {
 fn values((answer, data): Answered) -> Result<Vec<Option<Vec<u8>>>, BackendError> {
     let sizes = answer
         .sizes
-        .ok_or_else(|| BackendError::Protocol("the provider's answer has no values".into()))?;
+        .ok_or_else(|| BackendError::Protocol("the provider's response has no values".into()))?;
     protocol::values(&data, &sizes)
-        .map_err(|error| BackendError::Protocol(error.into()).context("the provider's answer"))
+        .map_err(|error| BackendError::Protocol(error.into()).context("the provider's response"))
 }

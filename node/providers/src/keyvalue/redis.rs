@@ -116,11 +116,10 @@ fn check_prefix(prefix: &str) -> Result<(), InvalidValue> {
     let rest = ["{app}", "{provider}", "{bucket}"]
         .iter()
         .fold(prefix.to_owned(), |rest, name| rest.replace(name, ""));
-    match rest.contains(['{', '}']) {
-        true => Err(InvalidValue::malformed(
-            "only {app}, {provider} and {bucket} stand for something in it",
-        )),
-        false => Ok(()),
+    if rest.contains(['{', '}']) {
+        Err(InvalidValue::malformed("the only placeholders are {app}, {provider} and {bucket}"))
+    } else {
+        Ok(())
     }
 }
 
@@ -137,9 +136,8 @@ impl Redis {
     ) -> Result<Self, SettingsError> {
         let (url, primary_url) = settings.get(URL).zip(primary.get(URL)).ok_or_else(|| {
             SettingsError::Incomplete(format!(
-                "`{provider}` does not say where Redis is: add settings = {{ url = \
-                 \"redis://HOST:6379\" }} to it in the manifest, or say: wattle secret put \
-                 {provider} url"
+                "`{provider}` has no Redis URL: add settings = {{ url = \"redis://HOST:6379\" }} \
+                 to it in the manifest, or run: wattle secret put {provider} url"
             ))
         })?;
         let name = if url == primary_url { URL } else { STAND_BY };
@@ -255,7 +253,7 @@ async fn get_many(
 
 impl Server for Redis {
     /// Each server has an order of its own.
-    const LISTINGS_GO_ON: bool = false;
+    const HAS_PORTABLE_CURSORS: bool = false;
 
     fn attempt<'a>(
         &'a self,

@@ -93,7 +93,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
     ) -> Result<StoreBackend<'d>, CallError> {
         match desired.target(store)? {
             Target::Provider(spec) if spec.kind.is_key_value() => self.backend(store, spec),
-            _ => Err(unreachable(format!("`{store}` is no key-value store"))),
+            _ => Err(unreachable(format!("`{store}` is not a key-value store"))),
         }
     }
 
@@ -189,7 +189,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
     ) -> Result<Arc<dyn Store>, BackendError> {
         match self.0.open_backend(store, backend).await? {
             Service::KeyValue(store) => Ok(store),
-            _ => Err(BackendError::other(format!("`{store}` is no key-value store"))),
+            _ => Err(BackendError::other(format!("`{store}` is not a key-value store"))),
         }
     }
 

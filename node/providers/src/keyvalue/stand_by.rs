@@ -38,7 +38,7 @@ const ON_STAND_BY: u64 = 1 << 63;
 /// A store that can have a standby, or be one.
 pub(crate) trait Server: Store + 'static {
     /// Whether a listing that began on one server can continue on another.
-    const LISTINGS_GO_ON: bool;
+    const HAS_PORTABLE_CURSORS: bool;
 
     /// Executes `request`. Fails only if the server was unreachable or did not respond.
     fn attempt<'a>(
@@ -90,8 +90,8 @@ pub(crate) fn open<S: Server>(
     };
     let age = settings.get(STAND_BY_AGE).ok_or_else(|| {
         SettingsError::Incomplete(format!(
-            "`{provider}` has a stand-by, and does not say how old its data may be: add the \
-             setting {STAND_BY_AGE} = \"10min\""
+            "`{provider}` has a standby, but no maximum age for its data: add the setting \
+             {STAND_BY_AGE} = \"10min\""
         ))
     })?;
     let mut second = settings.clone();
@@ -124,15 +124,15 @@ struct WithStandBy<S> {
 struct AwaySince {
     since: UnixMillis,
     why: String,
-    looked_for: Instant,
+    probed_at: Instant,
 }
 
 impl<S: Server> WithStandBy<S> {
     async fn answer(&self, request: &KeyValueRequest) -> KeyValueReply {
         if let Op::ListKeys(Some(cursor)) = request.operation
-            && !S::LISTINGS_GO_ON
+            && !S::HAS_PORTABLE_CURSORS
         {
-            return self.go_on_listing(request, cursor).await;
+            return self.continue_listing(request, cursor).await;
         }
         if is_read(&request.operation) && self.is_away() {
             return self.read(request).await;
@@ -141,11 +141,9 @@ impl<S: Server> WithStandBy<S> {
             Ok(reply) => reply,
             Err(_) if is_read(&request.operation) => self.read(request).await,
             Err(away) => {
-                let kind = match away.is_perhaps_done {
-                    true => ErrorKind::Deadline,
-                    false => ErrorKind::Unreachable,
-                };
-                self.failed(kind, "its stand-by takes no writes")
+                let kind =
+                    if away.is_perhaps_done { ErrorKind::Deadline } else { ErrorKind::Unreachable };
+                self.failed(kind, "its standby accepts no writes")
             }
         }
     }
@@ -163,8 +161,8 @@ impl<S: Server> WithStandBy<S> {
     fn is_away(&self) -> bool {
         let mut away = self.away.lock();
         let Some(state) = away.as_mut() else { return false };
-        if state.looked_for.elapsed() >= PRIMARY_CHECK_INTERVAL {
-            state.looked_for = Instant::now();
+        if state.probed_at.elapsed() >= PRIMARY_CHECK_INTERVAL {
+            state.probed_at = Instant::now();
             let (primary, away) = (Arc::clone(&self.primary), Arc::clone(&self.away));
             tokio::spawn(async move {
                 // Not the health check: a server that refuses writes still has the newest data.
@@ -186,22 +184,23 @@ impl<S: Server> WithStandBy<S> {
             Ok(age) => {
                 let (age, most) = (shown(age), shown(self.max_age));
                 return unreachable(&format!(
-                    "the data of its stand-by may be {age} old, and the setting {STAND_BY_AGE} allows {most}"
+                    "the data of its standby may be {age} old, but the setting {STAND_BY_AGE} \
+                     allows {most}"
                 ));
             }
-            Err(why) => return unreachable(&format!("its stand-by can't be used: {why}")),
+            Err(why) => return unreachable(&format!("its standby can't be used: {why}")),
         }
         match self.stand_by.attempt(request).await {
-            Ok(KeyValueReply::Keys(keys, next)) if !S::LISTINGS_GO_ON => {
+            Ok(KeyValueReply::Keys(keys, next)) if !S::HAS_PORTABLE_CURSORS => {
                 KeyValueReply::Keys(keys, next.map(|next| next | ON_STAND_BY))
             }
             Ok(reply) => reply,
-            Err(away) => unreachable(&format!("its stand-by is, too: {}", away.why)),
+            Err(away) => unreachable(&format!("its standby is unreachable too: {}", away.why)),
         }
     }
 
     /// Continues a listing on the server that began it. The other one would omit keys.
-    async fn go_on_listing(&self, request: &KeyValueRequest, cursor: u64) -> KeyValueReply {
+    async fn continue_listing(&self, request: &KeyValueRequest, cursor: u64) -> KeyValueReply {
         if cursor & ON_STAND_BY != 0 {
             let operation = Op::ListKeys(Some(cursor & !ON_STAND_BY));
             let request = KeyValueRequest { bucket: request.bucket.clone(), operation };
@@ -209,10 +208,7 @@ impl<S: Server> WithStandBy<S> {
         }
         let outcome = self.ask_primary(request).await;
         outcome.unwrap_or_else(|_| {
-            self.failed(
-                ErrorKind::Unreachable,
-                "begin the listing again, for its stand-by to answer",
-            )
+            self.failed(ErrorKind::Unreachable, "begin the listing again, to read from its standby")
         })
     }
 
@@ -231,7 +227,7 @@ impl<S: Server> WithStandBy<S> {
     fn failed(&self, kind: ErrorKind, what: &str) -> KeyValueReply {
         let state = self.away.lock().clone();
         let away = state.map_or_else(
-            || "it was away".to_owned(),
+            || "it was unreachable".to_owned(),
             |AwaySince { since, why, .. }| format!("away since {}: {why}", rfc3339(since.0)),
         );
         KeyValueReply::Failed(CallError::new(kind, format!("{away}; {what}")).to_string())
@@ -244,7 +240,7 @@ pub(crate) fn is_read(operation: &Op) -> bool {
 
 fn note_back(away: &Mutex<Option<AwaySince>>) {
     if let Some(AwaySince { since, .. }) = away.lock().take() {
-        tracing::info!(since = rfc3339(since.0), "a key-value store that was away answers again");
+        tracing::info!(since = rfc3339(since.0), "a key-value store is reachable again");
     }
 }
 
@@ -252,9 +248,9 @@ fn note_away(away: &Mutex<Option<AwaySince>>, now: UnixMillis, why: &str) {
     let mut away = away.lock();
     let since = away.as_ref().map_or(now, |state| state.since);
     if away.is_none() {
-        tracing::warn!(why, "a key-value store is away; its stand-by answers reads");
+        tracing::warn!(why, "a key-value store is unreachable; its standby serves reads");
     }
-    *away = Some(AwaySince { since, why: why.to_owned(), looked_for: Instant::now() });
+    *away = Some(AwaySince { since, why: why.to_owned(), probed_at: Instant::now() });
 }
 
 /// Formats an age in whole seconds, which is the precision that servers report.
@@ -284,7 +280,7 @@ impl<S: Server> Store for WithStandBy<S> {
         Box::pin(async move {
             self.primary.check().await?;
             let age = self.stand_by.age().await;
-            age.map(drop).map_err(|error| error.context("its stand-by can't be used"))
+            age.map(drop).map_err(|error| error.context("its standby can't be used"))
         })
     }
 }
@@ -316,7 +312,7 @@ mod tests {
     }
 
     impl Server for Named {
-        const LISTINGS_GO_ON: bool = false;
+        const HAS_PORTABLE_CURSORS: bool = false;
 
         fn attempt<'a>(
             &'a self,
@@ -367,9 +363,9 @@ mod tests {
         assert_eq!(ask(&young, get()).await, KeyValueReply::Value(Some("second".into())));
         failed(
             ask(&young, Op::Set("k".into(), vec![1])).await,
-            "gone; its stand-by takes no writes",
+            "gone; its standby accepts no writes",
         );
-        failed(ask(&old, get()).await, "may be 1m 30s old, and the setting stand_by_age allows 1m");
+        failed(ask(&old, get()).await, "may be 1m 30s old, but the setting stand_by_age allows 1m");
         // A listing continues on the server that began it.
         failed(ask(&young, Op::ListKeys(Some(1))).await, "begin the listing again");
         let KeyValueReply::Keys(_, next) = ask(&young, Op::ListKeys(None)).await else { panic!() };

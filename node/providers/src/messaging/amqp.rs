@@ -98,7 +98,8 @@ enum LoginError {
     #[error("`{USERNAME}` is empty")]
     EmptyUser,
     #[error(
-        "`{USERNAME}` is set without `{PASSWORD}`: put that as a secret of the provider, or remove `{USERNAME}` to log in with the certificate"
+        "`{USERNAME}` is set without `{PASSWORD}`: store the password as a secret of the \
+         provider, or remove `{USERNAME}` to log in with the certificate"
     )]
     NoPassword,
 }

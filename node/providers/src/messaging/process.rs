@@ -60,7 +60,7 @@ impl Client {
             }
             let message = Incoming { name, subject, body: body.into(), mark, acknowledge };
             if incoming.send(message).await.is_err() {
-                return Ok(BackendError::Other("this node takes no more messages".into()));
+                return Ok(BackendError::Other("this node accepts no more messages".into()));
             }
         }
     }

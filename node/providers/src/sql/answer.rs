@@ -15,7 +15,7 @@ impl Answer {
     pub(crate) fn checked(found: SqlRows) -> Result<SqlReply, SqlError> {
         let SqlRows { columns, mut types, rows } = found;
         if rows.iter().any(|row| row.len() != columns.len()) {
-            let why = "a row of the provider's answer has not one value for each column";
+            let why = "a row in the provider's response does not have one value for each column";
             return Err(SqlError::new(SqlErrorKind::Other, why));
         }
         types.resize(columns.len(), String::new());
@@ -40,7 +40,7 @@ impl Answer {
     pub(crate) fn push(&mut self, row: Vec<SqlValue>) -> Result<(), SqlError> {
         self.bytes += row.iter().map(SqlValue::size).sum::<usize>();
         let too_large = |what: String| {
-            let why = format!("the answer has more than {what}: ask for less of it, with LIMIT");
+            let why = format!("the result has more than {what}: select less, with LIMIT");
             SqlError::new(SqlErrorKind::TooLarge, why)
         };
         if self.rows.rows.len() == SqlRows::MAX_ROWS {

@@ -98,9 +98,9 @@ fn parameter(value: SqlValue) -> Result<Value, SqlError> {
 
 fn reply(answer: Answer, returns_rows: bool) -> Result<SqlReply, SqlError> {
     if !returns_rows {
-        return Ok(SqlReply::Changed(answer.number.ok_or(Failure::Misfit)?));
+        return Ok(SqlReply::Changed(answer.number.ok_or(Failure::UnexpectedResponse)?));
     }
-    let Rows { columns, types, values } = answer.rows.ok_or(Failure::Misfit)?;
+    let Rows { columns, types, values } = answer.rows.ok_or(Failure::UnexpectedResponse)?;
     let rows = values.into_iter().map(|row| row.into_iter().map(column).collect()).collect();
     sql::Answer::checked(SqlRows { columns, types, rows })
 }
@@ -131,7 +131,7 @@ impl From<Failure> for SqlError {
                 _ => SqlErrorKind::Other,
             },
             Failure::Away(_) => SqlErrorKind::Unavailable,
-            Failure::Answered { .. } | Failure::Misfit => SqlErrorKind::Other,
+            Failure::Answered { .. } | Failure::UnexpectedResponse => SqlErrorKind::Other,
         };
         Self::new(kind, failure.to_string())
     }

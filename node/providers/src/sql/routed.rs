@@ -51,7 +51,10 @@ impl<L: DatabaseLink> SqlDatabase for RoutedDatabase<L> {
             let SqlReply::Begun { node, transaction } =
                 self.0.ask(context, Op::Begin, None).await?
             else {
-                return Err(SqlError::new(SqlErrorKind::Other, "the answer fits no transaction"));
+                return Err(SqlError::new(
+                    SqlErrorKind::Other,
+                    "the response does not contain a transaction",
+                ));
             };
             let (database, is_over) = (self.0.clone(), AtomicBool::default());
             let open = OpenTransaction { database, node, transaction, is_over };

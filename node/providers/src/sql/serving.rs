@@ -60,7 +60,8 @@ impl<B: BackendSource> ServedDatabases<'_, B> {
             }
         };
         let late = || {
-            let why = "the database did not answer within the time of the call: it may have done what was asked";
+            let why = "the database did not respond before the call's timeout: the request may \
+                 have been executed";
             Err(SqlError::new(SqlErrorKind::Unavailable, why))
         };
         timeout_at(until, done).await.unwrap_or_else(|_| late()).unwrap_or_else(SqlReply::Failed)

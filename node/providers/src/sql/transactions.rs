@@ -99,9 +99,10 @@ impl Transactions {
     pub async fn end(&self, id: u64, owner: &Owner, commit: bool) -> Result<(), SqlError> {
         let open = {
             let mut table = self.0.lock();
-            match table.get(&id).is_some_and(|open| open.owner == *owner) {
-                true => table.remove(&id),
-                false => None,
+            if table.get(&id).is_some_and(|open| open.owner == *owner) {
+                table.remove(&id)
+            } else {
+                None
             }
         };
         match open.and_then(|mut open| open.transaction.take()) {
@@ -131,8 +132,8 @@ async fn end_in_time(table: Weak<Mutex<Table>>, id: u64, until: Instant) {
 pub fn is_over() -> SqlError {
     SqlError::new(
         SqlErrorKind::RolledBack,
-        "the transaction is over, and nothing of it was done: a statement in it has failed, or it was open for too long; \
-         begin another one",
+        "the transaction is over and was rolled back: one of its statements failed, or it was \
+         open for too long; begin another one",
     )
 }
 

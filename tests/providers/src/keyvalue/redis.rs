@@ -156,7 +156,7 @@ async fn redis_answers_as_every_store_does() {
 async fn a_replica_answers_reads_while_its_primary_is_away() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let Some(first) = Server::start(folders[0].path()) else {
-        left_out("a stand-by on Redis", "this machine has no redis-server");
+        left_out("a standby on Redis", "this machine has no redis-server");
         return;
     };
     let port = first.1;
@@ -174,7 +174,7 @@ async fn a_replica_answers_reads_while_its_primary_is_away() {
     drop(first);
     assert_eq!(ask(&*patient, get()).await, value);
     for (reply, part) in [
-        (ask(&*patient, set()).await, "its stand-by takes no writes"),
+        (ask(&*patient, set()).await, "its standby accepts no writes"),
         (ask(&*strict, get()).await, "the setting stand_by_age allows 1ms"),
     ] {
         let KeyValueReply::Failed(why) = reply else { panic!("{reply:?}") };

@@ -19,11 +19,11 @@ const DEFAULT_PORT: u16 = 5432;
 pub(crate) enum UrlError {
     #[error("{EXAMPLE}")]
     Malformed,
-    #[error("it names no {0}; {EXAMPLE}")]
+    #[error("the URL names no {0}; {EXAMPLE}")]
     Missing(&'static str),
     #[error("write an `@` in a user's name, password or database as `%40`")]
     UnescapedAt,
-    #[error("it does not have as many hosts as addresses or ports")]
+    #[error("the URL must have as many hosts as addresses or ports")]
     UnevenHosts,
     #[error("invalid `{name}`: expected {expected}")]
     Invalid { name: &'static str, expected: String },
@@ -260,7 +260,7 @@ impl Parameters {
         let oldest = self.choice("ssl_min_protocol_version", &versions)?.unwrap_or(2);
         let newest = self.choice("ssl_max_protocol_version", &versions)?.unwrap_or(3);
         if newest < oldest.max(2) {
-            return Err(UrlError::Unsupported("it must allow TLSv1.2 or TLSv1.3"));
+            return Err(UrlError::Unsupported("the URL must allow TLSv1.2 or TLSv1.3"));
         }
         let authority = self.text("sslrootcert")?;
         let trusts_system = authority.as_deref() == Some("system");

@@ -60,16 +60,16 @@ impl Connection {
     pub(crate) async fn open(
         route: Route,
         target: Target,
-        patience: Duration,
+        step_timeout: Duration,
     ) -> Result<Self, LoginError> {
-        let (mut wire, key) = route.log_in(patience).await?;
+        let (mut wire, key) = route.log_in(step_timeout).await?;
         let query = format!(
             "SELECT pg_is_in_recovery(), current_setting('transaction_read_only') = 'on', \
              current_setting('DateStyle') NOT LIKE 'ISO%' OR current_setting('extra_float_digits')::int < 1, \
              pg_backend_pid() = {}, {START_TIME}",
             key.process
         );
-        let row = query_row(&mut wire, &query, patience.max(FIRST_QUERY_TIMEOUT)).await?;
+        let row = query_row(&mut wire, &query, step_timeout.max(FIRST_QUERY_TIMEOUT)).await?;
         let holds = |column| row.text(column).map(|text| text == "t");
         let (is_standby, is_read_only) = (holds(0)?, holds(1)?);
         let mismatch = match target {

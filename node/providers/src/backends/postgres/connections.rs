@@ -142,12 +142,12 @@ impl Connections {
 
     /// Tries each address of `host`.
     async fn connect_to(&self, host: &Host, target: Target) -> Result<Connection, LoginError> {
-        let patience = self.address.connect_timeout.unwrap_or(LOGIN_STEP_TIMEOUT);
+        let step_timeout = self.address.connect_timeout.unwrap_or(LOGIN_STEP_TIMEOUT);
         let mut sockets = match (host.unix_socket(), host.address) {
             (Some(path), _) => vec![Socket::Unix(path)],
             (None, Some(address)) => vec![Socket::Tcp((address, host.port).into())],
             (None, None) => {
-                let found = within(patience, lookup_host((&*host.name, host.port))).await?;
+                let found = within(step_timeout, lookup_host((&*host.name, host.port))).await?;
                 found.map(Socket::Tcp).collect()
             }
         };
@@ -156,7 +156,7 @@ impl Connections {
         for socket in sockets {
             let (address, tls) = (Arc::clone(&self.address), Arc::clone(&self.tls));
             let route = Route { address, tls, host: host.clone(), socket };
-            match Connection::open(route, target, patience).await {
+            match Connection::open(route, target, step_timeout).await {
                 Ok(connection) => return Ok(connection),
                 // A server's refusal is more informative than a closed port at another address.
                 Err(error) if matches!(failure, LoginError::Io(_)) => failure = error,

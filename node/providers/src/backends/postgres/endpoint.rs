@@ -56,9 +56,9 @@ impl Endpoint {
         let set = |name: &str| settings.get(name).map(String::as_str);
         let url = set(URL).ok_or_else(|| {
             SettingsError::Incomplete(format!(
-                "`{provider}` does not say where PostgreSQL is: add settings = {{ url = \
-                 \"postgres://USER@HOST:5432/DATABASE\" }} to it in the manifest, or say: \
-                 wattle secret put {provider} url"
+                "`{provider}` has no PostgreSQL URL: add settings = {{ url = \
+                 \"postgres://USER@HOST:5432/DATABASE\" }} to it in the manifest, or run: wattle \
+                 secret put {provider} url"
             ))
         })?;
         let mut address = Address::parse(url).map_err(|error| {

@@ -13,7 +13,7 @@ use crate::error::{BackendError, Cause, Variant};
 const MAX_ERROR_PART: usize = 1024;
 
 pub(super) const PASSWORD_ADVICE: &str =
-    "put the user's password as a secret: wattle secret put APP/PROVIDER password";
+    "store the user's password as a secret: wattle secret put APP/PROVIDER password";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
@@ -21,7 +21,7 @@ pub(crate) enum Failure {
     #[error("{0}")]
     Refused(String),
     /// A message of the server exceeds the client's limit.
-    #[error("{0}: select less in one row")]
+    #[error("{0}: select less data per row")]
     TooLarge(io::Error),
     /// The statement needs a part of the protocol that the client lacks.
     #[error("{0}")]
@@ -46,7 +46,7 @@ pub(crate) enum Failure {
         is_denied: bool,
     },
     #[error(
-        "all {0} connections that this node may open are in use: allow more of them (the setting `connections`)"
+        "all {0} connections that this node may open are in use: raise the setting `connections`"
     )]
     Busy(usize),
     #[error("no answer within {0:?}")]
@@ -56,8 +56,8 @@ pub(crate) enum Failure {
     )]
     ReadOnly,
     #[error(
-        "there is no table {table}, and it can't be made: {why}. Give this user the right to create it, or have its owner \
-         run: {statement}"
+        "the table {table} does not exist and can't be created: {why}. Give this user the right \
+         to create it, or have its owner run: {statement}"
     )]
     NoTable { table: String, why: String, statement: String },
 }
@@ -194,7 +194,7 @@ impl ServerError {
                  (the settings `certificate` and `key`)"
             }
             SqlState::TOO_MANY_CONNECTIONS => {
-                "let each node open fewer (the setting `connections`), or the server take more (its max_connections)"
+                "lower the setting `connections`, or raise the server's max_connections"
             }
             SqlState::INVALID_CATALOG_NAME => {
                 "create it (CREATE DATABASE), or name another one in the URL"
@@ -207,7 +207,7 @@ impl ServerError {
             | SqlState::DATATYPE_MISMATCH
             | SqlState::INVALID_COLUMN_REFERENCE
             | SqlState::UNDEFINED_FUNCTION => {
-                "that table is not one that Wattle has made: name another one (the setting `table`)"
+                "that table was not created by Wattle: name another one (the setting `table`)"
             }
             _ => return self.to_string(),
         };

@@ -110,14 +110,14 @@ impl Route {
     /// Opens a session. `step_timeout` applies to each step.
     pub(super) async fn log_in(
         &self,
-        patience: Duration,
+        step_timeout: Duration,
     ) -> Result<(Wire, SessionKey), LoginError> {
         // As in libpq, a Unix socket has no TLS.
         let is_local = matches!(self.socket, Socket::Unix(_));
         let mode = if is_local { SslMode::Disable } else { self.tls.mode };
-        let channel = self.open(mode >= SslMode::Prefer, patience).await;
+        let channel = self.open(mode >= SslMode::Prefer, step_timeout).await;
         let is_encrypted = channel.as_ref().map_or(true, |channel| channel.is_encrypted);
-        let first = match async { self.start(channel?, patience).await }.await {
+        let first = match async { self.start(channel?, step_timeout).await }.await {
             Ok(session) => return Ok(session),
             Err(error) => error,
         };
@@ -131,7 +131,7 @@ impl Route {
             return Err(first);
         }
         let second =
-            async { self.start(self.open(!is_encrypted, patience).await?, patience).await };
+            async { self.start(self.open(!is_encrypted, step_timeout).await?, step_timeout).await };
         second.await.map_err(|second| {
             let (encrypted, plain) = if is_encrypted { (first, second) } else { (second, first) };
             LoginError::Both { encrypted: encrypted.into(), plain: plain.into() }
@@ -142,21 +142,25 @@ impl Route {
     pub(super) async fn cancel(
         &self,
         key: SessionKey,
-        patience: Duration,
+        step_timeout: Duration,
     ) -> Result<(), LoginError> {
-        let mut wire = Wire::new(self.open(key.is_encrypted, patience).await?.stream);
+        let mut wire = Wire::new(self.open(key.is_encrypted, step_timeout).await?.stream);
         frontend::cancel_request(key.process, key.secret, &mut wire.output);
         // The server responds by closing the connection.
-        _ = wire.next(patience).await;
+        _ = wire.next(step_timeout).await;
         Ok(())
     }
 
-    async fn open(&self, asks_for_tls: bool, patience: Duration) -> Result<Channel, LoginError> {
+    async fn open(
+        &self,
+        asks_for_tls: bool,
+        step_timeout: Duration,
+    ) -> Result<Channel, LoginError> {
         let plain = |stream| Channel { stream, is_encrypted: false, end_point: None };
         let mut stream = match &self.socket {
-            Socket::Tcp(address) => within(patience, TcpStream::connect(address)).await?,
+            Socket::Tcp(address) => within(step_timeout, TcpStream::connect(address)).await?,
             Socket::Unix(path) => {
-                return Ok(plain(Box::new(within(patience, UnixStream::connect(path)).await?)));
+                return Ok(plain(Box::new(within(step_timeout, UnixStream::connect(path)).await?)));
             }
         };
         set_options(&stream, &self.address.keepalive)?;
@@ -168,7 +172,7 @@ impl Route {
             frontend::ssl_request(&mut request);
             stream.write_all(&request).await?;
             // Only one byte is read, so that no unencrypted data can pass for a part of the session.
-            match within(patience, stream.read_u8()).await? {
+            match within(step_timeout, stream.read_u8()).await? {
                 b'S' => {}
                 b'N' if self.tls.mode >= SslMode::Require => return Err(LoginError::NoTls),
                 b'N' => return Ok(plain(Box::new(stream))),
@@ -177,15 +181,13 @@ impl Route {
         }
         let connector = &self.tls.connector;
         let name = self.host.name.clone().try_into().map_err(io::Error::other)?;
-        let stream =
-            within(patience, connector.connect(name, stream)).await.map_err(|error| match error
-                .get_ref()
-                .and_then(|error| error.downcast_ref())
-            {
+        let stream = within(step_timeout, connector.connect(name, stream)).await.map_err(
+            |error| match error.get_ref().and_then(|error| error.downcast_ref()) {
                 Some(rustls::Error::InvalidCertificate(_)) => LoginError::Certificate(error),
                 _ if error.kind() == ErrorKind::TimedOut => LoginError::Io(error),
                 _ => LoginError::Handshake(error),
-            })?;
+            },
+        )?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let end_point = certificate.and_then(|der| super::certificate::end_point(der));
         Ok(Channel { stream: Box::new(stream), is_encrypted: true, end_point })
@@ -194,7 +196,7 @@ impl Route {
     async fn start(
         &self,
         channel: Channel,
-        patience: Duration,
+        step_timeout: Duration,
     ) -> Result<(Wire, SessionKey), LoginError> {
         let Channel { stream, is_encrypted, end_point } = channel;
         let address = &*self.address;
@@ -208,10 +210,10 @@ impl Route {
         ];
         let parameters = parameters.into_iter().filter_map(|(name, value)| Some((name, value?)));
         frontend::startup_message(parameters, &mut wire.output)?;
-        self.authenticate(&mut wire, end_point, patience).await?;
+        self.authenticate(&mut wire, end_point, step_timeout).await?;
         let mut key = SessionKey { process: 0, secret: 0, is_encrypted };
         for _ in 0..MAX_MESSAGES {
-            match next(&mut wire, patience).await? {
+            match next(&mut wire, step_timeout).await? {
                 Message::BackendKeyData(data) => {
                     (key.process, key.secret) = (data.process_id(), data.secret_key());
                 }
@@ -227,11 +229,11 @@ impl Route {
         &self,
         wire: &mut Wire,
         end_point: Option<Vec<u8>>,
-        patience: Duration,
+        step_timeout: Duration,
     ) -> Result<(), LoginError> {
         let password = || self.address.password.as_deref().ok_or(LoginError::NoPassword);
         let binds_channel = self.address.security.binds_channel;
-        match next(wire, patience).await? {
+        match next(wire, step_timeout).await? {
             Message::AuthenticationSasl(body) => {
                 let offered: Vec<&str> = body.mechanisms().collect()?;
                 // With a bound password, nobody in between can relay it, even if the certificate is not checked.
@@ -249,12 +251,13 @@ impl Route {
                 };
                 let mut scram = ScramSha256::new(password()?, binding);
                 frontend::sasl_initial_response(mechanism, scram.message(), &mut wire.output)?;
-                let Message::AuthenticationSaslContinue(body) = next(wire, patience).await? else {
+                let Message::AuthenticationSaslContinue(body) = next(wire, step_timeout).await?
+                else {
                     return Err(unexpected("message").into());
                 };
                 scram.update(body.data())?;
                 frontend::sasl_response(scram.message(), &mut wire.output)?;
-                let Message::AuthenticationSaslFinal(body) = next(wire, patience).await? else {
+                let Message::AuthenticationSaslFinal(body) = next(wire, step_timeout).await? else {
                     return Err(unexpected("message").into());
                 };
                 scram.finish(body.data())?;
@@ -270,7 +273,7 @@ impl Route {
             }
             _ => return Err(LoginError::UnsupportedMethod),
         }
-        match next(wire, patience).await? {
+        match next(wire, step_timeout).await? {
             Message::AuthenticationOk => Ok(()),
             _ => Err(unexpected("message").into()),
         }
@@ -281,12 +284,12 @@ impl Route {
 pub(super) async fn query_row(
     wire: &mut Wire,
     text: &str,
-    patience: Duration,
+    step_timeout: Duration,
 ) -> Result<Row, LoginError> {
     frontend::query(text, &mut wire.output)?;
     let mut row = None;
     for _ in 0..MAX_MESSAGES {
-        match next(wire, patience).await? {
+        match next(wire, step_timeout).await? {
             Message::DataRow(body) => row = Some(Row(body)),
             Message::ReadyForQuery(_) => return Ok(row.ok_or_else(|| unexpected("result"))?),
             _ => {}
@@ -295,8 +298,8 @@ pub(super) async fn query_row(
     Err(unexpected("message").into())
 }
 
-async fn next(wire: &mut Wire, patience: Duration) -> Result<Message, LoginError> {
-    match wire.next(patience).await? {
+async fn next(wire: &mut Wire, step_timeout: Duration) -> Result<Message, LoginError> {
+    match wire.next(step_timeout).await? {
         Message::ErrorResponse(body) => Err(LoginError::Server(ServerError::parse(&body)?)),
         message => Ok(message),
     }

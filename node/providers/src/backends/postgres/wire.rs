@@ -119,8 +119,8 @@ impl Wire {
     }
 
     /// Sends the output, and waits for a message that is not a notice.
-    pub(crate) async fn next(&mut self, patience: Duration) -> io::Result<Message> {
-        within(patience, async {
+    pub(crate) async fn next(&mut self, step_timeout: Duration) -> io::Result<Message> {
+        within(step_timeout, async {
             loop {
                 match self.parse()? {
                     Some(Message::NoticeResponse(_)) => {}
@@ -146,13 +146,14 @@ impl Wire {
     }
 }
 
-/// Fails with the kind `TimedOut` if `work` takes longer than `patience`.
+/// Fails with the kind `TimedOut` if `work` takes longer than `step_timeout`.
 pub(super) async fn within<T>(
-    patience: Duration,
+    step_timeout: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    let late = |_| io::Error::new(ErrorKind::TimedOut, format!("no answer within {patience:?}"));
-    tokio::time::timeout(patience, work).await.map_err(late)?
+    let late =
+        |_| io::Error::new(ErrorKind::TimedOut, format!("no answer within {step_timeout:?}"));
+    tokio::time::timeout(step_timeout, work).await.map_err(late)?
 }
 
 pub(super) fn unexpected(what: &str) -> io::Error {

@@ -36,8 +36,8 @@ pub(crate) enum Failure {
     /// The process is not running, or did not respond.
     #[error("{0}")]
     Away(String),
-    #[error("the provider's answer does not fit the request")]
-    Misfit,
+    #[error("the provider's response does not match the request")]
+    UnexpectedResponse,
 }
 
 impl From<Failure> for BackendError {
@@ -45,14 +45,17 @@ impl From<Failure> for BackendError {
         match failure {
             Failure::Answered { .. } => Self::Other(failure.into()),
             Failure::Away(_) => Self::Unreachable(failure.into()),
-            Failure::Misfit => Self::Protocol(failure.into()),
+            Failure::UnexpectedResponse => Self::Protocol(failure.into()),
         }
     }
 }
 
 impl From<Gone> for Failure {
     fn from(_: Gone) -> Self {
-        Self::Away("the provider's process ended before it answered; it may have done it".into())
+        Self::Away(
+            "the provider's process exited before it responded; the request may have been executed"
+                .into(),
+        )
     }
 }
 
@@ -99,7 +102,7 @@ impl Client {
             }
             // This process is gone, so wait for the state to change before retrying.
             if !matches!(timeout_at(until, state.changed()).await, Ok(Ok(()))) {
-                return Err(Failure::Away("the provider's process has ended".into()));
+                return Err(Failure::Away("the provider's process has exited".into()));
             }
         }
     }
@@ -211,7 +214,7 @@ fn succeeded(answered: Answered) -> Result<Answered, Failure> {
 }
 
 fn late(time: Duration) -> Failure {
-    Failure::Away(format!("the provider's process did not answer within {time:?}"))
+    Failure::Away(format!("the provider's process did not respond within {time:?}"))
 }
 
 /// Waits for a process that is ready, and returns its connection.
@@ -219,7 +222,7 @@ async fn ready(
     state: &mut watch::Receiver<State>,
     until: Instant,
 ) -> Result<Arc<Connection>, String> {
-    let ended = |why: String| format!("the provider's process does not run: {why}");
+    let ended = |why: String| format!("the provider's process is not running: {why}");
     let mut last = None;
     loop {
         let now = state.borrow_and_update().clone();

@@ -28,15 +28,15 @@ pub(crate) struct Gone;
 /// A process did not become ready.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GreetingError {
-    #[error("it has ended before it was ready")]
+    #[error("it exited before it was ready")]
     Ended,
-    #[error("its greeting can't be read: {0}")]
+    #[error("failed to read its greeting: {0}")]
     Unreadable(io::Error),
     #[error("it was not ready within {START_TIMEOUT:?}")]
     Timeout,
     #[error("{0}")]
     Refused(String),
-    #[error("it speaks version {0} of the protocol, and this node {own}", own = protocol::VERSION)]
+    #[error("it uses protocol version {0}, but this node uses version {own}", own = protocol::VERSION)]
     Version(u32),
 }
 
@@ -46,7 +46,7 @@ pub(crate) type Frames = mpsc::Receiver<Vec<u8>>;
 /// The connection to one process.
 pub(crate) struct Connection {
     frames: mpsc::Sender<Vec<u8>>,
-    places: Semaphore,
+    permits: Semaphore,
     waiting: Mutex<Waiting>,
 }
 
@@ -62,13 +62,13 @@ impl Connection {
     /// frames, and [`Connection::listen`] reads the responses.
     pub(crate) fn new(requests: u32) -> (Self, Frames) {
         let (frames, to_write) = mpsc::channel(1);
-        let places = Semaphore::new(requests.clamp(1, MAX_REQUESTS) as usize);
-        (Self { frames, places, waiting: Mutex::default() }, to_write)
+        let permits = Semaphore::new(requests.clamp(1, MAX_REQUESTS) as usize);
+        (Self { frames, permits, waiting: Mutex::default() }, to_write)
     }
 
     /// Sends a request and waits for the response.
     pub(crate) async fn ask(&self, request: Request, data: &[&[u8]]) -> Result<Answered, Gone> {
-        let _place = self.places.acquire().await.map_err(|_| Gone)?;
+        let _permit = self.permits.acquire().await.map_err(|_| Gone)?;
         self.ask_at_once(request, data).await
     }
 
@@ -90,7 +90,7 @@ impl Connection {
             id
         };
         // Unregisters the request if the caller is cancelled.
-        let _asked = Asked { connection: self, id };
+        let _pending = PendingRequest { connection: self, id };
         let frame = match protocol::frame(&Call { id, request }, data) {
             Ok(frame) => frame,
             Err(error) => {
@@ -115,15 +115,15 @@ impl Connection {
                         let _ = asked.send((answer, data));
                     }
                 }
-                Ok(None) => return "it has ended its connection".into(),
-                Err(error) => return format!("what it answers can't be read: {error}"),
+                Ok(None) => return "it closed its connection".into(),
+                Err(error) => return format!("failed to read its response: {error}"),
             }
         }
     }
 
     /// Closes the connection, which fails all pending requests.
     pub(super) fn close(&self) {
-        self.places.close();
+        self.permits.close();
         let mut waiting = self.waiting();
         waiting.is_closed = true;
         waiting.answers.clear();
@@ -135,25 +135,28 @@ impl Connection {
 }
 
 /// A request that waits for its response. Dropping it unregisters the request.
-struct Asked<'c> {
+struct PendingRequest<'c> {
     connection: &'c Connection,
     id: u64,
 }
 
-impl Drop for Asked<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         self.connection.waiting().answers.remove(&self.id);
     }
 }
 
 /// Writes frames until that fails, and returns the reason.
-pub(super) async fn speak(mut writer: impl AsyncWrite + Unpin, frames: &mut Frames) -> String {
+pub(super) async fn write_frames(
+    mut writer: impl AsyncWrite + Unpin,
+    frames: &mut Frames,
+) -> String {
     while let Some(frame) = frames.recv().await {
         if let Err(error) = writer.write_all(&frame).await {
-            return format!("it takes no more requests: {error}");
+            return format!("failed to send it a request: {error}");
         }
     }
-    "nobody asks it any more".into()
+    "it has no clients left".into()
 }
 
 /// Sends `welcome` to a program, and waits until it is ready.
@@ -224,7 +227,7 @@ mod tests {
         let talk = async {
             let why = tokio::select! {
                 why = connection.listen(reader) => why,
-                why = speak(writer, &mut frames) => why,
+                why = write_frames(writer, &mut frames) => why,
             };
             connection.close();
             why
@@ -238,7 +241,7 @@ mod tests {
         assert_eq!(values, (b"a".to_vec(), b"b".to_vec()));
         assert_eq!(unanswered, Err(Gone));
         assert_eq!(connection.ask(get("d"), &[]).await, Err(Gone));
-        assert!(why.contains("ended its connection"), "{why}");
+        assert!(why.contains("closed its connection"), "{why}");
         assert!(connection.waiting().answers.is_empty());
     }
 

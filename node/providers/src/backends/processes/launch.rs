@@ -50,7 +50,7 @@ pub(super) fn launch(program: &Program, files: &Files) -> io::Result<(Running, U
     }
     let mut child = command.spawn()?;
     let id = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-    let id = id.ok_or_else(|| io::Error::other("it has ended at once"))?;
+    let id = id.ok_or_else(|| io::Error::other("it exited immediately"))?;
     if let Some(output) = child.stdout.take() {
         tokio::spawn(follow(output, program.log.clone(), ("info", "stdout")));
     }

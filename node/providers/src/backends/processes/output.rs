@@ -58,8 +58,8 @@ impl Lines {
             (self.log)(self.level, self.context, text.trim_end_matches(['\r', '\n']));
         } else if self.count == MAX_LINES_PER_SECOND + 1 {
             let most = MAX_LINES_PER_SECOND;
-            let told = format!("more than {most} lines in a second: the rest is left out");
-            (self.log)("warn", "wattle", &told);
+            let warning = format!("more than {most} lines in a second: dropping the rest");
+            (self.log)("warn", "wattle", &warning);
         }
     }
 }
@@ -86,6 +86,6 @@ mod tests {
 
         follow("a\n".repeat(5000).as_bytes(), log, ("info", "stdout")).await;
         let lines = logged.lock().unwrap();
-        assert!(lines.len() < 5000 && lines.iter().any(|line| line.contains("left out")));
+        assert!(lines.len() < 5000 && lines.iter().any(|line| line.contains("dropping the rest")));
     }
 }

@@ -15,7 +15,7 @@ use wattle_provider::protocol::{self, Greeting, Request, Welcome};
 use super::Program;
 use super::backoff::Backoff;
 use super::client::State;
-use super::connection::{Connection, Gone, greet, speak};
+use super::connection::{Connection, Gone, greet, write_frames};
 use super::files::{Files, prepare};
 use super::launch::{Running, launch};
 
@@ -64,9 +64,9 @@ impl Supervisor {
             self.state.send_replace(State::Starting);
             let End::Failed(why) = self.run_once().await else { return };
             let wait = backoff.after(begun.elapsed());
-            self.log("error", &format!("{why}; it is started again in {wait:?}"));
+            self.log("error", &format!("{why}; restarting it in {wait:?}"));
             let provider = &self.program.provider;
-            tracing::warn!(%provider, why, "a provider's process has ended");
+            tracing::warn!(%provider, why, "a provider's process has exited");
             self.state.send_replace(State::Ended(why, Instant::now() + wait));
             tokio::select! {
                 () = sleep(wait) => {}
@@ -78,7 +78,7 @@ impl Supervisor {
     async fn run_once(&self) -> End {
         let (running, socket, folder) = match self.start().await {
             Ok(started) => started,
-            Err(why) => return End::Failed(format!("it can't be started: {why}")),
+            Err(why) => return End::Failed(format!("failed to start it: {why}")),
         };
         let (mut reader, mut writer) = socket.into_split();
         let welcome = self.welcome(folder);
@@ -96,8 +96,8 @@ impl Supervisor {
         self.state.send_replace(State::Ready(Arc::clone(&connection)));
         let why = tokio::select! {
             why = connection.listen(reader) => Some(why),
-            why = speak(writer, &mut frames) => Some(why),
-            why = self.falls_ill(&connection) => Some(why),
+            why = write_frames(writer, &mut frames) => Some(why),
+            why = self.watch_health(&connection) => Some(why),
             () = self.drained(&connection) => None,
         };
         connection.close();
@@ -119,7 +119,7 @@ impl Supervisor {
         let (root, program) = (self.root.clone(), Arc::clone(&self.program));
         let start = move || -> Result<_, String> {
             let files = prepare(&root, &program)
-                .map_err(|error| format!("its files can't be written: {error}"))?;
+                .map_err(|error| format!("failed to write its files: {error}"))?;
             let (running, socket) =
                 launch(&program, &files).map_err(|error| refused(&files, &error))?;
             Ok((running, socket, files.folder))
@@ -129,7 +129,7 @@ impl Supervisor {
 
     fn welcome(&self, folder: PathBuf) -> Welcome {
         let program = &self.program;
-        let own = program.settings.iter().filter(|(name, _)| !is_of_node(name));
+        let own = program.settings.iter().filter(|(name, _)| !is_node_setting(name));
         Welcome {
             protocol: protocol::VERSION,
             contract: program.process.contract.name().into(),
@@ -141,20 +141,26 @@ impl Supervisor {
 
     /// Returns when the process stops responding to health checks. An error that it reports is only logged, since a
     /// restart would not fix it.
-    async fn falls_ill(&self, connection: &Connection) -> String {
-        let mut told = None;
+    async fn watch_health(&self, connection: &Connection) -> String {
+        let mut last_error = None;
         loop {
             sleep(HEALTH_INTERVAL).await;
             match timeout(HEALTH_TIMEOUT, connection.ask_at_once(Request::Health, &[])).await {
                 Ok(Ok((answer, _))) => {
-                    if let Some(why) = answer.error.as_deref().filter(|_| answer.error != told) {
+                    if let Some(why) =
+                        answer.error.as_deref().filter(|_| answer.error != last_error)
+                    {
                         self.log("warn", &format!("not healthy: {why}"));
                     }
-                    told = answer.error;
+                    last_error = answer.error;
                 }
                 // The reader or the writer reports the reason.
                 Ok(Err(Gone)) => std::future::pending().await,
-                Err(_) => return format!("it said nothing of its health in {HEALTH_TIMEOUT:?}"),
+                Err(_) => {
+                    return format!(
+                        "it did not respond to a health check within {HEALTH_TIMEOUT:?}"
+                    );
+                }
             }
         }
     }
@@ -164,7 +170,7 @@ impl Supervisor {
         self.stop.cancelled().await;
         let drained = timeout(DRAIN_TIMEOUT, connection.ask_at_once(Request::Drain, &[])).await;
         if drained.is_err() {
-            self.log("warn", &format!("it had not finished after {DRAIN_TIMEOUT:?}, and is ended"));
+            self.log("warn", &format!("it did not finish within {DRAIN_TIMEOUT:?}; killing it"));
         }
     }
 
@@ -183,15 +189,13 @@ fn refused(files: &Files, error: &io::Error) -> String {
     let program = files.program.display();
     match files.user {
         Some(user) => {
-            format!(
-                "{program}, as user {user}, who must be able to pass through its folders: {error}"
-            )
+            format!("{program}, as user {user}, who must be able to traverse its folders: {error}")
         }
         None => format!("{program}: {error}"),
     }
 }
 
 /// Whether a setting is meant for the node, and not for the program.
-fn is_of_node(setting: &str) -> bool {
+fn is_node_setting(setting: &str) -> bool {
     Process::SETTINGS.contains(&setting)
 }

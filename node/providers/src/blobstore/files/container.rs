@@ -99,10 +99,7 @@ impl Container {
     }
 
     fn check_exists(&self) -> Result<(), BackendError> {
-        match self.folder.join(PLAIN_FILES).exists() {
-            true => Ok(()),
-            false => Err(no_container(&self.name)),
-        }
+        if self.folder.join(PLAIN_FILES).exists() { Ok(()) } else { Err(no_container(&self.name)) }
     }
 
     pub(super) fn remove(&self) -> Result<(), BackendError> {

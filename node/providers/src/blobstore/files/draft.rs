@@ -68,17 +68,18 @@ pub(super) fn deleted(drafts: &Path) -> io::Result<TempDir> {
 pub(super) fn delete_abandoned(drafts: &Path, names: Vec<OsString>) {
     for name in names {
         let path = drafts.join(name);
-        let deleted = match path.is_dir() {
-            true => fs::remove_dir_all(&path),
-            false => match File::open(&path) {
+        let deleted = if path.is_dir() {
+            fs::remove_dir_all(&path)
+        } else {
+            match File::open(&path) {
                 Ok(file) if file.try_lock().is_ok() => fs::remove_file(&path),
                 _ => continue,
-            },
+            }
         };
         if let Err(error) = deleted
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(file = %path.display(), %error, "can't delete what a crash has left");
+            tracing::warn!(file = %path.display(), %error, "failed to delete a file left by a crash");
         }
     }
 }

@@ -42,13 +42,13 @@ impl Header {
         file.read_exact(&mut magic)?;
         let wrong = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
         if magic != MAGIC {
-            return Err(wrong("this version of Wattle has not written it, nor an earlier one"));
+            return Err(wrong("it was not written by this or an earlier version of Wattle"));
         }
         file.read_exact(&mut created_at)?;
         file.read_exact(&mut length)?;
         let mut name = vec![0; usize::from(u16::from_le_bytes(length))];
         file.read_exact(&mut name)?;
-        let name = String::from_utf8(name).map_err(|_| wrong("its name is no text"))?;
+        let name = String::from_utf8(name).map_err(|_| wrong("its name is not valid UTF-8"))?;
         Ok(Self { name, created_at: u64::from_le_bytes(created_at) })
     }
 }

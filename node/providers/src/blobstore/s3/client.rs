@@ -257,9 +257,9 @@ impl S3Client {
             while let Some(part) = timeout(READ_TIMEOUT, body.next()).await.map_err(|_| {
                 self.failure(&format!("the response has stalled for {READ_TIMEOUT:?}"))
             })? {
-                text.extend(
-                    part.map_err(|why| self.failure(&format!("the response broke off: {why}")))?,
-                );
+                text.extend(part.map_err(|why| {
+                    self.failure(&format!("the response was interrupted: {why}"))
+                })?);
             }
             String::from_utf8(text).map_err(|_| self.failure("the response is not valid UTF-8"))
         };
@@ -279,7 +279,7 @@ impl S3Client {
         let code = element(text, "Code").unwrap_or_default().to_owned();
         let why = match element(text, "Message") {
             Some(message) => format!("{code}: {message}"),
-            None => format!("it answers with {status}"),
+            None => format!("it responded with {status}"),
         };
         let code = if code.is_empty() { status.as_str().to_owned() } else { code };
         let is_outage = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;

@@ -68,18 +68,20 @@ fn endpoint(text: &str) -> Result<Url, InvalidValue> {
     let form = "the URL of a server, such as \"https://s3.example:9000\", without a password";
     let url: Url = text.parse().map_err(|_| InvalidValue::expected(form))?;
     let is_plain = url.username().is_empty() && url.password().is_none();
-    match matches!(url.scheme(), "http" | "https") && url.has_host() && is_plain {
-        true => Ok(url),
-        false => Err(InvalidValue::expected(form)),
+    if matches!(url.scheme(), "http" | "https") && url.has_host() && is_plain {
+        Ok(url)
+    } else {
+        Err(InvalidValue::expected(form))
     }
 }
 
 /// Validates a region, which may become part of the server's host name.
 fn check_region(text: &str) -> Result<(), InvalidValue> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    match !text.is_empty() && text.bytes().all(fits) {
-        true => Ok(()),
-        false => Err(InvalidValue::expected("the name of a region, such as `eu-west-1`")),
+    if !text.is_empty() && text.bytes().all(fits) {
+        Ok(())
+    } else {
+        Err(InvalidValue::expected("the name of a region, such as `eu-west-1`"))
     }
 }
 
@@ -99,7 +101,7 @@ pub(super) fn credentials(
     let required = |name: &str| {
         get(name).ok_or_else(|| {
             SettingsError::Incomplete(format!(
-                "`{provider}` has no `{name}` for S3: say wattle secret put {provider} {name}"
+                "`{provider}` has no `{name}` for S3: run wattle secret put {provider} {name}"
             ))
         })
     };
@@ -162,7 +164,9 @@ impl Places {
     fn bucket(&self, name: &str) -> Result<Bucket, InvalidValue> {
         let name = name.to_owned();
         Bucket::new(self.endpoint.clone(), self.style, name.clone(), self.region.clone()).map_err(
-            |error| InvalidValue::malformed(format!("`{name}` can't be a bucket: {error}")),
+            |error| {
+                InvalidValue::malformed(format!("`{name}` is not a valid bucket name: {error}"))
+            },
         )
     }
 }

@@ -46,11 +46,10 @@ impl S3 {
     ) -> Result<Option<HeaderMap>, Failure> {
         let request = {
             let (bucket, credentials) = (&place.bucket, Some(&self.client.credentials));
-            match key.is_empty() {
-                true => self.client.request(&bucket.head_bucket(credentials), &[], Bytes::new()),
-                false => {
-                    self.client.request(&bucket.head_object(credentials, key), &[], Bytes::new())
-                }
+            if key.is_empty() {
+                self.client.request(&bucket.head_bucket(credentials), &[], Bytes::new())
+            } else {
+                self.client.request(&bucket.head_object(credentials, key), &[], Bytes::new())
             }
         };
         match self.ask(request).await {
@@ -146,7 +145,9 @@ pub(super) fn data_of(response: Response<Incoming>) -> BlobData {
         let mut data = data?;
         match timeout(READ_TIMEOUT, data.next()).await {
             Ok(Some(Ok(part))) => Some((Ok(part), Some(data))),
-            Ok(Some(Err(error))) => Some((Err(format!("S3 breaks the object off: {error}")), None)),
+            Ok(Some(Err(error))) => {
+                Some((Err(format!("the download from S3 was interrupted: {error}")), None))
+            }
             Ok(None) => None,
             Err(_) => Some((Err(format!("S3 has sent nothing for {READ_TIMEOUT:?}")), None)),
         }

@@ -97,7 +97,7 @@ impl Upload {
         )?;
         let begun = client.document(client.send(request, Repeat::Part).await?, "UploadId").await?;
         let id =
-            element(&begun, "UploadId").ok_or_else(|| Failure::new("S3 has begun no upload"))?;
+            element(&begun, "UploadId").ok_or_else(|| Failure::new("S3 returned no upload id"))?;
         Ok(Self {
             client: Arc::clone(client),
             place: place.clone(),
@@ -114,7 +114,7 @@ impl Upload {
         let action = place.bucket.upload_part(Some(&client.credentials), key, number, id);
         let response = client.send(client.request(&action, &[], part)?, Repeat::Part).await?;
         let etag = response.headers().get(ETAG).and_then(|etag| etag.to_str().ok());
-        etag.map(str::to_owned).ok_or_else(|| Failure::new("S3 has given a part no ETag"))
+        etag.map(str::to_owned).ok_or_else(|| Failure::new("S3 returned no ETag for a part"))
     }
 
     /// Completes the upload, which creates the object from its parts.
@@ -148,7 +148,10 @@ impl Drop for Upload {
                 client.send(client.request(&action, &[], Bytes::new())?, Repeat::Part).await
             };
             if let Err(failure) = abort.await {
-                tracing::warn!(why = failure.why, "parts of an unfinished object stay in S3");
+                tracing::warn!(
+                    why = failure.why,
+                    "failed to abort an upload; its parts remain in S3"
+                );
             }
         });
     }

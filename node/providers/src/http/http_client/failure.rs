@@ -7,9 +7,12 @@ use wattle_runtime::{BodyError, HttpOutError};
 
 /// The error code for a request that got no response.
 pub(super) fn of_request(error: &hyper_util::client::legacy::Error) -> HttpOutError {
-    known(error).unwrap_or_else(|| match error.is_connect() {
-        true => HttpOutError::Unavailable,
-        false => HttpOutError::Internal(error.to_string()),
+    known(error).unwrap_or_else(|| {
+        if error.is_connect() {
+            HttpOutError::Unavailable
+        } else {
+            HttpOutError::Internal(error.to_string())
+        }
     })
 }
 

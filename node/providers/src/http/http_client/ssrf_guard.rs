@@ -17,8 +17,8 @@ use wattle_contracts::record::{is_local_address, is_loopback_target};
 /// A host name that unexpectedly resolves to the node's own machine.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{name}` leads to {address}, on the node's own machine: if that is meant, name the address in the \
-     provider's `hosts`, and ask for that"
+    "`{name}` resolves to {address}, on the node's own machine: if that is intended, add the \
+     address to the provider's `hosts`, and use it in the request"
 )]
 pub(crate) struct ResolvesToLocalHost {
     name: String,
@@ -46,26 +46,27 @@ impl Service<Name> for Resolver {
 
     fn call(&mut self, name: Name) -> Self::Future {
         let found = self.0.call(name.clone());
-        async move { Ok(host_services(name.as_str(), found.await?.collect())?.into_iter()) }.boxed()
+        async move { Ok(allowed_addresses(name.as_str(), found.await?.collect())?.into_iter()) }
+            .boxed()
     }
 }
 
 /// Keeps the addresses to which `name` may resolve.
-fn host_services(
+fn allowed_addresses(
     name: &str,
     found: Vec<SocketAddr>,
 ) -> Result<Vec<SocketAddr>, ResolvesToLocalHost> {
     if is_loopback_target(name) {
         return Ok(found);
     }
-    let (inside, host_services): (Vec<_>, Vec<_>) =
+    let (inside, outside): (Vec<_>, Vec<_>) =
         found.into_iter().partition(|at| is_local_address(at.ip()));
     match inside.first() {
-        Some(at) if host_services.is_empty() => {
+        Some(at) if outside.is_empty() => {
             let name = name.chars().take(80).collect();
             Err(ResolvesToLocalHost { name, address: at.ip() })
         }
-        _ => Ok(host_services),
+        _ => Ok(outside),
     }
 }
 
@@ -77,11 +78,11 @@ mod tests {
     fn a_name_does_not_lead_inside_whatever_else_it_leads_to() {
         let at = |text: &str| SocketAddr::new(text.parse().unwrap(), 0);
         let found = vec![at("127.0.0.1"), at("192.0.2.1"), at("::1")];
-        assert_eq!(host_services("a.example", found), Ok(vec![at("192.0.2.1")]));
+        assert_eq!(allowed_addresses("a.example", found), Ok(vec![at("192.0.2.1")]));
         let error =
-            host_services("a.example", vec![at("::ffff:127.0.0.1")]).unwrap_err().to_string();
-        assert!(error.contains("`a.example` leads to") && error.contains("`hosts`"), "{error}");
-        assert_eq!(host_services("localhost", vec![at("::1")]), Ok(vec![at("::1")]));
-        assert_eq!(host_services("a.example", Vec::new()), Ok(Vec::new()));
+            allowed_addresses("a.example", vec![at("::ffff:127.0.0.1")]).unwrap_err().to_string();
+        assert!(error.contains("`a.example` resolves to") && error.contains("`hosts`"), "{error}");
+        assert_eq!(allowed_addresses("localhost", vec![at("::1")]), Ok(vec![at("::1")]));
+        assert_eq!(allowed_addresses("a.example", Vec::new()), Ok(Vec::new()));
     }
 }

@@ -24,11 +24,11 @@ pub(super) const SETTINGS: &[Setting] = &[
             Err(_) => absolute(folder).map(drop),
         },
     },
-    Setting { name: NAME, check: |name| called(name).map(drop) },
-    Setting { name: FILE, check: |file| within(file).map(drop) },
+    Setting { name: NAME, check: |name| parse_name(name).map(drop) },
+    Setting { name: FILE, check: |file| parse_file(file).map(drop) },
     Setting { name: POOLING, check: |name| Pooling::of(name).map(drop) },
     Setting { name: THREADS, check: |count| threads(count).map(drop) },
-    Setting { name: TRUNCATE, check: |text| truth(text).map(drop) },
+    Setting { name: TRUNCATE, check: |text| parse_bool(text).map(drop) },
 ];
 
 /// Maximum number of threads for one model.
@@ -76,12 +76,12 @@ impl ModelFiles {
         let own = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
         Ok(Self {
             folder,
-            name: called(set(NAME).unwrap_or(&own))?,
-            file: set(FILE).map(within).transpose()?,
+            name: parse_name(set(NAME).unwrap_or(&own))?,
+            file: set(FILE).map(parse_file).transpose()?,
             pooling: set(POOLING).map(Pooling::of).transpose()?,
             // Leave the other half of the cores to components.
             threads: set(THREADS).map(threads).transpose()?.unwrap_or_else(half),
-            truncate: set(TRUNCATE).map(truth).transpose()?.unwrap_or_default(),
+            truncate: set(TRUNCATE).map(parse_bool).transpose()?.unwrap_or_default(),
         })
     }
 
@@ -98,27 +98,30 @@ impl ModelFiles {
 
 fn absolute(folder: &str) -> Result<PathBuf, InvalidValue> {
     let path = Path::new(folder);
-    match path.is_absolute() && path.file_name().is_some() {
-        true => Ok(path.to_owned()),
-        false => Err(InvalidValue::expected(
-            "the folder of a model, as a whole path: \"/srv/models/all-MiniLM-L6-v2\"",
-        )),
+    if path.is_absolute() && path.file_name().is_some() {
+        Ok(path.to_owned())
+    } else {
+        Err(InvalidValue::expected(
+            "the folder of a model, as an absolute path: \"/srv/models/all-MiniLM-L6-v2\"",
+        ))
     }
 }
 
-fn called(name: &str) -> Result<String, InvalidValue> {
-    match name.trim().is_empty() {
-        true => Err(InvalidValue::expected("the name by which components ask for the model")),
-        false => Ok(name.trim().to_owned()),
+fn parse_name(name: &str) -> Result<String, InvalidValue> {
+    if name.trim().is_empty() {
+        Err(InvalidValue::expected("the name by which components select the model"))
+    } else {
+        Ok(name.trim().to_owned())
     }
 }
 
-fn within(file: &str) -> Result<String, InvalidValue> {
+fn parse_file(file: &str) -> Result<String, InvalidValue> {
     let path = Path::new(file);
     let is_onnx = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("onnx"));
-    match is_onnx && path.components().all(|part| matches!(part, Component::Normal(_))) {
-        true => Ok(file.to_owned()),
-        false => Err(InvalidValue::expected("a file in the model's folder: \"onnx/model.onnx\"")),
+    if is_onnx && path.components().all(|part| matches!(part, Component::Normal(_))) {
+        Ok(file.to_owned())
+    } else {
+        Err(InvalidValue::expected("a file in the model's folder: \"onnx/model.onnx\""))
     }
 }
 
@@ -126,6 +129,6 @@ fn threads(count: &str) -> Result<usize, InvalidValue> {
     number_in(count, 1..=MAX_THREADS)
 }
 
-fn truth(text: &str) -> Result<bool, InvalidValue> {
+fn parse_bool(text: &str) -> Result<bool, InvalidValue> {
     text.parse().map_err(|_| InvalidValue::expected("true or false"))
 }

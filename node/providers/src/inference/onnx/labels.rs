@@ -22,9 +22,10 @@ impl Labels {
     /// Each label with its score, the highest first.
     pub(super) fn scores(&self, logits: &[f32]) -> Vec<Label> {
         // Softmax is meaningless for a single label.
-        let scores = match self.are_exclusive && logits.len() > 1 {
-            true => softmax(logits),
-            false => logits.iter().map(|logit| 1.0 / (1.0 + (-logit).exp())).collect(),
+        let scores = if self.are_exclusive && logits.len() > 1 {
+            softmax(logits)
+        } else {
+            logits.iter().map(|logit| 1.0 / (1.0 + (-logit).exp())).collect()
         };
         let label = |(number, score): (usize, f32)| {
             let name = self.names.get(&number).cloned();

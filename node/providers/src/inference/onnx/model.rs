@@ -22,7 +22,7 @@ use crate::inference::normalize;
 const MAX_BATCH_TOKENS: usize = 2048;
 
 /// The maximum number of tokens per text for a model that specifies none.
-const USUAL_TOKENS: usize = 512;
+const DEFAULT_MAX_TOKENS: usize = 512;
 
 pub(super) struct Model {
     name: String,
@@ -100,7 +100,7 @@ impl Model {
     pub(super) fn ask(
         &self,
         request: InferenceRequest,
-        is_given_up: &dyn Fn() -> bool,
+        is_cancelled: &dyn Fn() -> bool,
     ) -> Result<InferenceReply, InferenceError> {
         let model = self.name.clone();
         let unsupported = |can: &str| {
@@ -109,7 +109,7 @@ impl Model {
         match (request, &self.output.1) {
             (InferenceRequest::Embed(texts), Output::Tokens(pooling)) => {
                 let read = |output: Value, texts: &[Text]| pooled(output, texts, *pooling);
-                let (vectors, tokens) = self.each(&texts, is_given_up, read)?;
+                let (vectors, tokens) = self.each(&texts, is_cancelled, read)?;
                 Ok(InferenceReply::Embeddings(Embeddings { vectors, model, tokens }))
             }
             (InferenceRequest::Embed(texts), Output::Texts) => {
@@ -118,14 +118,14 @@ impl Model {
                     vectors.iter_mut().for_each(|vector| normalize(vector));
                     Ok(vectors)
                 };
-                let (vectors, tokens) = self.each(&texts, is_given_up, read)?;
+                let (vectors, tokens) = self.each(&texts, is_cancelled, read)?;
                 Ok(InferenceReply::Embeddings(Embeddings { vectors, model, tokens }))
             }
             (InferenceRequest::Classify(texts), Output::Labels(labels)) => {
                 let read = |output: Value, _: &[Text]| {
                     Ok(rows(output)?.iter().map(|logits| labels.scores(logits)).collect())
                 };
-                let (labels, tokens) = self.each(&texts, is_given_up, read)?;
+                let (labels, tokens) = self.each(&texts, is_cancelled, read)?;
                 Ok(InferenceReply::Classification(Classification { labels, model, tokens }))
             }
             (_, Output::Tokens(_) | Output::Texts) => unsupported("embeds"),
@@ -138,7 +138,7 @@ impl Model {
     fn each<T>(
         &self,
         texts: &[String],
-        is_given_up: &dyn Fn() -> bool,
+        is_cancelled: &dyn Fn() -> bool,
         read: impl Fn(Value, &[Text]) -> Result<Vec<T>, String>,
     ) -> Result<(Vec<T>, u32), InferenceError> {
         let tokens =
@@ -151,8 +151,8 @@ impl Model {
         let mut found: Vec<(usize, T)> = Vec::with_capacity(texts.len());
         let mut rest = texts.as_slice();
         while !rest.is_empty() {
-            if is_given_up() {
-                return Err(InferenceError::Failed("nobody waits for it any more".into()));
+            if is_cancelled() {
+                return Err(InferenceError::Failed("the request was cancelled".into()));
             }
             let (batch, next) = rest.split_at(batch_size(rest));
             let output = self.run(batch).and_then(|output| read(output, batch));
@@ -189,7 +189,7 @@ impl Model {
         let options = RunOptions::default().with_thread_pool(Some(Arc::clone(&self.threads)));
         let outputs = self.graph.run(inputs, &[self.output.0], Some(options));
         let output = outputs.map_err(|error| error.to_string())?.pop();
-        output.ok_or_else(|| "nothing comes out of it".into())
+        output.ok_or_else(|| "it produced no output".into())
     }
 }
 
@@ -205,7 +205,7 @@ fn batch_size(texts: &[Text]) -> usize {
 fn most_tokens(config: &Config, tokenizer: &TokenizerConfig) -> usize {
     let by_tokenizer = tokenizer.model_max_length.map(|most| most as usize);
     let known = [config.max_position_embeddings, by_tokenizer].into_iter().flatten().min();
-    known.unwrap_or(USUAL_TOKENS).clamp(1, MAX_BATCH_TOKENS)
+    known.unwrap_or(DEFAULT_MAX_TOKENS).clamp(1, MAX_BATCH_TOKENS)
 }
 
 fn inputs(graph: &rten::Model) -> Result<Vec<(NodeId, Input)>, String> {
@@ -216,7 +216,7 @@ fn inputs(graph: &rten::Model) -> Result<Vec<(NodeId, Input)>, String> {
             "attention_mask" => Ok((*id, Input::Mask)),
             "token_type_ids" => Ok((*id, Input::Segment)),
             _ => Err(format!(
-                "it reads `{name}`, which no model for texts does that this back end knows"
+                "it has the input `{name}`, which this backend does not support for text models"
             )),
         }
     };
@@ -229,21 +229,21 @@ fn output(
     config: Config,
     (folder, pooling): (&Folder, Option<Pooling>),
 ) -> Result<(NodeId, Output), BackendError> {
-    let called = |name: &str| {
+    let output_named = |name: &str| {
         let is_it = |id: &&NodeId| graph.node_info(**id).and_then(|node| node.name()) == Some(name);
         graph.output_ids().iter().find(is_it).copied()
     };
-    if let Some(logits) = called("logits") {
+    if let Some(logits) = output_named("logits") {
         let are_exclusive = config.problem_type.as_deref() != Some("multi_label_classification");
         let labels = Labels::new(config.id2label.unwrap_or_default(), are_exclusive);
         return Ok((logits, Output::Labels(labels)));
     }
-    if let Some(texts) = called("sentence_embedding").filter(|_| pooling.is_none()) {
+    if let Some(texts) = output_named("sentence_embedding").filter(|_| pooling.is_none()) {
         return Ok((texts, Output::Texts));
     }
-    let usual = called("last_hidden_state").or_else(|| called("token_embeddings"));
+    let usual = output_named("last_hidden_state").or_else(|| output_named("token_embeddings"));
     let tokens = usual.ok_or_else(|| {
-        BackendError::Unsupported("neither `last_hidden_state` nor `logits` comes out of it".into())
+        BackendError::Unsupported("it has no output `last_hidden_state` or `logits`".into())
     })?;
     let own: PoolingConfig = folder.json_if_there("1_Pooling/config.json")?;
     let own = match (own.pooling_mode_cls_token, own.pooling_mode_mean_tokens) {
@@ -253,9 +253,7 @@ fn output(
     };
     let pooling = pooling.or(own).ok_or_else(|| {
         BackendError::Unsupported(
-            "it makes a text's vector of those of its tokens in a way that this back end does \
-             not know"
-                .into(),
+            "it uses a pooling method that this backend does not support".into(),
         )
     })?;
     Ok((tokens, Output::Tokens(pooling)))
@@ -265,7 +263,7 @@ fn output(
 fn rows(output: Value) -> Result<Vec<Vec<f32>>, String> {
     let ([_, width], numbers) = output
         .into_shape_vec::<f32, 2>()
-        .map_err(|_| "it says something of each token, and nothing of a whole text")?;
+        .map_err(|_| "it outputs values per token, not per text")?;
     Ok(numbers.chunks_exact(width.max(1)).map(<[f32]>::to_vec).collect())
 }
 

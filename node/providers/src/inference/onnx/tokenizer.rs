@@ -31,8 +31,8 @@ impl TextTokenizer {
         let tokenizer = Tokenizer::from_json(&file.to_string()).map_err(|error| {
             BackendError::Unsupported(
                 format!(
-                    "it is of a kind that this back end can't read ({error}): models with \
-                     WordPiece or BPE work"
+                    "this backend can't read this kind of tokenizer ({error}): use a model with \
+                     WordPiece or BPE"
                 )
                 .into(),
             )
@@ -52,7 +52,8 @@ impl TextTokenizer {
         if own.len() > room && !self.truncate {
             let (place, count) = (place + 1, own.len());
             return Err(InferenceError::TooLarge(format!(
-                "text {place} has {count} tokens, where the model reads {room}: pass it in parts, or set `truncate`"
+                "text {place} has {count} tokens, but the model reads at most {room}: pass it in \
+                 parts, or set `truncate`"
             )));
         }
         let own = own.iter().take(room).map(|token| i32::try_from(*token).unwrap_or_default());

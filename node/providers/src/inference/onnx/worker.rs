@@ -20,7 +20,7 @@ const MAX_WAITING: usize = 64;
 /// The time that a health check waits for the model to load, before it reports that loading continues.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
-const BROKEN: &str = "the model broke off in the middle of its work: the node's log says where";
+const BROKEN: &str = "the model's thread stopped unexpectedly: see the node's log";
 
 /// A handle to the thread, which exits when the last handle is dropped.
 #[derive(Clone)]
@@ -63,7 +63,8 @@ impl Worker {
     ) -> Result<InferenceReply, InferenceError> {
         let (answer, answered) = oneshot::channel();
         if let Err(TrySendError::Full(_)) = self.jobs.try_send(Job { request, answer }) {
-            let why = format!("{MAX_WAITING} others wait for the model: try again later");
+            let why =
+                format!("{MAX_WAITING} other requests are waiting for the model: try again later");
             return Err(InferenceError::Busy(why));
         }
         answered.await.unwrap_or_else(|_| {
@@ -98,12 +99,12 @@ fn run(files: &ModelFiles, mut waiting: mpsc::Receiver<Job>, is: &watch::Sender<
     let model = match Model::load(files) {
         Ok(model) => model,
         Err(error) => {
-            tracing::warn!(why = error.to_string(), "a model can't be loaded");
+            tracing::warn!(why = error.to_string(), "failed to load a model");
             is.send_replace(State::Failed(Arc::new(error)));
             return;
         }
     };
-    tracing::info!(model = files.name(), took = ?begun.elapsed(), "a model is loaded");
+    tracing::info!(model = files.name(), took = ?begun.elapsed(), "loaded a model");
     is.send_replace(State::Loaded);
     while let Some(Job { request, answer }) = waiting.blocking_recv() {
         let done = model.ask(request, &|| answer.is_closed());

@@ -78,7 +78,7 @@ impl Client {
     ) -> Result<Self, SettingsError> {
         let key = key.map(|key| {
             let mut header = HeaderValue::try_from(format!("Bearer {key}"))
-                .map_err(|_| "the secret `api_key` is no key: it has line breaks or other signs")?;
+                .map_err(|_| "the secret `api_key` has line breaks or other invalid characters")?;
             header.set_sensitive(true);
             Ok::<_, &str>(header)
         });
@@ -105,7 +105,7 @@ impl Client {
         for _ in 1..MAX_ATTEMPTS {
             match self.send(Method::POST, path, body.clone()).await {
                 Err(Failure { again: Some(after), error, .. }) => {
-                    tracing::debug!(%error, "a server for inference is asked again");
+                    tracing::debug!(%error, "retrying a request to an inference server");
                     sleep(after.unwrap_or(pause).min(MAX_PAUSE)).await;
                 }
                 outcome => return outcome,
@@ -164,7 +164,7 @@ impl Client {
     }
 
     /// The error for a response that can't be used.
-    pub(super) fn misunderstood(&self, why: impl std::fmt::Display) -> InferenceError {
+    pub(super) fn invalid_response(&self, why: impl std::fmt::Display) -> InferenceError {
         self.failure(InferenceError::Failed, &format!("its response can't be used: {why}")).error
     }
 
@@ -219,11 +219,11 @@ impl Client {
             return Ok(body);
         }
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let said = |name: &str| answer.pointer(name).and_then(Value::as_str);
+        let field = |name: &str| answer.pointer(name).and_then(Value::as_str);
         // The error code of llama.cpp only repeats the status.
         let (code, parameter) =
-            (said("/error/code").or_else(|| said("/error/type")), said("/error/param"));
-        let why = said("/error/message").or_else(|| said("/error")).or_else(|| said("/message"));
+            (field("/error/code").or_else(|| field("/error/type")), field("/error/param"));
+        let why = field("/error/message").or_else(|| field("/error")).or_else(|| field("/message"));
         let why = match why {
             Some(why) => format!("{}: {why}", head.status),
             None => head.status.to_string(),

@@ -122,12 +122,13 @@ impl Bucket {
 
     fn subject(&self, bucket: &str, key: &str) -> Result<String, Failure> {
         let subject = format!("{}{}", self.prefix, name::of_key(bucket, key));
-        match subject.len() <= MAX_SUBJECT {
-            true => Ok(subject),
-            false => Err(Failure::TooLong {
+        if subject.len() <= MAX_SUBJECT {
+            Ok(subject)
+        } else {
+            Err(Failure::TooLong {
                 size: subject.len() - self.prefix.len(),
                 most: MAX_SUBJECT - self.prefix.len(),
-            }),
+            })
         }
     }
 

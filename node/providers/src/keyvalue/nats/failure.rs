@@ -11,7 +11,7 @@ pub(super) enum Failure {
     #[error("{0}")]
     Refused(String),
     /// The bucket was deleted, or has no leader at the moment. Nothing was done.
-    #[error("no server has the bucket now")]
+    #[error("no server currently has the bucket")]
     NoBucket,
     #[error(
         "the bucket `{bucket}` does not exist, and creating it failed: {error}. nats kv add {bucket} \
@@ -38,7 +38,7 @@ pub(super) enum Failure {
         "the cursor does not belong to this bucket, which may have been replaced: begin the listing again"
     )]
     ListingOutdated,
-    #[error("a part of the listing was lost on the way: begin it again")]
+    #[error("a part of the listing was lost in transit: begin it again")]
     ListingIncomplete,
     #[error(transparent)]
     Request(Error),

@@ -193,11 +193,12 @@ pub(super) fn quoted(table: &str) -> Result<String, InvalidValue> {
     let is_name = |part: &&str| {
         (1..=MAX_NAME).contains(&part.len()) && !part.contains(|c: char| c == '"' || c.is_control())
     };
-    match parts.len() <= 2 && parts.iter().all(is_name) {
-        true => Ok(format!("\"{}\"", parts.join("\".\""))),
-        false => Err(InvalidValue::expected(format!(
+    if parts.len() <= 2 && parts.iter().all(is_name) {
+        Ok(format!("\"{}\"", parts.join("\".\"")))
+    } else {
+        Err(InvalidValue::expected(format!(
             "the name of a table, or SCHEMA.TABLE, without quotes and with at most {MAX_NAME} bytes each"
-        ))),
+        )))
     }
 }
 

@@ -12,29 +12,26 @@ pub(super) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
 
 /// The maximum age of a replica's data, from its response to `INFO replication`.
 pub(super) fn age(info: &str) -> Result<Duration, BackendError> {
-    let said = |name| field(info, name);
-    if said("role") != Some("slave") {
+    let value_of = |name| field(info, name);
+    if value_of("role") != Some("slave") {
         return Err(BackendError::Misconfigured(
-            "it follows no other server, so nobody knows how old its data are; if it has \
-             taken over, make it the `url`"
+            "it follows no other server, so the age of its data is unknown; if it is the new \
+             primary, make it the `url`"
                 .into(),
         ));
     }
-    if said("master_sync_in_progress") == Some("1") {
-        return Err(BackendError::Unreachable(
-            "it is copying all data from the server that it follows".into(),
-        ));
+    if value_of("master_sync_in_progress") == Some("1") {
+        return Err(BackendError::Unreachable("it is copying all data from its primary".into()));
     }
     // As Redis Cluster computes it for elections: the time since the last contact while the link is up, and otherwise
     // the time since it went down.
-    let since = match said("master_link_status") {
+    let since = match value_of("master_link_status") {
         Some("up") => "master_last_io_seconds_ago",
         _ => "master_link_down_since_seconds",
     };
-    let seconds = said(since).and_then(|seconds| seconds.parse::<u64>().ok());
-    let seconds = seconds.ok_or_else(|| {
-        BackendError::Unreachable("it has not reached the server yet that it follows".into())
-    })?;
+    let seconds = value_of(since).and_then(|seconds| seconds.parse::<u64>().ok());
+    let seconds = seconds
+        .ok_or_else(|| BackendError::Unreachable("it has not reached its primary yet".into()))?;
     // The server reports whole seconds, so round up.
     Ok(Duration::from_secs(seconds.saturating_add(1)))
 }

@@ -81,7 +81,8 @@ pub(crate) fn check(store: &str, folder: &Path, is_cancelled: &IsCancelled) -> R
     }
     let name = folder.file_name().unwrap_or_default().display();
     let remedy = format!(
-        "restore a backup (wattle restore), or set that database aside and go on with an empty one: wattle store repair {store}"
+        "restore a backup (wattle restore), or set that database aside and continue with an empty \
+         one: wattle store repair {store}"
     );
     let problem = format!("the SQL database `{name}` differs from its checksums");
     Ok(vec![Damage { remedy, ..Damage::lost(store, problem) }])

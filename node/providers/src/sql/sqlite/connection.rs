@@ -63,17 +63,17 @@ const READABLE: [&str; 2] = ["foreign_keys", "page_size"];
 /// A connection to a database.
 pub(super) struct Guarded {
     connection: Connection,
-    marks: Arc<Marks>,
+    state: Arc<AuthorizerState>,
     reserve: Reserve,
 }
 
 /// The state that the authorizer shares with the node.
 #[derive(Default)]
-struct Marks {
+struct AuthorizerState {
     /// The statement is the node's own, and is not restricted.
     is_own: AtomicBool,
     /// The connection has temporary objects, which its next user would see.
-    is_marked: AtomicBool,
+    has_temporary_objects: AtomicBool,
     /// A write has begun since [`Guarded::take_written`].
     has_written: AtomicBool,
     foreign_keys: ForeignKeys,
@@ -111,12 +111,12 @@ impl Guarded {
         connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_ROW)?;
         connection.set_limit(Limit::SQLITE_LIMIT_SQL_LENGTH, SqlStatement::MAX_TEXT as i32)?;
         connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
-        let marks = Arc::<Marks>::default();
-        let judge = Arc::clone(&marks);
+        let state = Arc::<AuthorizerState>::default();
+        let authorizer = Arc::clone(&state);
         connection.authorizer(Some(move |asked: rusqlite::hooks::AuthContext<'_>| {
-            judge.judge(&asked.action)
+            authorizer.authorize(&asked.action)
         }))?;
-        Ok(Self { connection, marks, reserve })
+        Ok(Self { connection, state, reserve })
     }
 
     /// The connection, for statements of a component.
@@ -126,7 +126,7 @@ impl Guarded {
 
     /// The guard of its foreign keys.
     pub(super) fn foreign_keys(&self) -> &ForeignKeys {
-        &self.marks.foreign_keys
+        &self.state.foreign_keys
     }
 
     /// A handle that interrupts the running statement, from any thread.
@@ -150,9 +150,9 @@ impl Guarded {
         &self,
         work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> rusqlite::Result<T> {
-        self.marks.is_own.store(true, Ordering::Relaxed);
+        self.state.is_own.store(true, Ordering::Relaxed);
         let done = work(&self.connection);
-        self.marks.is_own.store(false, Ordering::Relaxed);
+        self.state.is_own.store(false, Ordering::Relaxed);
         done
     }
 
@@ -163,13 +163,13 @@ impl Guarded {
 
     /// Whether a write has begun since the last call.
     pub(super) fn take_written(&self) -> bool {
-        self.marks.has_written.swap(false, Ordering::Relaxed)
+        self.state.has_written.swap(false, Ordering::Relaxed)
     }
 
     /// Limits the database's growth to the disk space that is available for components' data. Deleting still works
     /// when none is left. Call this before each write.
     pub(super) fn leave_room(&self) -> rusqlite::Result<()> {
-        self.marks.has_written.store(true, Ordering::Relaxed);
+        self.state.has_written.store(true, Ordering::Relaxed);
         let Some(left) = self.reserve.left() else { return Ok(()) };
         let path = self.connection.path().unwrap_or_default();
         let size = fs::metadata(path).map_or(0, |file| file.len());
@@ -184,14 +184,14 @@ impl Guarded {
     pub(super) fn settle(&self) -> bool {
         let is_settled = self.connection.is_autocommit() || self.run("ROLLBACK").is_ok();
         is_settled
-            && !self.marks.is_marked.load(Ordering::Relaxed)
+            && !self.state.has_temporary_objects.load(Ordering::Relaxed)
             && self.foreign_keys().is_enforced()
     }
 }
 
-impl Marks {
+impl AuthorizerState {
     /// Authorizes an action. SQLite calls this while it compiles a statement.
-    fn judge(&self, action: &AuthAction<'_>) -> Authorization {
+    fn authorize(&self, action: &AuthAction<'_>) -> Authorization {
         use AuthAction as Action;
         if self.is_own.load(Ordering::Relaxed) {
             return Authorization::Allow;
@@ -216,7 +216,7 @@ impl Marks {
             | Action::CreateTempTable { .. }
             | Action::CreateTempTrigger { .. }
             | Action::CreateTempView { .. } => {
-                self.is_marked.store(true, Ordering::Relaxed);
+                self.has_temporary_objects.store(true, Ordering::Relaxed);
                 true
             }
             _ => true,

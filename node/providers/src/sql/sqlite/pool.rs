@@ -27,7 +27,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Pool {
     path: PathBuf,
     idle: Mutex<Vec<Guarded>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     quota: Arc<Quota>,
     /// Wakes the task that returns free space.
     written: Arc<Notify>,
@@ -40,7 +40,7 @@ pub(super) struct InUse {
     /// `None` until it is needed.
     connection: Option<Guarded>,
     pool: Arc<Pool>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Pool {
@@ -49,7 +49,7 @@ impl Pool {
             quota: Quota::new(&path),
             path,
             idle: Mutex::default(),
-            places: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             written: Arc::default(),
             opening: Mutex::default(),
         });
@@ -68,13 +68,14 @@ impl Pool {
     }
 
     pub(super) async fn take(self: Arc<Self>) -> Result<InUse, SqlError> {
-        let place = timeout(WAIT_TIMEOUT, Arc::clone(&self.places).acquire_owned()).await;
-        let Ok(Ok(place)) = place else {
-            let why = format!("{MAX_CONNECTIONS} others use the database at the moment: try again");
+        let permit = timeout(WAIT_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
+        let Ok(Ok(permit)) = permit else {
+            let why =
+                format!("all {MAX_CONNECTIONS} connections to the database are in use: try again");
             return Err(SqlError::new(SqlErrorKind::Busy, why));
         };
         let connection = self.idle().pop();
-        Ok(InUse { connection, pool: self, _place: place })
+        Ok(InUse { connection, pool: self, _permit: permit })
     }
 
     fn open(&self) -> anyhow::Result<Guarded> {
@@ -124,7 +125,7 @@ impl InUse {
             Ok::<_, SqlError>((outcome?, self))
         });
         let broke_off = |error: JoinError| {
-            let why = format!("the work on the database broke off: {error}");
+            let why = format!("the database operation was aborted: {error}");
             Err(SqlError::new(SqlErrorKind::Other, why))
         };
         done.await.unwrap_or_else(broke_off)
@@ -166,14 +167,14 @@ struct Running(Mutex<State>);
 #[derive(Default)]
 struct State {
     handle: Option<InterruptHandle>,
-    is_given_up: bool,
+    is_cancelled: bool,
 }
 
 impl Running {
     fn begin(&self, handle: InterruptHandle) -> Result<(), SqlError> {
         let mut state = self.0.lock();
-        if state.is_given_up {
-            return Err(SqlError::new(SqlErrorKind::Unavailable, "nobody waits for it any more"));
+        if state.is_cancelled {
+            return Err(SqlError::new(SqlErrorKind::Unavailable, "the request was cancelled"));
         }
         state.handle = Some(handle);
         Ok(())
@@ -190,7 +191,7 @@ struct Waiting(Arc<Running>);
 impl Drop for Waiting {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
-        state.is_given_up = true;
+        state.is_cancelled = true;
         if let Some(handle) = &state.handle {
             handle.interrupt();
         }

@@ -12,8 +12,9 @@ use super::quota::MAX_HEAP;
 use super::reclaim;
 use crate::sql::Answer;
 
-const REFUSED: &str = "the statement does what it may not: begin or end a transaction (there are functions for that), use \
-                       another file, load an extension, or change how the connection works";
+const REFUSED: &str = "the statement is not allowed: it may not begin or end a transaction (there \
+     are functions for that), use another file, load an extension, or change how the connection \
+     works";
 
 /// Runs a statement in a transaction of its own.
 pub(super) fn run_alone(
@@ -89,10 +90,10 @@ pub(super) fn prepare<'c>(
             prepared.parameter_name(index).and_then(|name| name.get(1..)?.split("::").next());
         let number = digits.and_then(|digits| digits.parse().ok()).unwrap_or(index);
         if number == 0 {
-            return Err(wrong("parameters are counted from $1, and it has a $0".into()));
+            return Err(wrong("parameters start at $1, but the statement has a $0".into()));
         }
         let value = statement.parameters.get(number - 1).ok_or_else(|| {
-            wrong(format!("the statement has a parameter ${number}, and {given} values are given"))
+            wrong(format!("the statement has a parameter ${number}, but {given} values are given"))
         })?;
         if matches!(value, SqlValue::Real(real) if real.is_nan()) {
             return Err(wrong(format!(
@@ -102,11 +103,12 @@ pub(super) fn prepare<'c>(
         bind(&mut prepared, index, value).map_err(explain)?;
         last = last.max(number);
     }
-    match last == given {
-        true => Ok(prepared),
-        false => Err(wrong(format!(
-            "{given} values are given, and the statement has parameters up to ${last}"
-        ))),
+    if last == given {
+        Ok(prepared)
+    } else {
+        Err(wrong(format!(
+            "{given} values are given, but the statement has parameters up to ${last}"
+        )))
     }
 }
 
@@ -168,11 +170,13 @@ fn run_prepared(
     let (foreign_keys, connection) = (connection.foreign_keys(), connection.of_component());
     let total_changes = connection.total_changes() - before;
     foreign_keys.finish_statement(connection, total_changes)?;
-    match statement.returns_rows {
-        true => Ok(answer.into()),
+    if statement.returns_rows {
+        Ok(answer.into())
+    } else if total_changes == 0 {
         // After a statement that changes no rows, `changes` still has the previous statement's count.
-        false if total_changes == 0 => Ok(SqlReply::Changed(0)),
-        false => Ok(SqlReply::Changed(connection.changes())),
+        Ok(SqlReply::Changed(0))
+    } else {
+        Ok(SqlReply::Changed(connection.changes()))
     }
 }
 
@@ -191,7 +195,7 @@ fn found(value: ValueRef<'_>, column: &str, is_boolean: bool) -> Result<SqlValue
         ValueRef::Text(value) => {
             SqlValue::Text(str::from_utf8(value).map(str::to_owned).map_err(|_| {
                 let why = format!(
-                    "the column `{column}` has a text that is not UTF-8: ask for it as a blob"
+                    "the column `{column}` has a text that is not UTF-8: select it as a blob"
                 );
                 SqlError::new(SqlErrorKind::Other, why)
             })?)

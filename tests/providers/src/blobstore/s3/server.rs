@@ -74,9 +74,10 @@ pub(super) async fn answer(
     let path = head.uri.path().trim_start_matches('/');
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
     let key = percent_decode_str(key).decode_utf8().unwrap().into_owned();
-    let answer = match key.is_empty() {
-        true => kept.bucket(&head.method, bucket, &query),
-        false => kept.object(&head, bucket, &key, &query, body.to_bytes()),
+    let answer = if key.is_empty() {
+        kept.bucket(&head.method, bucket, &query)
+    } else {
+        kept.object(&head, bucket, &key, &query, body.to_bytes())
     };
     Ok(answer.unwrap_or_else(|(status, code)| error(status, code)))
 }
@@ -257,11 +258,10 @@ fn read(head: &Parts, object: Bytes) -> Answer {
     let (start, end) = range.split_once('-').unwrap();
     let start: usize = start.parse().unwrap();
     let end = end.parse().unwrap_or(usize::MAX).saturating_add(1).min(object.len());
-    match start < object.len() {
-        true => {
-            let part = Full::new(object.slice(start..end));
-            answer.status(StatusCode::PARTIAL_CONTENT).body(part).unwrap()
-        }
-        false => error(416, "InvalidRange"),
+    if start < object.len() {
+        let part = Full::new(object.slice(start..end));
+        answer.status(StatusCode::PARTIAL_CONTENT).body(part).unwrap()
+    } else {
+        error(416, "InvalidRange")
     }
 }

@@ -81,12 +81,11 @@ fn words(text: &str) -> Vec<String> {
 
 fn model(request: &Value, known: &[&str]) -> Result<String, Refusal> {
     let model = request["model"].as_str().unwrap();
-    match known.contains(&model) {
-        true => Ok(model.to_owned()),
-        false => {
-            let why = format!("The model `{model}` does not exist.");
-            Err((404, error(&why, None, Some("model_not_found"))))
-        }
+    if known.contains(&model) {
+        Ok(model.to_owned())
+    } else {
+        let why = format!("The model `{model}` does not exist.");
+        Err((404, error(&why, None, Some("model_not_found"))))
     }
 }
 
