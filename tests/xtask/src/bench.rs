@@ -1,4 +1,4 @@
-//! Measurements.
+//! `cargo xtask bench`: the benchmarks.
 
 use anyhow::Result;
 
@@ -6,7 +6,7 @@ use crate::command;
 use crate::guests;
 use crate::setup;
 
-/// What `cargo xtask bench` takes.
+/// Options of `cargo xtask bench`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Passed on to `cargo bench`
@@ -14,13 +14,13 @@ pub(crate) struct Options {
     args: Vec<String>,
 }
 
-/// Builds the node as it is shipped, then measures it.
+/// Builds the node with the shipping profile, then runs the benchmarks.
 pub(crate) fn run(options: &Options) -> Result<()> {
     setup::for_bench();
     guests::run(&guests::Options::default())?;
-    // The same packages in both steps: cargo decides features by what is asked for, and would compile twice.
+    // Both steps select the same packages. Otherwise cargo would resolve different features and compile twice.
     let what = ["--profile", "dist", "--package", "wattle-node", "--package", "wattle-tests"];
-    // Whole-node benchmarks start the binary that lies beside them.
+    // Whole-node benchmarks start the binary that is next to their own.
     command::run(
         command::cargo().args(["build", "--bin", "wattle", "--bench", "mesh"]).args(what),
     )?;

@@ -1,4 +1,4 @@
-//! Other programs, started so that a person sees what was started and what went wrong.
+//! Runs other programs, and prints each command and its failure.
 
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -8,15 +8,15 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::threads;
 
-/// Who is told to end has so long to say what it knows.
-const LAST_WORDS: Duration = Duration::from_secs(15);
+/// The time that an interrupted program has to print its state and exit.
+const GRACE_PERIOD: Duration = Duration::from_secs(15);
 
-/// A `cargo` at the top of the repository, the same one that runs this program.
+/// Returns a command for the `cargo` that runs this program, in the repository root.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(crate::paths::root());
-    // What the `cargo` outside says of this very package. Some build scripts ask to be run again when it changes, and
-    // then half of the dependencies were compiled again whenever one builds from here after building by hand.
+    // Remove the variables that the outer `cargo` set for this package. Some build scripts rerun when they change,
+    // which would recompile half of the dependencies after every manual build.
     for (name, _) in std::env::vars_os() {
         let of_package =
             |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
@@ -27,7 +27,7 @@ pub(crate) fn cargo() -> Command {
     cargo
 }
 
-/// The same, which compiles what tests need in the least time: the script says how.
+/// Like [`cargo`], with the wrapper `tests/xtask/rustc`, which minimises the time to compile and run tests.
 pub(crate) fn cargo_for_tests() -> Command {
     const WRAPPER: &str = "RUSTC_WORKSPACE_WRAPPER";
     let mut cargo = cargo();
@@ -53,46 +53,46 @@ pub(crate) fn at_low_priority(command: &Command) -> Command {
     nice
 }
 
-/// Shows the command, runs it, and fails when it fails.
+/// Prints and runs the command. Returns an error if it fails.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let shown = show(command);
     eprintln!("+ {shown}");
     let status = command.status().with_context(|| not_started(&shown))?;
-    judge(&shown, status)
+    check_status(&shown, status)
 }
 
-/// The same, and gives back what it printed to standard output.
+/// Like [`run`], and returns the standard output.
 pub(crate) fn read(command: &mut Command) -> Result<String> {
     let shown = show(command);
     eprintln!("+ {shown}");
     let output = command.stderr(Stdio::inherit()).output().with_context(|| not_started(&shown))?;
-    judge(&shown, output.status)?;
+    check_status(&shown, output.status)?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The same as [`run`] of a program that must end within `limit`. Of one that hangs, the threads are shown, and of the others
-/// that run the same program; then it is ended.
+/// Like [`run`], with a timeout. After `limit`, prints the threads of every process that runs the same program, and
+/// stops the command.
 pub(crate) fn run_within(limit: Duration, command: &mut Command) -> Result<()> {
     let shown = show(command);
     eprintln!("+ {shown}");
     let mut child = command.spawn().with_context(|| not_started(&shown))?;
-    if let Some(status) = ended(&mut child, limit)? {
-        return judge(&shown, status);
+    if let Some(status) = wait_for_exit(&mut child, limit)? {
+        return check_status(&shown, status);
     }
-    eprintln!("`{shown}` did not end within {limit:?}; this is what its threads do:");
+    eprintln!("`{shown}` timed out after {limit:?}; its threads:");
     eprint!("{}", threads::of_program(Path::new(command.get_program())));
-    // As Ctrl-C does: what it has started ends with it.
+    // Send SIGINT, as Ctrl-C does, so that it stops its own children.
     let _ = Command::new("sh").args(["-c", &format!("kill -INT {}", child.id())]).status();
-    if ended(&mut child, LAST_WORDS)?.is_none() {
+    if wait_for_exit(&mut child, GRACE_PERIOD)?.is_none() {
         let started = format!("kill -KILL $(cat /proc/{}/task/*/children)", child.id());
         let _ = Command::new("sh").args(["-c", &started]).status();
         child.kill()?;
         child.wait()?;
     }
-    bail!("`{shown}` did not end within {limit:?}")
+    bail!("`{shown}` timed out after {limit:?}")
 }
 
-fn ended(child: &mut Child, within: Duration) -> Result<Option<ExitStatus>> {
+fn wait_for_exit(child: &mut Child, within: Duration) -> Result<Option<ExitStatus>> {
     let begun = Instant::now();
     loop {
         let status = child.try_wait()?;
@@ -103,7 +103,7 @@ fn ended(child: &mut Child, within: Duration) -> Result<Option<ExitStatus>> {
     }
 }
 
-fn judge(shown: &str, status: ExitStatus) -> Result<()> {
+fn check_status(shown: &str, status: ExitStatus) -> Result<()> {
     if !status.success() {
         bail!("`{shown}` failed ({status})");
     }
@@ -111,16 +111,16 @@ fn judge(shown: &str, status: ExitStatus) -> Result<()> {
 }
 
 fn not_started(shown: &str) -> String {
-    format!("`{shown}` could not be started: is it installed?")
+    format!("failed to start `{shown}`: is it installed?")
 }
 
-/// Runs the command without a word and gives back what it printed, or nothing when it failed or is not there.
+/// Runs the command silently. Returns its output, or `None` if it fails or is not installed.
 pub(crate) fn ask(command: &mut Command) -> Option<String> {
     let output = command.stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Programs by their names, and paths inside the repository from its top.
+/// Formats a command with the program's file name, and with paths relative to the repository root.
 fn show(command: &Command) -> String {
     let root = format!("{}/", crate::paths::root().display());
     let program = Path::new(command.get_program());
@@ -148,7 +148,7 @@ mod tests {
     fn what_hangs_is_ended() {
         let begun = Instant::now();
         let error = run_within(Duration::from_millis(200), Command::new("sleep").arg("60"));
-        assert!(error.unwrap_err().to_string().contains("did not end within 200ms"));
+        assert!(error.unwrap_err().to_string().contains("timed out after 200ms"));
         assert!(begun.elapsed() < Duration::from_secs(30));
         run_within(Duration::from_secs(30), &mut Command::new("true")).unwrap();
         run_within(Duration::from_secs(30), &mut Command::new("false")).unwrap_err();

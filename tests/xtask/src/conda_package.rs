@@ -1,4 +1,4 @@
-//! Programs that Debian does not have and conda-forge has: without an administrator, and each in a folder of its own.
+//! Installs programs that Debian lacks from conda-forge, each in its own folder and without root.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -8,7 +8,7 @@ use anyhow::Result;
 use crate::command;
 use crate::paths;
 
-/// Installs the program `name` of `package`, as in `nodejs=22`, into `target/tools/NAME/bin`, unless it is there.
+/// Installs the program `name` from `package` (such as `nodejs=22`) into `target/tools/NAME/bin`, unless it exists.
 /// Returns its path.
 pub(crate) fn install(name: &str, package: &str) -> Result<PathBuf> {
     let folder = paths::tools().join(name);

@@ -1,4 +1,4 @@
-//! Fuzzing: any bytes, guided by what they reach, for everything that reads what others wrote.
+//! `cargo xtask fuzz`: coverage-guided fuzzing of every parser of untrusted input.
 
 #[path = "../../../fuzz/src/corpus.rs"]
 mod corpus;
@@ -18,32 +18,32 @@ use crate::paths;
 use outcome::Outcome;
 use target::Target;
 
-/// A decoder that takes this much memory for one input does not keep to its bounds, in MiB.
+/// Memory limit for one input, in MiB. A decoder that exceeds it violates its bounds.
 const MEMORY_MIB: u32 = 1024;
 
-/// One that takes so long for one input does not either, in seconds.
+/// Timeout for one input, in seconds.
 const TIMEOUT_SECONDS: u32 = 10;
 
-/// What is missing from the time that a target is to have is not made up for when it is less than this.
+/// Minimum remaining time for which another round is started.
 const SHORTEST_ROUND: Duration = Duration::from_secs(2);
 
-/// What `cargo xtask fuzz` takes.
+/// Options of `cargo xtask fuzz`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Which targets; all, if none is named
+    /// Targets to run; all by default
     targets: Vec<String>,
-    /// How long each is run, in seconds of CPU: on a machine that does other things as well it takes longer
+    /// Processor time per target, in seconds. A busy machine takes longer
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// What else is looked for: `address` finds misuse of memory in unsafe code of others, and is slower
+    /// Sanitizer to use: `address` finds memory errors in the unsafe code of dependencies, and is slower
     #[arg(long, default_value = "none")]
     sanitizer: String,
-    /// Afterwards, put the shortest inputs that together reach as much into `fuzz/corpus`
+    /// Afterwards, save a minimal set of inputs with the same coverage in `fuzz/corpus`
     #[arg(long)]
     keep: bool,
 }
 
-/// Builds and runs one target after the other, and says what came of each.
+/// Builds and runs the targets in sequence, and prints the result of each.
 pub(crate) fn run(options: &Options) -> Result<()> {
     install()?;
     let targets = target::chosen(&options.targets)?;
@@ -68,25 +68,25 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     if found.is_empty() {
         return Ok(());
     }
-    bail!("something does not hold. To see it again, in `fuzz/`:\n{}", found.join("\n"))
+    bail!("fuzzing found a failure. To reproduce it, run in `fuzz/`:\n{}", found.join("\n"))
 }
 
 fn install() -> Result<()> {
     if command::ask(command::cargo().args(["fuzz", "--version"])).is_some() {
         return Ok(());
     }
-    eprintln!("cargo-fuzz is not there, and is installed");
+    eprintln!("installing cargo-fuzz, which is missing");
     command::run(command::cargo().args(["install", "--locked", "cargo-fuzz"]))
 }
 
 fn build(target: &Target, sanitizer: &str) -> Result<()> {
     let mut cargo = command::cargo();
-    // Coverage counters and sanitizers are for nightly compilers only, but in every compiler.
+    // Coverage counters and sanitizers are unstable features, which RUSTC_BOOTSTRAP enables on a stable compiler.
     cargo.env("RUSTC_BOOTSTRAP", "1").args(["fuzz", "build", "--sanitizer", sanitizer]);
     if let Some(feature) = &target.feature {
         cargo.args(["--features", feature]);
     }
-    command::run(cargo.arg(&target.name)).context("building it")
+    command::run(cargo.arg(&target.name)).context("building the fuzz target")
 }
 
 /// Writes each input of the target's archive to a file of its own, as libFuzzer needs them.
@@ -100,13 +100,13 @@ fn unpack(target: &Target) -> Result<()> {
     Ok(())
 }
 
-/// Runs a target until it has had so many seconds of CPU, or something was found.
+/// Runs a target until it has used `seconds` of processor time, or has found a failure.
 fn fuzz(target: &Target, seconds: u64) -> Result<Outcome> {
     let mut outcome = Outcome::default();
-    let begun = used()?;
+    let begun = children_cpu_time()?;
     loop {
-        outcome.had = used()?.saturating_sub(begun);
-        let left = Duration::from_secs(seconds).saturating_sub(outcome.had);
+        outcome.cpu_time = children_cpu_time()?.saturating_sub(begun);
+        let left = Duration::from_secs(seconds).saturating_sub(outcome.cpu_time);
         if left < SHORTEST_ROUND || outcome.found.is_some() {
             return Ok(outcome);
         }
@@ -114,8 +114,8 @@ fn fuzz(target: &Target, seconds: u64) -> Result<Outcome> {
     }
 }
 
-/// How much CPU everything has had that was started from here and has ended.
-fn used() -> Result<Duration> {
+/// Returns the processor time of all child processes that have exited.
+fn children_cpu_time() -> Result<Duration> {
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
     let microseconds = (usage.user_time() + usage.system_time()).num_microseconds();
     Ok(Duration::from_micros(u64::try_from(microseconds)?))
@@ -135,17 +135,17 @@ fn round(target: &Target, time: Duration) -> Result<Outcome> {
     if folders.dictionary.is_file() {
         fuzzer.arg(format!("-dict={}", folders.dictionary.display()));
     }
-    // What is new goes into the first folder.
+    // libFuzzer writes new inputs to the first folder.
     fuzzer.args([&folders.found, &folders.corpus]);
     eprintln!("+ {} for {seconds} s", target.name);
     let output = fuzzer
         .stdin(Stdio::null())
         .output()
-        .with_context(|| format!("the fuzz target `{}` could not be started", target.name))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    let outcome = Outcome::read(&said);
+        .with_context(|| format!("failed to start the fuzz target `{}`", target.name))?;
+    let log = String::from_utf8_lossy(&output.stderr);
+    let outcome = Outcome::read(&log);
     if !output.status.success() {
-        eprintln!("{said}");
+        eprintln!("{log}");
         if outcome.found.is_none() {
             bail!("the fuzz target `{}` failed ({})", target.name, output.status);
         }
@@ -153,7 +153,7 @@ fn round(target: &Target, time: Duration) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// Chooses among all inputs a few that reach as much as all of them.
+/// Minimises the corpus to a few inputs with the same coverage.
 fn keep(target: &Target) -> Result<()> {
     let folders = target.folders()?;
     let kept = folders.found.with_extension("kept");
@@ -161,13 +161,13 @@ fn keep(target: &Target) -> Result<()> {
     fs::create_dir_all(&kept)?;
     let merge = Command::new(target.binary()?)
         .current_dir(paths::fuzz())
-        // By what is reached, not by how often: hundreds of inputs instead of thousands.
+        // Compare edges, not hit counts, which keeps hundreds of inputs instead of thousands.
         .args(["-set_cover_merge=1", "-use_counters=0"])
         .args([&kept, &folders.corpus, &folders.found])
         .stderr(Stdio::null())
         .status()?;
     if !merge.success() {
-        bail!("the inputs of `{}` could not be merged ({merge})", target.name);
+        bail!("failed to merge the inputs of `{}` ({merge})", target.name);
     }
     let inputs = fs::read_dir(&kept)?.map(|file| fs::read(file?.path()));
     Ok(corpus::write(&target.archive(), inputs.collect::<Result<_, _>>()?)?)

@@ -1,4 +1,4 @@
-//! The chores of this repository: `cargo xtask --help`.
+//! Development tasks of this repository: `cargo xtask --help`.
 
 mod bench;
 mod check;
@@ -31,21 +31,21 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 
-/// The chores of this repository.
+/// Development tasks of this repository.
 #[derive(Parser)]
 #[command(name = "cargo xtask", disable_help_subcommand = true)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    task: Task,
 }
 
 #[derive(Subcommand)]
-enum Verb {
-    /// Build the WebAssembly components that tests, benchmarks and examples use
+enum Task {
+    /// Build the test guests and the examples into `target/guests`
     Guests(guests::Options),
     /// Install the Debian packages that tests and benchmarks use
     Setup,
-    /// Everything that must pass: set-up, guests, tests, licences, and the demo
+    /// Run everything that must pass: setup, guests, tests, licences and the demo
     Test(test::Options),
     /// Run seeded sequences of updates, backups and faults on whole nodes; needs root
     Combine(combine::Options),
@@ -53,18 +53,18 @@ enum Verb {
     Parity(parity::Options),
     /// Run the simulator's library of scenarios at full size, with up to 2,000 nodes
     Library,
-    /// Measure, with the release profile
+    /// Run the benchmarks, with the release profile
     Bench(bench::Options),
-    /// Try any bytes on everything that reads what others wrote
+    /// Fuzz the parsers of untrusted input
     Fuzz(fuzz::Options),
-    /// Make the packages: for Debian, for any Linux, for containers
+    /// Build the Debian package, the archive for any Linux, and the container image
     Package(package::Options),
-    /// Formatting, lints and licences
+    /// Check formatting, lints and licences
     Check,
 }
 
 fn main() -> ExitCode {
-    match run(&Cli::parse().verb) {
+    match run(&Cli::parse().task) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -73,17 +73,17 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(verb: &Verb) -> Result<()> {
-    match verb {
-        Verb::Guests(options) => guests::run(options),
-        Verb::Setup => setup::run(),
-        Verb::Test(options) => test::run(options),
-        Verb::Combine(options) => combine::run(options),
-        Verb::Parity(options) => parity::run(options),
-        Verb::Library => test::library(),
-        Verb::Bench(options) => bench::run(options),
-        Verb::Fuzz(options) => fuzz::run(options),
-        Verb::Package(options) => package::run(options),
-        Verb::Check => check::run(),
+fn run(task: &Task) -> Result<()> {
+    match task {
+        Task::Guests(options) => guests::run(options),
+        Task::Setup => setup::run(),
+        Task::Test(options) => test::run(options),
+        Task::Combine(options) => combine::run(options),
+        Task::Parity(options) => parity::run(options),
+        Task::Library => test::library(),
+        Task::Bench(options) => bench::run(options),
+        Task::Fuzz(options) => fuzz::run(options),
+        Task::Package(options) => package::run(options),
+        Task::Check => check::run(),
     }
 }

@@ -1,4 +1,4 @@
-//! Models that tests run, as their authors publish them.
+//! Downloads the published models that tests run.
 
 use std::fs;
 use std::process::Command;
@@ -8,12 +8,12 @@ use anyhow::Result;
 use crate::command;
 use crate::paths;
 
-/// A model for embeddings whose answers are known: 90 MB, kept in `target`.
+/// An embedding model with known outputs: 90 MB, cached in `target`.
 const NAME: &str = "all-MiniLM-L6-v2";
 const FROM: &str = "https://huggingface.co/Xenova/all-MiniLM-L6-v2/resolve/main";
 const FILES: [&str; 3] = ["config.json", "tokenizer.json", "onnx/model.onnx"];
 
-/// Downloads what is not there yet.
+/// Downloads the missing files.
 pub(crate) fn download() -> Result<()> {
     let folder = paths::root().join("target/models").join(NAME);
     for file in FILES {
@@ -28,7 +28,7 @@ pub(crate) fn download() -> Result<()> {
         let mut curl = Command::new("curl");
         curl.args(["-sSfL", "--retry", "3", "--max-time", "300", "-o"]);
         command::run(curl.arg(&part).arg(format!("{FROM}/{file}")))?;
-        // What is there is whole.
+        // Rename last, so that an existing file is always complete.
         fs::rename(part, path)?;
     }
     Ok(())

@@ -17,16 +17,16 @@ use anyhow::{Context as _, Result};
 use crate::{command, paths};
 use binary::Binary;
 
-/// What `cargo xtask package` takes.
+/// Options of `cargo xtask package`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Package this binary, in the place of one that is built now as it is shipped
+    /// Package this binary instead of building one with the shipping profile
     #[arg(long, value_name = "FILE", conflicts_with = "target")]
     binary: Option<PathBuf>,
-    /// Build for another kind of machine, such as `aarch64-unknown-linux-musl`
+    /// Build for another target, such as `aarch64-unknown-linux-musl`
     #[arg(long, value_name = "TARGET")]
     target: Option<String>,
-    /// Pack in seconds rather than small
+    /// Compress quickly, giving larger packages
     #[arg(long)]
     quick: bool,
     /// Then install the Debian package in a bare Debian, run a node there, and remove it. Needs root and debootstrap
@@ -34,11 +34,11 @@ pub(crate) struct Options {
     is_tried: bool,
 }
 
-/// Makes all packages, and says where they are.
+/// Builds all packages, and prints their paths.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let binary = match &options.binary {
         Some(path) => {
-            path.canonicalize().with_context(|| format!("there is no {}", path.display()))?
+            path.canonicalize().with_context(|| format!("failed to find {}", path.display()))?
         }
         None => binary::build(options.target.as_deref())?,
     };
@@ -53,14 +53,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let size = fs::metadata(path)?.len();
         println!("{:>7.1} MB  {}", size as f64 / 1e6, path.display());
     }
-    match options.is_tried {
-        true => trial::in_bare_debian(&package),
-        false => Ok(()),
-    }
+    if options.is_tried { trial::in_bare_debian(&package) } else { Ok(()) }
 }
 
-/// Packages `binary`, and checks the archive and the image. The Debian package is tried with `--try`: that starts a systemd of its own,
-/// which not every machine with these tests lets happen.
+/// Packages `binary`, and checks the archive and the image. The Debian package is tested only with `--try`, because
+/// that starts its own systemd, which not every machine allows.
 pub(crate) fn test(binary: &Path) -> Result<()> {
     let work = tempfile::Builder::new().prefix("package-").tempdir_in(paths::target())?;
     let binary = Binary::read(binary, work.path())?;
@@ -71,28 +68,28 @@ pub(crate) fn test(binary: &Path) -> Result<()> {
     checks::run(&tarball::pack(&packer)?, &image::pack(&packer)?, work.path())
 }
 
-/// What each kind of package is made from.
+/// The inputs that all package formats share.
 struct Packer {
     binary: Binary,
-    /// `bin`, `lib` and `share`, as they are to be below `/usr`.
+    /// `bin`, `lib` and `share`, laid out as below `/usr`.
     tree: PathBuf,
     out: PathBuf,
-    /// A folder for what is in between.
+    /// A folder for intermediate files.
     work: PathBuf,
     quick: bool,
 }
 
 impl Packer {
-    /// The file of a package, by the name that is usual for its kind.
+    /// The path of an output file.
     fn file(&self, name: impl AsRef<str>) -> PathBuf {
         self.out.join(name.as_ref())
     }
 
-    /// Packs what is in `folder` into a tar archive. The same files make the same archive, whoever packs them.
+    /// Returns a `tar` command for `folder`. The archive is reproducible: it depends only on the files.
     fn tar(&self, folder: &Path, to: &Path, owner: u32) -> Command {
         let mut tar = Command::new("tar");
         tar.args(["--sort=name", "--numeric-owner", "--format=gnu"])
-            // Whatever the umask of the person who packs.
+            // Ignore the user's umask.
             .arg("--mode=go+rX,go-w")
             .args([
                 format!("--owner={owner}"),
@@ -112,27 +109,27 @@ impl Packer {
     }
 }
 
-/// Where packages are put.
+/// The output folder for packages.
 fn out() -> PathBuf {
     paths::target().join("packages")
 }
 
 fn made(folder: &Path) -> Result<PathBuf> {
     fs::create_dir_all(folder)
-        .with_context(|| format!("can't make the folder {}", folder.display()))?;
+        .with_context(|| format!("failed to create the folder {}", folder.display()))?;
     Ok(folder.to_path_buf())
 }
 
-/// Writes a file of a package, with its folders.
+/// Writes a file of a package, and creates its parent folders.
 fn write(path: &Path, content: impl AsRef<[u8]>, mode: u32) -> Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     made(path.parent().unwrap_or(path))?;
     fs::write(path, content)
         .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(mode)))
-        .with_context(|| format!("can't write {}", path.display()))
+        .with_context(|| format!("failed to write {}", path.display()))
 }
 
-/// When what is packaged was committed, in seconds since 1970.
+/// The time of the current commit, in seconds since the Unix epoch.
 fn commit_time() -> String {
     let mut git = Command::new("git");
     git.current_dir(paths::root()).args(["log", "-1", "--format=%ct"]);

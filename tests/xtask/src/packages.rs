@@ -9,12 +9,12 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::command;
 
-/// Installs them, as the administrator that this is or through `sudo`.
+/// Installs the packages, as root or through `sudo`.
 pub(crate) fn install(names: &[&str]) -> Result<()> {
     if command::ask(Command::new("apt-get").arg("--version")).is_none() {
-        bail!("this machine has no apt-get: install {} in its own way", names.join(", "));
+        bail!("this machine has no apt-get: install {} with its package manager", names.join(", "));
     }
-    // A new machine has no lists yet. When they can't be renewed, older ones may still do.
+    // A new machine has no package lists. If the update fails, older lists may still work.
     if let Err(error) = command::run(apt_get()?.arg("update")) {
         eprintln!("{error:#}");
     }
@@ -34,7 +34,7 @@ pub(crate) fn unpack(name: &str, architecture: &str, folder: &Path) -> Result<Pa
     fs::create_dir_all(lists.join("partial"))?;
     let apt_get = || {
         let mut apt_get = Command::new("apt-get");
-        // Package lists of its own, so that those of the machine stay as they are.
+        // Use separate package lists, to leave the machine's unchanged.
         for option in [
             format!("APT::Architecture={architecture}"),
             format!("APT::Architectures={architecture}"),
@@ -64,10 +64,10 @@ fn apt_get() -> Result<Command> {
         return Ok(apt_get);
     }
     let mut sudo = Command::new("sudo");
-    // Where nobody is there to type a password, asking for one would wait forever.
+    // Without a terminal, a password prompt would wait forever.
     if !std::io::stdin().is_terminal() {
         if command::ask(Command::new("sudo").args(["-n", "true"])).is_none() {
-            bail!("this needs an administrator, and sudo is not there or asks for a password");
+            bail!("this needs root, and sudo is missing or asks for a password");
         }
         sudo.arg("-n");
     }
@@ -75,7 +75,7 @@ fn apt_get() -> Result<Command> {
     Ok(sudo)
 }
 
-/// Whether this process may do everything.
+/// Whether this process runs as root.
 pub(crate) fn is_root() -> bool {
     command::ask(Command::new("id").arg("-u")).is_some_and(|id| id == "0")
 }

@@ -1,4 +1,4 @@
-//! The scripts of the page that `wattle ui` serves: their types are checked, and nothing is made of them.
+//! Type-checks the dashboard's scripts, without generating any output.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,10 +9,10 @@ use crate::command;
 use crate::paths;
 use crate::skipped;
 
-/// The checker, from npm. Of version 5, which is a plain script: later ones are programs for some systems.
+/// The type checker from npm. Version 5 is a plain script; later versions are platform-specific binaries.
 const TYPESCRIPT: &str = "typescript@5.9.3";
 
-/// Checks them, where there is Node.js or its checker was installed before.
+/// Checks the scripts. The check is skipped if the type checker is missing and can't be installed.
 pub(crate) fn check() -> Result<()> {
     let folder = paths::tools().join(TYPESCRIPT.replace('@', "-"));
     let checker = folder.join("node_modules/typescript/bin/tsc");
@@ -23,7 +23,7 @@ pub(crate) fn check() -> Result<()> {
     }
     let project = paths::root().join("node/cli/src/dashboard/tsconfig.json");
     command::run(Command::new("node").arg(checker).arg("--project").arg(project))
-        .context("the types of the page's scripts")
+        .context("type-checking the dashboard's scripts")
 }
 
 fn install(folder: &Path) -> Result<()> {

@@ -1,5 +1,5 @@
-//! Runs test programs side by side, which `cargo test` would run one after the other: those that mostly wait leave the
-//! processor to those that compute.
+//! Runs test programs in parallel, unlike `cargo test`: those that mostly wait leave the processor to those that
+//! compute.
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -32,16 +32,16 @@ const NETWORK_THREADS_AMONG_FEW: usize = 6;
 /// Prefixes of the programs that compute longest. They start first, so that none of them runs alone at the end.
 const LONGEST: &[&str] = &["sim --test simulation", "sim "];
 
-/// The environment variable with the seed of property tests, and the usual one: what has passed passes again.
+/// The environment variable with the seed of property tests, and its default, which makes runs repeatable.
 const SEED: (&str, &str) = ("PROPTEST_RNG_SEED", "1");
 
-/// A program with tests in it.
+/// A test executable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Program {
-    /// As `cargo test` names it: the package, and the target where it has one of its own.
+    /// The name as in `cargo test`: the package and the target.
     name: String,
     executable: PathBuf,
-    /// Where it runs, and what it takes for its own place.
+    /// The package folder, used as the working directory and as `CARGO_MANIFEST_DIR`.
     package: PathBuf,
     /// The number of test threads of a program that mostly waits.
     waiting_threads: Option<usize>,
@@ -77,7 +77,7 @@ impl Outcome {
     }
 }
 
-/// A line that `cargo --message-format=json` prints; of other kinds everything is missing.
+/// A line from `cargo --message-format=json`. In other kinds of message, all of these fields are missing.
 #[derive(Deserialize)]
 struct Message {
     executable: Option<PathBuf>,
@@ -97,9 +97,9 @@ struct Profile {
     test: bool,
 }
 
-/// Compiles what `cargo build` is asked for, and says which test programs there are.
+/// Runs `cargo build` with these arguments, and returns the test programs that it built.
 pub(crate) fn build(mut cargo: Command, what: &[&str]) -> Result<Vec<Program>> {
-    // `target/cargo-timings` says afterwards what took how long to compile.
+    // `target/cargo-timings` records the compile time of each crate.
     cargo.args(["build", "--timings", "--message-format=json-render-diagnostics"]).args(what);
     let printed = command::read(&mut cargo)?;
     let messages = printed.lines().filter_map(|line| serde_json::from_str::<Message>(line).ok());
@@ -110,13 +110,14 @@ fn program(message: Message) -> Option<Program> {
     let (target, package) = (message.target?, message.manifest_path?.parent()?.to_path_buf());
     let executable = message.executable.filter(|_| message.profile.is_some_and(|p| p.test))?;
     let folder = package.strip_prefix(paths::root()).unwrap_or(&package).display().to_string();
-    // A benchmark without the harness counts as a test for cargo, and takes as long as a benchmark does.
+    // Cargo marks a benchmark without the harness as a test, but it would run for as long as a benchmark.
     if target.kind.iter().any(|kind| kind == "bench") {
         return None;
     }
-    let name = match target.kind.iter().any(|kind| kind == "test") {
-        true => format!("{folder} --test {}", target.name),
-        false => format!("{folder} --{}", target.kind.first().map_or("lib", String::as_str)),
+    let name = if target.kind.iter().any(|kind| kind == "test") {
+        format!("{folder} --test {}", target.name)
+    } else {
+        format!("{folder} --{}", target.kind.first().map_or("lib", String::as_str))
     };
     let waiting = WAITING.iter().find(|(waiting, _)| *waiting == name);
     Some(Program { name, executable, package, waiting_threads: waiting.map(|(_, count)| *count) })
@@ -141,24 +142,24 @@ pub(crate) fn run(programs: Vec<Program>) -> Vec<Outcome> {
     let (waiting, computing) = (Mutex::new(waiting.into_iter()), Mutex::new(computing.into_iter()));
     let outcomes = Mutex::new(Vec::new());
     let work = |queue: &Mutex<std::vec::IntoIter<Program>>| {
-        // Not in the loop's head, where the lock would be held until the program has ended.
+        // A closure, because the loop's condition would hold the lock until the program exits.
         let next = || lock(queue).next();
         while let Some(program) = next() {
-            let outcome = Outcome::of(&program.name, || one(&program));
+            let outcome = Outcome::of(&program.name, || run_one(&program));
             lock(&outcomes).push(outcome);
         }
     };
     std::thread::scope(|scope| {
         scope.spawn(|| work(&waiting));
-        // Two, as the last test of a program leaves the other cores idle.
+        // Two workers, because the last test of a program leaves the other cores idle.
         scope.spawn(|| work(&computing));
         work(&computing);
     });
     outcomes.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What it prints is shown when it has ended: two at once would mix their lines.
-fn one(program: &Program) -> Result<()> {
+/// Runs a program and prints its output when it exits, so that parallel programs don't mix their lines.
+fn run_one(program: &Program) -> Result<()> {
     let mut command = Command::new(&program.executable);
     if let Some(threads) = program.waiting_threads {
         command.args(["--test-threads", &threads.to_string()]);
@@ -169,7 +170,7 @@ fn one(program: &Program) -> Result<()> {
     command.current_dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);
     let (variable, usual) = SEED;
     command.env(variable, std::env::var_os(variable).unwrap_or_else(|| usual.into()));
-    let output = command.stdin(Stdio::null()).output().context("it could not be started")?;
+    let output = command.stdin(Stdio::null()).output().context("failed to start it")?;
     let mut shown = io::stdout().lock();
     writeln!(shown, "\n     Running {}", program.name)?;
     shown.write_all(&output.stdout)?;

@@ -21,13 +21,13 @@ const FIRST_TARGETS: [&str; 6] = ["--bin", "wattle", "--test", "attacks", "--tes
 /// Packages without default features, whose tests are compiled only with the feature that they cover.
 const WITHOUT_DEFAULT_FEATURES: [&str; 2] = ["wattle-node-providers", "wattle-node-daemon"];
 
-/// What `cargo xtask test` takes.
+/// Options of `cargo xtask test`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Leave out the guest that needs a C compiler, and the tests that need the guest
+    /// Skip the guest that needs a C compiler, and the tests that use it
     #[arg(long)]
     without_c: bool,
-    /// Run only this: passed on to `cargo test --workspace`
+    /// Run only the selected tests; passed on to `cargo test --workspace`
     #[arg(last = true)]
     args: Vec<String>,
 }
@@ -143,10 +143,10 @@ fn chosen(args: &[String]) -> Result<()> {
     });
     let packages: Vec<&str> = named.collect();
     let is_all_of_them = args.len() == 2 * packages.len();
-    // What is simulated is optimised, and else compiled in a moment.
+    // The simulator needs optimised code. Everything else compiles faster without it.
     let simulates = packages.is_empty() || packages.contains(&"wattle-sim");
     let cargo = if simulates { command::cargo_for_tests } else { command::cargo };
-    // Whole nodes are started by their tests, which cargo does not know.
+    // Whole-node tests start the binary, a dependency that cargo does not know about.
     if packages.is_empty() || packages.contains(&"wattle-tests") {
         command::run(cargo().args(["build", "--workspace", "--bin", "wattle"]))?;
     }
@@ -160,7 +160,7 @@ fn chosen(args: &[String]) -> Result<()> {
     }
     let mut cargo = cargo();
     cargo.arg("test");
-    // Beside `--workspace`, cargo leaves `-p` out of account.
+    // Cargo ignores `-p` when `--workspace` is given.
     if packages.is_empty() {
         cargo.arg("--workspace");
     }
@@ -187,13 +187,13 @@ const SLOWEST: usize = 15;
 /// Lists the slowest steps, and returns an error that names the failed ones.
 fn conclude(mut outcomes: Vec<Outcome>) -> Result<()> {
     outcomes.sort_by_key(|outcome| std::cmp::Reverse(outcome.took));
-    println!("\nThe slowest steps, of which some ran side by side:");
+    println!("\nThe slowest steps, some of which ran in parallel:");
     for Outcome { name, took, .. } in outcomes.iter().take(SLOWEST) {
         println!("{:>6.0} s  {name}", took.as_secs_f64());
     }
     let failure = |Outcome { name, result, .. }| Some(format!("{name}: {:#}", result.err()?));
     let failed: Vec<String> = outcomes.into_iter().filter_map(failure).collect();
-    ensure!(failed.is_empty(), "these did not pass:\n  {}", failed.join("\n  "));
+    ensure!(failed.is_empty(), "these steps failed:\n  {}", failed.join("\n  "));
     Ok(())
 }
 
@@ -209,7 +209,7 @@ fn dependencies() -> Result<()> {
     }
 }
 
-/// The demo takes some seconds; each of its parts gives up by itself before this is over.
+/// Timeout of the demo. It takes seconds, and each of its steps has a shorter timeout.
 const DEMO: Duration = Duration::from_secs(600);
 
 /// Runs the README's first command.

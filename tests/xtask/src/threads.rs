@@ -1,4 +1,4 @@
-//! What the threads of a program do that hangs, as Linux tells it (proc(5)): whether they run or wait, and where.
+//! Reports the state of a hung program's threads from proc(5): whether they run or wait, and where.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -9,7 +9,7 @@ pub(crate) fn of_program(program: &Path) -> String {
     let mut text = String::new();
     let program = fs::canonicalize(program).unwrap_or_else(|_| program.into());
     for process in entries(Path::new("/proc")) {
-        // Nodes keep others from looking into them: of these, only the name by which they were started is told.
+        // Nodes block inspection by other processes, so they can be recognised only by their command line.
         let arguments = fs::read(process.join("cmdline")).unwrap_or_default();
         let arguments = String::from_utf8_lossy(&arguments).replace('\0', " ");
         let is_named = arguments.split(' ').next().is_some_and(|name| Path::new(name) == program);
@@ -23,11 +23,11 @@ pub(crate) fn of_program(program: &Path) -> String {
     text
 }
 
-/// Its name and state, the ticks that it has computed for itself and in the kernel, and where it waits there.
+/// Formats a thread's name, state, user and kernel time in ticks, wait channel and system call.
 fn line(thread: &Path) -> String {
     let read = |name: &str| fs::read_to_string(thread.join(name)).unwrap_or_default();
     let stat = read("stat");
-    // The name may hold anything, brackets too.
+    // The name may contain any character, including brackets.
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
     let field = |at: usize| fields.get(at).copied().unwrap_or("?");
     format!(

@@ -1,30 +1,30 @@
-//! What libFuzzer said of a run.
+//! Parses libFuzzer's output.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What came of a run.
+/// The result of a fuzzing run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// How much CPU the target has had.
-    pub(crate) had: Duration,
-    /// How many inputs were tried.
+    /// Processor time that the target has used.
+    pub(crate) cpu_time: Duration,
+    /// Number of inputs tried.
     runs: u64,
-    /// How many edges of the code were reached.
+    /// Number of edges covered.
     coverage: u64,
-    /// How many inputs are kept, each of which reaches something of its own.
+    /// Number of inputs in the corpus, each of which adds coverage.
     inputs: u64,
-    /// The input for which something did not hold.
+    /// The input that caused a failure.
     pub(crate) found: Option<PathBuf>,
 }
 
 impl Outcome {
     pub(crate) const HEADING: &str = "target          CPU       runs  coverage    inputs  found";
 
-    /// Reads it out of what libFuzzer printed.
-    pub(crate) fn read(said: &str) -> Self {
+    /// Parses libFuzzer's log.
+    pub(crate) fn read(log: &str) -> Self {
         let mut outcome = Self::default();
-        for line in said.lines() {
+        for line in log.lines() {
             if let Some(runs) = line.strip_prefix("stat::number_of_executed_units:") {
                 outcome.runs = runs.trim().parse().unwrap_or(0);
             }
@@ -41,7 +41,7 @@ impl Outcome {
         outcome
     }
 
-    /// This run and the one that followed on it.
+    /// Combines this run with the next one.
     pub(crate) fn and(self, next: Self) -> Self {
         Self { runs: self.runs + next.runs, ..next }
     }
@@ -50,7 +50,7 @@ impl Outcome {
     pub(crate) fn line(&self, name: &str) -> String {
         let found = self.found.as_ref().map_or("nothing".to_owned(), |at| at.display().to_string());
         let Self { runs, coverage, inputs, .. } = self;
-        let seconds = self.had.as_secs();
+        let seconds = self.cpu_time.as_secs();
         format!("{name:<12} {seconds:>4} s {runs:>10} {coverage:>9} {inputs:>9}  {found}")
     }
 }
@@ -67,15 +67,15 @@ mod tests {
 
     #[test]
     fn what_was_run_and_found_is_read_out_of_the_log() {
-        let said = "#2\tINITED cov: 100 ft: 120 corp: 5/60b exec/s: 0 rss: 30Mb\n\
+        let log = "#2\tINITED cov: 100 ft: 120 corp: 5/60b exec/s: 0 rss: 30Mb\n\
             #8192\tpulse  cov: 345 ft: 900 corp: 41/2Kb lim: 4096 exec/s: 4096 rss: 40Mb\n";
         let found = "==1== ERROR: libFuzzer: deadly signal\nMS: 2 CrossOver-; base unit: 3f\n\
             artifact_prefix='a/'; Test unit written to a/crash-11\n";
         let end = "stat::number_of_executed_units: 9000\nstat::peak_rss_mb: 40\n";
         let good = Outcome { runs: 9000, coverage: 345, inputs: 41, ..Outcome::default() };
-        assert_eq!(Outcome::read(&format!("{said}{end}")), good);
+        assert_eq!(Outcome::read(&format!("{log}{end}")), good);
         let bad = Outcome { runs: 8192, found: Some("a/crash-11".into()), ..good };
-        assert_eq!(Outcome::read(&format!("{said}{found}")), bad);
+        assert_eq!(Outcome::read(&format!("{log}{found}")), bad);
         let both = good.and(bad);
         assert_eq!(both.runs, 17_192);
         assert!(both.line("frame").ends_with("a/crash-11"));

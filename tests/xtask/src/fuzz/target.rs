@@ -1,4 +1,4 @@
-//! The fuzz targets that there are.
+//! Finds the fuzz targets.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,19 +13,19 @@ use crate::paths;
 /// A fuzz target.
 pub(crate) struct Target {
     pub(crate) name: String,
-    /// The feature of the fuzz package that brings what it tries.
+    /// The feature of the fuzz package that enables the code under test.
     pub(crate) feature: Option<String>,
 }
 
-/// Where the inputs of a target are.
+/// The locations of a target's inputs.
 pub(crate) struct Folders {
     /// The unpacked inputs of its archive.
     pub(crate) corpus: PathBuf,
-    /// Those that were found on this machine.
+    /// Inputs that were found on this machine.
     pub(crate) found: PathBuf,
-    /// Those for which something did not hold.
+    /// Inputs that caused a failure.
     pub(crate) artifacts: PathBuf,
-    /// Words of its language, where there are some.
+    /// The dictionary of its input format, which may not exist.
     pub(crate) dictionary: PathBuf,
 }
 
@@ -34,19 +34,19 @@ pub(crate) fn chosen(names: &[String]) -> Result<Vec<Target>> {
     let folder = paths::fuzz().join("fuzz_targets");
     let mut all = Vec::new();
     let files = fs::read_dir(&folder);
-    for file in files.with_context(|| format!("the targets in {}", folder.display()))? {
+    for file in files.with_context(|| format!("listing the targets in {}", folder.display()))? {
         all.extend(read(&file?.path())?);
     }
     all.sort_by(|one, other| one.name.cmp(&other.name));
     if let Some(unknown) = names.iter().find(|name| !all.iter().any(|one| one.name == **name)) {
         let all: Vec<String> = all.into_iter().map(|target| target.name).collect();
-        bail!("there is no fuzz target `{unknown}`; there are {}", all.join(", "));
+        bail!("unknown fuzz target `{unknown}`; the targets are {}", all.join(", "));
     }
     all.retain(|target| names.is_empty() || names.contains(&target.name));
     Ok(all)
 }
 
-/// What a target tries stands in it: `wattle_fuzz::mesh::gossip::holds` is of the mesh.
+/// Reads a target. Its source names its feature: `wattle_fuzz::mesh::gossip::holds` needs `mesh`.
 fn read(file: &Path) -> Result<Option<Target>> {
     let Some(name) = file.file_stem().filter(|_| file.extension().is_some_and(|e| e == "rs"))
     else {
@@ -54,18 +54,18 @@ fn read(file: &Path) -> Result<Option<Target>> {
     };
     let text = fs::read_to_string(file)?;
     let part = text.split("wattle_fuzz::").nth(1).and_then(|rest| rest.split("::").next());
-    let part = part.with_context(|| format!("{} calls nothing", file.display()))?;
+    let part = part.with_context(|| format!("{} does not call `wattle_fuzz`", file.display()))?;
     let feature = (part != "contracts").then(|| part.to_owned());
     Ok(Some(Target { name: name.to_string_lossy().into_owned(), feature }))
 }
 
 impl Target {
-    /// What `cargo fuzz build` has made of it.
+    /// The path of the binary from `cargo fuzz build`.
     pub(crate) fn binary(&self) -> Result<PathBuf> {
         let version =
-            command::ask(Command::new("rustc").arg("-vV")).context("rustc is not there")?;
+            command::ask(Command::new("rustc").arg("-vV")).context("failed to run rustc")?;
         let host = version.lines().find_map(|line| line.strip_prefix("host: "));
-        let host = host.context("rustc does not say what it compiles for")?;
+        let host = host.context("`rustc -vV` did not print a host target")?;
         Ok(paths::fuzz().join("target").join(host).join("release").join(&self.name))
     }
 
@@ -74,7 +74,7 @@ impl Target {
         corpus::path(&paths::fuzz().join("corpus"), &self.name)
     }
 
-    /// Its folders, made where they are not there.
+    /// Returns its folders, and creates the missing ones.
     pub(crate) fn folders(&self) -> Result<Folders> {
         let fuzz = paths::fuzz();
         let folders = Folders {
@@ -84,12 +84,12 @@ impl Target {
             dictionary: fuzz.join("dictionaries").join(format!("{}.dict", self.name)),
         };
         for folder in [&folders.corpus, &folders.found, &folders.artifacts] {
-            fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
+            fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
         }
         Ok(folders)
     }
 
-    /// The command that tries one input.
+    /// The command that replays one input.
     pub(crate) fn replay(&self, input: &Path) -> String {
         let fuzz = format!("{}/", paths::fuzz().display());
         let input = input.display().to_string().replace(&fuzz, "");
@@ -106,7 +106,7 @@ impl Target {
 mod tests {
     use super::*;
 
-    /// Fuzz targets are compiled only where they are run, and must not fall behind what they try until then.
+    /// Fuzz targets are compiled only for fuzzing, so this checks that the modules that they call still exist.
     #[test]
     fn every_fuzz_target_tries_a_module_that_there_is() {
         for target in chosen(&[]).unwrap() {

@@ -1,4 +1,4 @@
-//! The program that is packaged.
+//! The binary that is packaged.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,25 +8,25 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::{command, paths};
 
-/// The program, without what only a debugger needs.
+/// The binary, stripped if it is for this machine.
 pub(super) struct Binary {
     pub(super) path: PathBuf,
-    /// The machines that it is for.
+    /// Its processor architecture.
     pub(super) machine: Machine,
-    /// What it says of itself.
+    /// The version that it reports.
     pub(super) version: String,
-    /// Whether it brings all of its libraries.
+    /// Whether it is statically linked.
     pub(super) is_static: bool,
 }
 
-/// A kind of processor, under the names that packages have for it.
+/// A processor architecture, with its names in the package formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Machine {
-    /// As `uname -m` says it.
+    /// The name in `uname -m`.
     pub(super) name: &'static str,
-    /// As Debian and containers call it.
+    /// The name in Debian and in container images.
     pub(super) debian: &'static str,
-    /// Its number in the head of a program.
+    /// The machine number in an ELF header.
     number: u16,
 }
 
@@ -35,13 +35,13 @@ const MACHINES: [Machine; 2] = [
     Machine { name: "aarch64", debian: "arm64", number: 183 },
 ];
 
-/// What this program runs on.
+/// Returns the architecture of this machine.
 pub(super) fn this_machine() -> Result<Machine> {
     let this = MACHINES.into_iter().find(|machine| machine.name == std::env::consts::ARCH);
-    this.context("there are no packages for this kind of machine")
+    this.context("packaging is not supported on this architecture")
 }
 
-/// Builds the program as it is shipped.
+/// Builds the binary with the shipping profile.
 pub(super) fn build(target: Option<&str>) -> Result<PathBuf> {
     let mut cargo = command::cargo();
     cargo.args(["build", "--profile", "dist", "--package", "wattle-node", "--bin", "wattle"]);
@@ -52,7 +52,7 @@ pub(super) fn build(target: Option<&str>) -> Result<PathBuf> {
     install_target(target)?;
     if let Some(machine) = other_machine(target) {
         let compiler = format!("{}-linux-gnu-gcc", machine.name);
-        // The headers of the C library are in a package of their own, which the compiler's only recommends.
+        // The C library's headers are in a separate package, which the compiler's package only recommends.
         let headers = format!("/usr/{}-linux-gnu/include/stdlib.h", machine.name);
         if command::ask(Command::new(&compiler).arg("--version")).is_none()
             || !Path::new(&headers).exists()
@@ -65,16 +65,17 @@ pub(super) fn build(target: Option<&str>) -> Result<PathBuf> {
         let name = target.replace('-', "_");
         cargo.env(format!("CC_{name}"), &compiler);
         cargo.env(format!("CARGO_TARGET_{}_LINKER", name.to_uppercase()), &compiler);
-        // What C code checks by the system's library is not in every one.
+        // Fortified C code calls checking functions that not every C library has.
         cargo.env(format!("CFLAGS_{name}"), "-U_FORTIFY_SOURCE");
-        // With these headers SQLite would call `open64` and its like, which musl has not. On a machine of 64 bits, `open` is the same.
+        // With these headers SQLite would call `open64` and similar functions, which musl lacks. On a 64-bit machine,
+        // `open` is equivalent.
         cargo.env("LIBSQLITE3_FLAGS", "-DSQLITE_DISABLE_LFS");
     }
     command::run(cargo.args(["--target", target]))?;
     Ok(paths::target().join(target).join("dist/wattle"))
 }
 
-/// The machine that a target is for, where it is not this one.
+/// Returns the architecture of `target`, if it differs from this machine's.
 fn other_machine(target: &str) -> Option<Machine> {
     let name = target.split('-').next().filter(|name| *name != std::env::consts::ARCH)?;
     MACHINES.into_iter().find(|machine| machine.name == name)
@@ -89,36 +90,38 @@ fn install_target(target: &str) -> Result<()> {
 }
 
 impl Binary {
-    /// Takes a copy of the program into `work`, and looks what it is.
+    /// Copies the binary into `work`, and inspects it.
     pub(super) fn read(program: &Path, work: &Path) -> Result<Self> {
         let path = work.join("wattle");
-        fs::copy(program, &path).with_context(|| format!("can't copy {}", program.display()))?;
+        fs::copy(program, &path)
+            .with_context(|| format!("failed to copy {}", program.display()))?;
         let head = fs::read(&path)?;
-        let machine = machine(&head)
-            .with_context(|| format!("{} is no program for Linux", program.display()))?;
+        let machine = machine(&head).with_context(|| {
+            format!("{} is not a supported Linux executable", program.display())
+        })?;
         if machine.name == std::env::consts::ARCH {
             command::run(Command::new("strip").arg(&path))?;
         }
         let is_static = !names_loader(&head);
         if !is_static && machine.name != std::env::consts::ARCH {
             bail!(
-                "which libraries {} needs can only be seen on {}: build it there, or for a target with musl",
+                "the libraries of {} can only be listed on {}: build it there, or for a musl target",
                 program.display(),
                 machine.name
             );
         }
         let mut binary = Self { path, machine, version: String::new(), is_static };
-        let said = command::read(binary.speak()?.arg("--version"))?;
-        binary.version = said
+        let output = command::read(binary.command()?.arg("--version"))?;
+        binary.version = output
             .trim()
             .strip_prefix("wattle ")
-            .with_context(|| format!("{} is not Wattle: it says {said:?}", program.display()))?
+            .with_context(|| format!("{} is not Wattle: it printed {output:?}", program.display()))?
             .to_owned();
         Ok(binary)
     }
 
-    /// The program, to be asked about itself; in an emulator, where it is for another machine.
-    pub(super) fn speak(&self) -> Result<Command> {
+    /// Returns a command that runs the binary, in an emulator if it is for another architecture.
+    pub(super) fn command(&self) -> Result<Command> {
         let mut command = Command::new(&self.path);
         if self.machine.name != std::env::consts::ARCH {
             let emulator = format!("/usr/bin/qemu-{}-static", self.machine.name);
@@ -128,12 +131,12 @@ impl Binary {
             command = Command::new(emulator);
             command.arg(&self.path);
         }
-        // Help texts name folders of whoever reads them, not of whoever made the package.
+        // Keep the packager's home folder out of the help texts.
         command.env_clear().env("HOME", "~");
         Ok(command)
     }
 
-    /// The libraries that it loads, where they are on this machine.
+    /// The paths of its shared libraries on this machine.
     pub(super) fn libraries(&self) -> Result<Vec<PathBuf>> {
         if self.is_static { Ok(Vec::new()) } else { libraries_of(&self.path) }
     }
@@ -144,19 +147,19 @@ pub(super) fn libraries_of(program: &Path) -> Result<Vec<PathBuf>> {
     Ok(libraries(&command::read(Command::new("ldd").arg(program))?))
 }
 
-/// For what an ELF file is (elf(5)).
+/// Returns the architecture of an ELF file (elf(5)).
 fn machine(program: &[u8]) -> Option<Machine> {
     let number = program.get(18..20).filter(|_| program.starts_with(b"\x7fELF"))?;
     let number = u16::from_le_bytes(number.try_into().ok()?);
     MACHINES.into_iter().find(|machine| machine.number == number)
 }
 
-/// Whether it names a program that loads its libraries, which linkers write into its first page.
+/// Whether the binary names a dynamic loader, which linkers write into its first page.
 fn names_loader(program: &[u8]) -> bool {
     program.iter().take(4096).copied().collect::<Vec<u8>>().windows(4).any(|four| four == b"/ld-")
 }
 
-/// `libc.so.6 => /lib/x86_64-linux-gnu/libc.so.6 (0x…)`, or the loader without an arrow.
+/// Parses the lines of `ldd`: `libc.so.6 => /lib/x86_64-linux-gnu/libc.so.6 (0x…)`, or the loader without an arrow.
 fn libraries(listed: &str) -> Vec<PathBuf> {
     let path = |line: &str| {
         let line = line.split_once(" => ").map_or(line, |(_, path)| path);

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 pub(super) fn run(tarball: &Path, image: &Path, work: &Path) -> Result<()> {
     let unshare = || {
         let mut unshare = Command::new("unshare");
-        // With the first process all others end, and with them all mounts.
+        // When the first process exits, all others are killed and all mounts are released.
         unshare.args(["--mount", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]);
         unshare
     };

@@ -4,7 +4,7 @@ set -eu
 tarball=$1 image=$2
 
 fail() {
-    echo "the package is wrong: $*" >&2
+    echo "package check failed: $*" >&2
     exit 1
 }
 
@@ -29,7 +29,7 @@ LOADER
 ! archive/install.sh 2>refused || fail "a program that can't run is installed"
 grep -q 'needs glibc 2.34,' refused || fail "an old glibc is reported as: $(cat refused)"
 
-# As Docker's classic store finds the layer.
+# Find the layer as Docker's classic image store does.
 mkdir image root
 tar -xf "$image" -C image
 tar -xzf "image/$(sed 's/.*"Layers":\["\([^"]*\)".*/\1/' image/manifest.json)" -C root

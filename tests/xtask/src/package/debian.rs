@@ -1,4 +1,4 @@
-//! The package for Debian and what is made from it, put together by Debian's own tools.
+//! The package for Debian and its derivatives, built with Debian's own tools.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use super::{Packer, commit_time, made, write};
 use crate::command;
 
-/// What dpkg runs, as which user and when: deb-preinst(5), deb-postinst(5), deb-prerm(5), deb-postrm(5).
+/// The maintainer scripts: see deb-preinst(5), deb-postinst(5), deb-prerm(5) and deb-postrm(5).
 const SCRIPTS: [(&str, &str); 4] = [
     ("preinst", include_str!("debian/preinst")),
     ("postinst", include_str!("debian/postinst")),
@@ -21,45 +21,42 @@ const SCRIPTS: [(&str, &str); 4] = [
 pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
     let root = made(&packer.work.join("deb"))?;
     command::run(Command::new("cp").arg("--archive").arg(&packer.tree).arg(root.join("usr")))?;
-    let depends = match packer.binary.is_static {
-        true => String::new(),
-        false => libraries(packer)?,
-    };
+    let depends = if packer.binary.is_static { String::new() } else { libraries(packer)? };
     let machine = packer.binary.machine.debian;
     let control = control(&packer.binary.version, machine, &depends, kibibytes(&root)?);
     write(&root.join("DEBIAN/control"), control, 0o644)?;
     for (name, script) in SCRIPTS {
         write(&root.join("DEBIAN").join(name), script, 0o755)?;
     }
-    // Whatever the umask of the person who packs.
+    // Ignore the user's umask.
     command::run(Command::new("chmod").args(["--recursive", "go+rX,go-w"]).arg(&root))?;
     let package = packer.file(format!("wattle_{}_{machine}.deb", packer.binary.version));
     let compression: &[&str] = if packer.quick { &["-Zgzip", "-z1"] } else { &["-Zxz"] };
     let mut dpkg_deb = Command::new("dpkg-deb");
     dpkg_deb.env("SOURCE_DATE_EPOCH", commit_time()).args(compression);
     command::run(dpkg_deb.args(["--root-owner-group", "--build"]).arg(&root).arg(&package))?;
-    // What the documentation calls it.
+    // The file name that the documentation uses.
     let short = packer.file("wattle.deb");
     if machine == super::binary::this_machine()?.debian {
         let _ = fs::remove_file(&short);
-        symlink(package.file_name().context("a package has a name")?, short)?;
+        symlink(package.file_name().context("the package has no file name")?, short)?;
     }
     Ok(package)
 }
 
-/// The packages with the libraries that the program needs, in the versions that it needs.
+/// Returns the dependencies on library packages, with the versions that the binary needs.
 fn libraries(packer: &Packer) -> Result<String> {
     let folder = packer.work.join("shlibdeps");
-    // The tool runs where the source of a package is.
+    // `dpkg-shlibdeps` must run in a source package's folder.
     write(
         &folder.join("debian/control"),
         "Source: wattle\n\nPackage: wattle\nArchitecture: any\n",
         0o644,
     )?;
     let mut shlibdeps = Command::new("dpkg-shlibdeps");
-    let said = command::read(shlibdeps.current_dir(&folder).arg("-O").arg(&packer.binary.path))?;
-    let depends = said.trim().strip_prefix("shlibs:Depends=");
-    Ok(format!(", {}", depends.context("dpkg-shlibdeps does not say which libraries are needed")?))
+    let output = command::read(shlibdeps.current_dir(&folder).arg("-O").arg(&packer.binary.path))?;
+    let depends = output.trim().strip_prefix("shlibs:Depends=");
+    Ok(format!(", {}", depends.context("dpkg-shlibdeps did not print the dependencies")?))
 }
 
 fn control(version: &str, machine: &str, depends: &str, size: u64) -> String {
@@ -77,13 +74,13 @@ fn control(version: &str, machine: &str, depends: &str, size: u64) -> String {
          Nodes find each other, check each other's certificates, and run components whose\n \
          imports are served by any of them. There is no broker, no leader and no cloud.\n \
          .\n \
-         `wattle up -d` makes this machine a node; `wattle` alone says what there is.\n"
+         `wattle up -d` makes this machine a node; `wattle` alone lists the commands.\n"
     )
 }
 
 fn kibibytes(folder: &Path) -> Result<u64> {
-    let said =
+    let output =
         command::read(Command::new("du").args(["--summarize", "--block-size=1K"]).arg(folder))?;
-    let size = said.split_whitespace().next().and_then(|size| size.parse().ok());
-    size.context("du does not say how large the files are")
+    let size = output.split_whitespace().next().and_then(|size| size.parse().ok());
+    size.context("du did not print a size")
 }

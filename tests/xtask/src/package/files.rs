@@ -1,4 +1,4 @@
-//! The files that every package has, as they are to be below `/usr`.
+//! The files of every package, laid out as below `/usr`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,26 +9,26 @@ use anyhow::Result;
 use super::{Binary, made, write};
 use crate::{command, paths};
 
-/// The service, as systemd reads it.
+/// The systemd unit.
 pub(super) const UNIT: &str = include_str!("wattle.service");
 
-/// Where each shell looks for completions.
+/// The path of each shell's completion script.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "share/bash-completion/completions/wattle"),
     ("zsh", "share/zsh/vendor-completions/_wattle"),
     ("fish", "share/fish/vendor_completions.d/wattle.fish"),
 ];
 
-/// Puts them into `tree`.
+/// Writes the files into `tree`.
 pub(super) fn lay_out(binary: &Binary, tree: &Path) -> Result<PathBuf> {
     write(&tree.join("bin/wattle"), fs::read(&binary.path)?, 0o755)?;
     write(&tree.join("lib/systemd/system/wattle.service"), UNIT, 0o644)?;
     for (shell, place) in COMPLETIONS {
-        let script = command::read(binary.speak()?.args(["completions", shell]))?;
+        let script = command::read(binary.command()?.args(["completions", shell]))?;
         write(&tree.join(place), script, 0o644)?;
     }
     let pages = made(&tree.join("share/man/man1"))?;
-    command::run(binary.speak()?.arg("man").arg(&pages))?;
+    command::run(binary.command()?.arg("man").arg(&pages))?;
     let mut gzip = Command::new("gzip");
     gzip.args(["--no-name", "-9", "--recursive"]).arg(&pages);
     command::run(&mut gzip)?;

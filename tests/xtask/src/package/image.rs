@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use super::{Packer, binary, made, write};
 use crate::{command, packages};
 
-/// As whom the node runs. Its data folder belongs to it.
+/// The ID of the user that runs the node and owns its data folder.
 const USER: u32 = 999;
 
 const DATA: &str = "var/lib/wattle";
 
-/// Whom the node believes where it speaks to servers outside of the mesh.
+/// The CA certificates that the node trusts for servers outside the mesh.
 const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Default settings: like `wattle up -d`, the image serves HTTP unless `--http` says otherwise.
@@ -77,7 +77,7 @@ pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
     Ok(archive)
 }
 
-/// Makes the only layer. Gives back what describes it, and the digest of what is in it.
+/// Builds the only layer. Returns its descriptor, and the digest of its uncompressed content.
 fn layer(packer: &Packer, layout: &Path) -> Result<(Value, String)> {
     let root = made(&packer.work.join("root"))?;
     write(&root.join("usr/bin/wattle"), fs::read(&packer.binary.path)?, 0o755)?;
@@ -92,7 +92,7 @@ fn layer(packer: &Packer, layout: &Path) -> Result<(Value, String)> {
             write(&root.join(CERTIFICATES.trim_start_matches('/')), certificates, 0o644)?
         }
         Err(error) => {
-            eprintln!("the image has no certificates of authorities: {CERTIFICATES}: {error}")
+            eprintln!("the image has no CA certificates: {CERTIFICATES}: {error}")
         }
     }
     write(
@@ -109,8 +109,11 @@ fn layer(packer: &Packer, layout: &Path) -> Result<(Value, String)> {
     command::run(packer.tar(&own, &tar, USER).args(["--append", "--mode=0700", DATA, "tmp"]))?;
     let content = digest(&tar)?;
     packer.gzip(&tar)?;
-    let described =
-        take(layout, "application/vnd.oci.image.layer.v1.tar+gzip", &tar.with_extension("tar.gz"))?;
+    let described = add_blob(
+        layout,
+        "application/vnd.oci.image.layer.v1.tar+gzip",
+        &tar.with_extension("tar.gz"),
+    )?;
     Ok((described, format!("sha256:{content}")))
 }
 
@@ -138,17 +141,17 @@ fn blob_path(descriptor: &Value) -> Result<String> {
 fn blob(layout: &Path, media_type: &str, content: &Value) -> Result<Value> {
     let path = layout.join("blob");
     write(&path, content.to_string(), 0o644)?;
-    take(layout, media_type, &path)
+    add_blob(layout, media_type, &path)
 }
 
-/// Puts a file where its digest says, and describes it.
-fn take(layout: &Path, media_type: &str, file: &Path) -> Result<Value> {
+/// Moves a file to the blob path of its digest, and returns its descriptor.
+fn add_blob(layout: &Path, media_type: &str, file: &Path) -> Result<Value> {
     let (digest, size) = (digest(file)?, fs::metadata(file)?.len());
     fs::rename(file, made(&layout.join("blobs/sha256"))?.join(&digest))?;
     Ok(json!({ "mediaType": media_type, "digest": format!("sha256:{digest}"), "size": size }))
 }
 
 fn digest(file: &Path) -> Result<String> {
-    let said = command::read(Command::new("sha256sum").arg(file))?;
-    Ok(said.split_whitespace().next().context("sha256sum says nothing")?.to_owned())
+    let output = command::read(Command::new("sha256sum").arg(file))?;
+    Ok(output.split_whitespace().next().context("sha256sum printed nothing")?.to_owned())
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# What is tried with the Debian package, in a machine of its own that is thrown away.
+# Tests the Debian package in a disposable container.
 set -eu
 cd /trial
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive
@@ -11,7 +11,7 @@ ended() {
 trap ended EXIT
 
 fail() {
-    echo "the package does not do what it is for: $*"
+    echo "package test failed: $*"
     exit 1
 }
 
@@ -22,17 +22,17 @@ as() {
 }
 
 if [ ! -e restarted ]; then
-    # As people install it, on a machine without a network.
+    # Install as users do, on a machine without a network.
     unshare --net apt-get install --quiet --yes ./wattle.deb
     useradd --create-home --groups wattle ann
     useradd --create-home bob
 
-    # As ann does it with sudo. The service is hers from then on, and she uses it without.
+    # Start the service as ann would with sudo. She can then use it without sudo.
     env SUDO_USER=ann SUDO_UID="$(id -u ann)" SUDO_GID="$(id -g ann)" wattle up -d || fail "the node does not start"
     as ann wattle nodes >nodes 2>&1 || fail "a member of the group can't use the node: $(cat nodes)"
     grep -q "this node" nodes || fail "a member of the group sees: $(cat nodes)"
-    ! as bob wattle nodes 2>refused || fail "everybody may use the node"
-    grep -q "adduser" refused || fail "somebody else is told: $(cat refused)"
+    ! as bob wattle nodes 2>refused || fail "a user outside the group can use the node"
+    grep -q "adduser" refused || fail "a user outside the group sees: $(cat refused)"
 
     install --owner ann --group ann --mode 0644 counter.wasm app.toml /home/ann
     as ann wattle sign counter.wasm --key .config/wattle/publisher.key
@@ -52,7 +52,7 @@ if [ ! -e restarted ]; then
 fi
 
 until as ann wattle apps 2>/dev/null | grep -q "1/1"; do
-    ! systemctl is-failed --quiet wattle || fail "the node does not come back with the machine"
+    ! systemctl is-failed --quiet wattle || fail "the node does not start after a reboot"
     sleep 0.1
 done
 
@@ -60,16 +60,16 @@ started=$(systemctl show --property=ActiveEnterTimestampMonotonic wattle)
 dpkg --install wattle.deb
 [ "$(systemctl show --property=ActiveEnterTimestampMonotonic wattle)" != "$started" ] || fail "an upgrade does not restart the node"
 dpkg --remove wattle
-! systemctl is-active --quiet wattle || fail "the node goes on without its package"
-[ ! -e /usr/bin/wattle ] || fail "it is still there after it was removed"
-[ -s /var/lib/wattle/node.key ] || fail "the data is gone with the package"
+! systemctl is-active --quiet wattle || fail "the node still runs after the package was removed"
+[ ! -e /usr/bin/wattle ] || fail "the binary still exists after the package was removed"
+[ -s /var/lib/wattle/node.key ] || fail "removing the package deleted the data"
 dpkg --install wattle.deb
 systemctl is-enabled --quiet wattle || fail "the service is not enabled after a reinstallation"
 until as ann wattle apps 2>/dev/null | grep -q "1/1"; do
-    ! systemctl is-failed --quiet wattle || fail "the node does not come back with the package"
+    ! systemctl is-failed --quiet wattle || fail "the node does not start after a reinstallation"
     sleep 0.1
 done
 dpkg --purge wattle
-[ ! -e /var/lib/wattle ] || fail "the data is there after a purge"
+[ ! -e /var/lib/wattle ] || fail "the data still exists after a purge"
 echo "installed, used, restarted, upgraded, removed, reinstalled and purged"
 touch passed

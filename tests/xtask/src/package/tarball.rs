@@ -14,7 +14,7 @@ pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
     let folder = made(&packer.work.join("tarball"))?;
     let top = folder.join(&name);
     command::run(Command::new("cp").arg("--archive").arg(&packer.tree).arg(&top))?;
-    // Debian's packages have a folder of their own for these.
+    // Only Debian's packages use `vendor-completions`.
     let zsh = top.join("share/zsh");
     fs::rename(zsh.join("vendor-completions"), zsh.join("site-functions"))?;
     write(&top.join("install.sh"), include_str!("tarball/install.sh"), 0o755)?;

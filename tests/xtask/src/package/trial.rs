@@ -1,4 +1,4 @@
-//! A try of the Debian package, where systemd runs and with nothing left behind.
+//! Tests the Debian package in a disposable container with systemd.
 
 use std::fs;
 use std::path::Path;
@@ -10,13 +10,13 @@ use anyhow::{Context as _, Result, bail};
 use super::{made, write};
 use crate::{command, packages, paths};
 
-/// Which Debian is made for it.
+/// The Debian suite to bootstrap.
 const SUITE: &str = "stable";
 
-/// What a Debian has to have for it, and does not have by itself.
+/// The packages that the test needs beyond a minimal Debian.
 const INIT: &str = "systemd-sysv,dbus";
 
-/// All of it takes some seconds.
+/// Timeout of the whole test, which takes seconds.
 const LIMIT: Duration = Duration::from_secs(300);
 
 /// An app that counts in a store.
@@ -35,26 +35,26 @@ contract = "wasi:keyvalue"
 to = "counts"
 "#;
 
-/// What a try needs that is not here, if anything.
+/// Returns the reason why the test can't run on this machine, if any.
 fn missing() -> Option<&'static str> {
     let mounts =
         "mount -t tmpfs try /mnt && mkdir /mnt/control && mount -t cgroup2 try /mnt/control";
     let container = ["--mount", "--pid", "--fork", "sh", "-c", mounts];
     if !packages::is_root() {
-        Some("that needs root")
+        Some("it needs root")
     } else if command::ask(Command::new("systemd-nspawn").arg("--version")).is_none() {
-        Some("there is no systemd-nspawn (Debian's package systemd-container)")
+        Some("systemd-nspawn is missing (Debian's package systemd-container)")
     } else if command::ask(Command::new("unshare").args(container)).is_none() {
-        Some("no containers can be made here")
+        Some("this machine does not allow containers")
     } else {
         None
     }
 }
 
-/// Tries it where nothing is installed but what Debian can't do without.
+/// Tests the package in a minimal Debian.
 pub(super) fn in_bare_debian(package: &Path) -> Result<()> {
     if let Some(missing) = missing() {
-        bail!("the package can't be tried here: {missing}");
+        bail!("the package can't be tested here: {missing}");
     }
     let debian = paths::target().join("bare-debian");
     if !debian.exists() {
@@ -81,15 +81,15 @@ fn run(debian: &Path, package: &Path) -> Result<()> {
     fs::copy(package, trial.join("wattle.deb"))?;
     fs::copy(paths::root().join("node/cli/src/demo/counter.wasm"), trial.join("counter.wasm"))?;
     let mut unshare = Command::new("unshare");
-    // With the first process all others end, and with them all mounts.
+    // When the first process exits, all others are killed and all mounts are released.
     unshare.args(["--mount", "--pid", "--mount-proc", "--fork", "--kill-child", "sh"]);
     let done =
         command::run_within(LIMIT, unshare.arg(trial.join("trial.sh")).arg(debian).arg(trial));
     let log = fs::read_to_string(trial.join("log")).unwrap_or_default();
     if done.is_err() || !trial.join("passed").exists() {
         eprintln!("{log}");
-        done.context("trying the Debian package")?;
-        bail!("the Debian package did not pass");
+        done.context("testing the Debian package")?;
+        bail!("the Debian package failed its test");
     }
     eprintln!("the Debian package was {}", log.lines().last().unwrap_or_default());
     Ok(())

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Boots a copy of a Debian in a container, whose changes are in memory, and runs the steps beside this script in it:
-# trial.sh DEBIAN FOLDER. The folder has the steps and what they need, and gets their log.
+# Boots an in-memory overlay of a Debian in a container, and runs steps.sh in it: trial.sh DEBIAN FOLDER. The folder
+# has the steps and their files, and receives their log.
 set -eu
 debian=$1 trial=$2
 
@@ -9,7 +9,7 @@ cd "$trial/memory"
 mkdir changes work root control
 mount -t overlay -o "lowerdir=$debian,upperdir=$PWD/changes,workdir=$PWD/work" wattle-trial root
 
-# Nothing starts there but what Debian starts always, and the steps.
+# Start only Debian's essential units and the steps.
 rm -f root/etc/systemd/system/*.wants/* root/etc/machine-id
 ln -sf /dev/null root/etc/systemd/system/getty.target
 cat >root/etc/systemd/system/wattle-trial.service <<'UNIT'
@@ -25,9 +25,9 @@ UNIT
 mkdir -p root/etc/systemd/system/multi-user.target.wants
 ln -s ../wattle-trial.service root/etc/systemd/system/multi-user.target.wants/
 
-# What keeps track of containers is ours alone, too.
+# Use a private /run, which holds the state of containers.
 mount -t tmpfs -o mode=0755 wattle-trial /run
-# The container's systemd has this control group for its own, and none above it.
+# Give the container's systemd its own control group, without access to those above it.
 mount -t cgroup2 wattle-trial control
 group=control/wattle-trial-$(basename "$trial")
 mkdir "$group"
@@ -36,7 +36,7 @@ boot() {
         systemd-nspawn --quiet --register=no --keep-unit --private-network --link-journal=no --directory=root --bind="$trial:/trial" \
         --console=pipe --boot systemd.log_target=null </dev/null >"$trial/console" 2>&1
 }
-# It ends so when the machine restarts (systemd-nspawn@.service).
+# The exit status of a container that reboots (systemd-nspawn@.service).
 restarts=133
 status=$restarts
 while [ "$status" = "$restarts" ]; do

@@ -1,8 +1,8 @@
 #!/bin/sh
-# Installs Wattle from this folder, without a network: for the whole machine as root, else for you alone.
+# Installs Wattle from this folder, without a network: system-wide as root, otherwise for the current user.
 #   ./install.sh             installs, or upgrades
-#   ./install.sh --remove    removes what was installed; the data of nodes stays
-# PREFIX is where to: /usr/local or ~/.local, if it is not set.
+#   ./install.sh --remove    uninstalls, and keeps the nodes' data
+# PREFIX sets the destination. It defaults to /usr/local for root, and to ~/.local otherwise.
 set -eu
 # The service runs as a user of its own, and must be able to read what is installed.
 umask 022
@@ -39,7 +39,7 @@ if [ "$remove" ]; then
         [ -z "$has_systemd" ] || systemctl daemon-reload
     fi
     (cd "$here" && find bin share -type f) | while read -r file; do rm -f "$prefix/$file"; done
-    echo "Wattle is removed from $prefix; the data of its nodes is where it was"
+    echo "Wattle is removed from $prefix; the data of its nodes was kept"
     exit 0
 fi
 
@@ -55,7 +55,7 @@ if ! error=$("$here/bin/wattle" --version 2>&1); then
 fi
 (cd "$here" && find bin share -type f) | while read -r file; do
     mkdir -p "$prefix/$(dirname "$file")"
-    # By a new file: one that runs can't be written over.
+    # Write a new file and rename it: a running binary can't be overwritten.
     cp "$here/$file" "$prefix/$file.new"
     # The archive may have been unpacked under a strict umask.
     case $file in
@@ -93,6 +93,6 @@ fi
 echo "$("$prefix/bin/wattle" --version) is installed in $prefix"
 case ":$PATH:" in
 *":$prefix/bin:"*) ;;
-*) echo "your shell does not look there yet: export PATH=\"$prefix/bin:\$PATH\"" ;;
+*) echo "that folder is not in your PATH yet: export PATH=\"$prefix/bin:\$PATH\"" ;;
 esac
 echo "next: wattle new hello, or wattle up -d"
