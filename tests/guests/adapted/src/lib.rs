@@ -1,4 +1,4 @@
-//! Imports what Spin and older drafts of WASI have, and says what it gets of it.
+//! Imports the interfaces of Spin and of older WASI drafts, and reports their results.
 
 mod bindings {
     wit_bindgen::generate!({ path: "../wit/adapted", world: "guest", generate_all });
@@ -18,22 +18,22 @@ use bindings::wasi::keyvalue::{atomics, batch, store};
 
 struct Probe;
 
-/// A value that was read as text, for whoever compares it.
+/// Converts a value to text, so that tests can compare it.
 fn text<E>(read: Result<Option<Vec<u8>>, E>) -> Result<Option<String>, E> {
     read.map(|value| value.map(|value| String::from_utf8_lossy(&value).into_owned()))
 }
 
-/// What an operation gave.
-fn said(operation: &str, outcome: impl Debug) -> String {
+/// Formats the result of an operation.
+fn report(operation: &str, outcome: impl Debug) -> String {
     format!("{operation}: {outcome:?}")
 }
 
-/// An error, for whoever compares it.
+/// Formats an error, so that tests can compare it.
 fn failed(error: impl Debug) -> String {
     format!("{error:?}")
 }
 
-/// How many bytes so many reads give.
+/// Returns the total number of bytes from `times` reads.
 fn sum<E: Debug>(times: u32, read: impl Fn() -> Result<Option<Vec<u8>>, E>) -> Result<u64, String> {
     let mut bytes = 0;
     for _ in 0..times {
@@ -47,25 +47,25 @@ impl Guest for Probe {
     fn spin_redis() -> Vec<String> {
         let server = match redis::Connection::open("redis://:secret@cache.example") {
             Ok(server) => server,
-            Err(error) => return vec![said("open", error)],
+            Err(error) => return vec![report("open", error)],
         };
         vec![
-            said("set", server.set("a", b"one")),
-            said("get", text(server.get("a"))),
-            said("incr", (server.incr("n"), server.incr("n"))),
-            said("del", server.del(&["a", "none", "n"].map(String::from))),
-            said("get", text(server.get("a"))),
-            said("publish", server.publish("orders:new", b"7")),
-            said("smembers", server.smembers("a")),
+            report("set", server.set("a", b"one")),
+            report("get", text(server.get("a"))),
+            report("incr", (server.incr("n"), server.incr("n"))),
+            report("del", server.del(&["a", "none", "n"].map(String::from))),
+            report("get", text(server.get("a"))),
+            report("publish", server.publish("orders:new", b"7")),
+            report("smembers", server.smembers("a")),
         ]
     }
 
     fn spin_mqtt(topic: String) -> Vec<String> {
         let broker = match mqtt::Connection::open("mqtt://broker.example", "user", "secret", 30) {
             Ok(broker) => broker,
-            Err(error) => return vec![said("open", error)],
+            Err(error) => return vec![report("open", error)],
         };
-        let publish = |qos| said("publish", broker.publish(&topic, b"21", qos));
+        let publish = |qos| report("publish", broker.publish(&topic, b"21", qos));
         vec![publish(mqtt::Qos::AtMostOnce), publish(mqtt::Qos::AtLeastOnce)]
     }
 
@@ -79,10 +79,10 @@ impl Guest for Probe {
             file.read_to_string(&mut end).map(|_| end)
         });
         vec![
-            said("list", names.map_err(|error| error.kind())),
-            said("size", fs::read(&path).map(|all| all.len()).map_err(|error| error.kind())),
-            said("end", end.ok()),
-            said("changed", fs::write(&path, "").is_ok() || fs::remove_file(&path).is_ok()),
+            report("list", names.map_err(|error| error.kind())),
+            report("size", fs::read(&path).map(|all| all.len()).map_err(|error| error.kind())),
+            report("end", end.ok()),
+            report("changed", fs::write(&path, "").is_ok() || fs::remove_file(&path).is_ok()),
         ]
     }
 
@@ -98,20 +98,20 @@ impl Guest for Probe {
     fn spin_store(label: String) -> Vec<String> {
         let store = match Store::open(&label) {
             Ok(store) => store,
-            Err(error) => return vec![said("open", error)],
+            Err(error) => return vec![report("open", error)],
         };
         let keys = store.get_keys().map(|mut keys| {
             keys.sort();
             (keys.len(), keys.first().cloned(), keys.last().cloned())
         });
         vec![
-            said("get-keys", keys),
-            said("get", text(store.get("a"))),
-            said("set", store.set("a", b"one")),
-            said("exists", store.exists("a")),
-            said("get", text(store.get("a"))),
-            said("delete", store.delete("a")),
-            said("exists", store.exists("a")),
+            report("get-keys", keys),
+            report("get", text(store.get("a"))),
+            report("set", store.set("a", b"one")),
+            report("exists", store.exists("a")),
+            report("get", text(store.get("a"))),
+            report("delete", store.delete("a")),
+            report("exists", store.exists("a")),
         ]
     }
 
@@ -175,7 +175,7 @@ impl Guest for Probe {
     fn draft_store(bucket: String) -> Vec<String> {
         let bucket = match store::open(&bucket) {
             Ok(bucket) => bucket,
-            Err(error) => return vec![said("open", error)],
+            Err(error) => return vec![report("open", error)],
         };
         let (mut keys, mut pages, mut cursor) = (0, 0, None);
         let listed = loop {
@@ -197,19 +197,19 @@ impl Guest for Probe {
             found.collect::<Result<Vec<_>, store::Error>>()
         };
         vec![
-            said("list-keys", listed),
-            said("wrong cursor", bucket.list_keys(Some("x")).map(|page| page.keys)),
-            said("set", bucket.set("a", b"one")),
-            said("get", text(bucket.get("a"))),
-            said("exists", bucket.exists("a")),
-            said("delete", bucket.delete("a")),
-            said("set-many", batch::set_many(&bucket, &pairs)),
-            said("get-many", many(&names)),
-            said("delete-many", batch::delete_many(&bucket, &names)),
-            said("increment", atomics::increment(&bucket, "n", 2)),
-            said("increment", atomics::increment(&bucket, "n", 40)),
-            said("count down", atomics::increment(&bucket, "n", -1)),
-            said(
+            report("list-keys", listed),
+            report("wrong cursor", bucket.list_keys(Some("x")).map(|page| page.keys)),
+            report("set", bucket.set("a", b"one")),
+            report("get", text(bucket.get("a"))),
+            report("exists", bucket.exists("a")),
+            report("delete", bucket.delete("a")),
+            report("set-many", batch::set_many(&bucket, &pairs)),
+            report("get-many", many(&names)),
+            report("delete-many", batch::delete_many(&bucket, &names)),
+            report("increment", atomics::increment(&bucket, "n", 2)),
+            report("increment", atomics::increment(&bucket, "n", 40)),
+            report("count down", atomics::increment(&bucket, "n", -1)),
+            report(
                 "compare and swap",
                 atomics::Cas::new(&bucket, "n").map(|cas| text(cas.current())),
             ),
@@ -223,15 +223,12 @@ impl Guest for Probe {
     }
 
     fn read_often(spin: bool, label: String, key: String, times: u32) -> Result<u64, String> {
-        match spin {
-            true => {
-                let store = Store::open(&label).map_err(|error| format!("{error:?}"))?;
-                sum(times, || store.get(&key))
-            }
-            false => {
-                let bucket = store::open(&label).map_err(|error| format!("{error:?}"))?;
-                sum(times, || bucket.get(&key))
-            }
+        if spin {
+            let store = Store::open(&label).map_err(|error| format!("{error:?}"))?;
+            sum(times, || store.get(&key))
+        } else {
+            let bucket = store::open(&label).map_err(|error| format!("{error:?}"))?;
+            sum(times, || bucket.get(&key))
         }
     }
 }

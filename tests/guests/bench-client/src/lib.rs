@@ -1,4 +1,4 @@
-//! Uses the services of a node again and again, and measures each time here: what that costs is what a component sees.
+//! Calls a node's services repeatedly, and times each call inside the component.
 #![no_std]
 
 extern crate alloc;
@@ -20,7 +20,7 @@ use bindings::wattle::sql::database::{Connection, Value};
 
 lean::stand!();
 
-/// What is written.
+/// The value that is written.
 const VALUE: [u8; 100] = [b'x'; 100];
 
 struct Client;
@@ -51,7 +51,7 @@ impl Guest for Client {
     }
 }
 
-/// The nanoseconds of each time.
+/// Runs `operation` repeatedly, and returns the duration of each run in nanoseconds.
 fn timed(times: u32, operation: impl Fn() -> Result<(), String>) -> Result<Vec<u64>, String> {
     (0..times)
         .map(|_| {

@@ -1,4 +1,4 @@
-//! Messages that two subscribers pass to and fro. Each says to which run it belongs, and how many come after it.
+//! Ping-pong between two subscribers. Each message carries its run and the number of messages that remain.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -12,7 +12,7 @@ use crate::{Client, bucket, said};
 /// Bytes in a message.
 const SIZE: usize = 100;
 
-/// What subjects begin with; the lane stands behind it.
+/// Subject prefixes. The lane follows them.
 const THERE: &str = "bench.there";
 const BACK: &str = "bench.back";
 
@@ -52,14 +52,15 @@ fn publish(way: &str, lane: &str, run: u32, left: u32, durable: bool) -> Result<
     let subject = format!("{way}.{lane}");
     let mut body = format!("{run} {left} ").into_bytes();
     body.resize(SIZE, b'x');
-    let published = match durable {
-        true => producer::publish_durable(&subject, &body).map(drop),
-        false => producer::publish(&subject, &body),
+    let published = if durable {
+        producer::publish_durable(&subject, &body).map(drop)
+    } else {
+        producer::publish(&subject, &body)
     };
     published.map_err(said)
 }
 
-/// Where it stands when a lane has ended.
+/// The key that stores the end time of a lane.
 fn key(run: u32, lane: &str) -> String {
     format!("ended/{run}/{lane}")
 }

@@ -1,8 +1,8 @@
-//! A cache over a key-value store: it exports what it imports, and remembers small values for a while.
+//! A cache in front of a key-value store: it exports the interfaces that it imports, and caches small values briefly.
 //!
-//! What it remembers is in its instance, so it needs instances that are used again (`limits = { reuse = 1000 }`).
-//! Each has a memory of its own: a value that another instance has changed is seen once the remembered one is too
-//! old. How old that may be, in milliseconds, is the configuration value `max-age`, or 200.
+//! The cache lives in the instance, so it needs instance reuse (`limits = { reuse = 1000 }`). Each instance has its
+//! own cache: a change by another instance becomes visible when the cached value expires. The configuration value
+//! `max-age` sets the lifetime in milliseconds, and defaults to 200.
 
 mod bindings {
     wit_bindgen::generate!({ path: "../wit/stores", world: "cache", generate_all });
@@ -17,7 +17,7 @@ use bindings::wasi::keyvalue as behind;
 
 struct Cache;
 
-/// A bucket of the store behind, with the name under which its values are remembered.
+/// A bucket of the backing store, and the name under which its values are cached.
 struct Cached {
     name: String,
     bucket: behind::store::Bucket,
@@ -55,7 +55,7 @@ impl GuestBucket for Cached {
     }
 
     fn set(&self, key: String, value: Value) -> Result<(), Error> {
-        // Forgotten first: of a write that fails, nobody knows what it has done.
+        // Invalidate first: the effect of a failed write is unknown.
         remembered::forget(&self.name, &key);
         self.bucket.set(&key, &value)?;
         remembered::put(&self.name, &key, Some(&value));

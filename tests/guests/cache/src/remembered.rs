@@ -1,4 +1,4 @@
-//! What an instance remembers: values, and that there is none under a key.
+//! The cache of one instance. It holds values, and also the absence of a value.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use crate::bindings::wasi::config::store as config;
 
-/// How many values are remembered. One more, and all are forgotten.
+/// Maximum number of entries. One more clears the cache.
 const MAX_ENTRIES: usize = 1000;
 
-/// The longest value that is, in bytes.
+/// Maximum size of a cached value, in bytes.
 const MAX_VALUE: usize = 4096;
 
 const DEFAULT_MAX_AGE: Duration = Duration::from_millis(200);
@@ -20,7 +20,7 @@ struct Entry {
 }
 
 thread_local! {
-    /// By bucket and key.
+    /// Entries by bucket and key.
     static ENTRIES: RefCell<HashMap<(String, String), Entry>> = RefCell::default();
     static MAX_AGE: Duration = max_age();
 }
@@ -34,7 +34,7 @@ fn place(bucket: &str, key: &str) -> (String, String) {
     (bucket.to_owned(), key.to_owned())
 }
 
-/// What the store has under `key`; `None` where that is not remembered.
+/// Returns the cached result for `key`, or `None` on a cache miss.
 pub(crate) fn get(bucket: &str, key: &str) -> Option<Option<Vec<u8>>> {
     ENTRIES.with_borrow(|entries| {
         let entry = entries.get(&place(bucket, key))?;

@@ -1,12 +1,12 @@
-//! A command-line program that shows what it was given.
+//! A command-line program that prints its input.
 //!
-//! | first argument | what it does |
+//! | first argument | behaviour |
 //! | --- | --- |
 //! | `show` | writes its other arguments and its environment, a line each |
 //! | `cat` | writes its standard input to its standard output |
-//! | `exit N` | writes to both streams and ends with the status N |
+//! | `exit N` | writes to both streams and exits with status N |
 //! | `fail` | returns an error from `main` |
-//! | `flood` | writes for as long as somebody reads |
+//! | `flood` | writes until the reader closes the stream |
 //! | `sleep` | writes a line, and waits forever |
 
 use std::io::{self, Write as _};

@@ -1,17 +1,17 @@
-//! An errand that the request's header `courier` describes, in words with spaces between them, and a report of all that
-//! came of it. What is not named is left as it is.
+//! Sends the outgoing request that the `courier` header describes in space-separated words, and reports the result.
+//! Options that are not listed keep their defaults.
 //!
 //! | word | |
 //! | --- | --- |
-//! | `method=NAME` | asks with this method |
-//! | `forward` | passes the request's body and its trailers on; else there is no body |
-//! | `length=N` | says before that the body has `N` bytes |
-//! | `trailer=NAME` | says before that this trailer comes |
+//! | `method=NAME` | uses this method |
+//! | `forward` | forwards the request's body and trailers; otherwise there is no body |
+//! | `length=N` | announces a body of `N` bytes |
+//! | `trailer=NAME` | announces this trailer |
 //! | `te` | asks for trailers |
-//! | `tls` | asks by `https` |
-//! | `connect=N`, `first=N`, `between=N` | time-outs in milliseconds |
-//! | `leave=N` | goes away after `N` milliseconds, without the response |
-//! | `head` | goes away after the response's head |
+//! | `tls` | uses `https` |
+//! | `connect=N`, `first=N`, `between=N` | timeouts in milliseconds |
+//! | `leave=N` | abandons the request after `N` milliseconds, without the response |
+//! | `head` | abandons the request after the response head |
 
 use crate::bindings::exports::wasi::http::incoming_handler::IncomingRequest;
 use crate::bindings::wasi::clocks::monotonic_clock;
@@ -29,11 +29,11 @@ const MILLISECOND: u64 = 1_000_000;
 /// The header that describes an errand.
 pub(crate) const HEADER: &str = "courier";
 
-/// Headers that are others each time.
-const CHANGES: [&str; 2] = ["date", "last-modified"];
+/// Headers whose values differ between responses.
+const VOLATILE_HEADERS: [&str; 2] = ["date", "last-modified"];
 
-/// So much of a body is reported, in bytes.
-const MOST: usize = 400;
+/// Maximum number of body bytes in a report.
+const MAX_REPORTED: usize = 400;
 
 struct Words<'a>(&'a str);
 
@@ -52,7 +52,7 @@ impl Words<'_> {
     }
 }
 
-/// Runs the errand, and says what came of it.
+/// Sends the request, and returns the report.
 pub(crate) fn run(request: &IncomingRequest, host: &str, path: &str, words: &str) -> String {
     let words = Words(words);
     let mut report = String::new();
@@ -101,7 +101,7 @@ fn ask(
     let response = response?;
     report.push_str(&format!("status: {}\n", response.status()));
     for (name, value) in sorted(&response.headers()) {
-        if !CHANGES.contains(&name.as_str()) {
+        if !VOLATILE_HEADERS.contains(&name.as_str()) {
             report.push_str(&format!("header: {name}: {value}\n"));
         }
     }
@@ -112,7 +112,7 @@ fn ask(
     read(&response, report)
 }
 
-/// The response; nothing if none comes in this time.
+/// Waits for the response, and returns `None` on timeout.
 fn wait(
     coming: &FutureIncomingResponse,
     patience: Option<u64>,
@@ -128,7 +128,7 @@ fn wait(
     coming.get()?.ok()
 }
 
-/// Sends the body of the request on while it comes in.
+/// Forwards the request body as it arrives.
 fn forward(
     request: &IncomingRequest,
     body: OutgoingBody,
@@ -153,7 +153,7 @@ fn trailers(body: IncomingBody) -> Result<Option<Fields>, ErrorCode> {
     let coming = IncomingBody::finish(body);
     coming.subscribe().block();
     match coming.get() {
-        // They belong to what they came with, which is dropped here.
+        // Clone the trailers: they belong to a parent resource, which is dropped here.
         Some(Ok(trailers)) => trailers.map(|trailers| trailers.map(|trailers| trailers.clone())),
         _ => Ok(None),
     }
@@ -166,7 +166,7 @@ fn read(response: &IncomingResponse, report: &mut String) -> Result<(), ErrorCod
     let (bytes, outcome) = read_all(&stream);
     drop(stream);
     report.push_str(&format!("body: {} bytes: ", bytes.len()));
-    report.push_str(&String::from_utf8_lossy(bytes.get(..MOST).unwrap_or(&bytes)));
+    report.push_str(&String::from_utf8_lossy(bytes.get(..MAX_REPORTED).unwrap_or(&bytes)));
     report.push('\n');
     outcome?;
     for (name, value) in trailers(body)?.iter().flat_map(sorted) {

@@ -1,6 +1,6 @@
-//! Passes requests on to hosts outside of the mesh: `/HOST/PATH` asks `http://HOST/PATH` with the same method, and
-//! answers with what that said. What fails is a 502 that names the error. With the header `courier` it does as that says,
-//! and reports ([`errand`]).
+//! Forwards requests to hosts outside the mesh: `/HOST/PATH` requests `http://HOST/PATH` with the same method, and
+//! returns its response. A failure gives a 502 that names the error. With a `courier` header, it follows that
+//! header's instructions and returns a report ([`errand`]).
 
 mod bindings {
     wit_bindgen::generate!({ path: "../wit/http", world: "courier", generate_all });
@@ -30,12 +30,12 @@ impl Guest for Courier {
             Ok(answer) => answer,
             Err(code) => (502, format!("{code:?}").into_bytes()),
         };
-        // Whatever fails here fails because the asker is gone, so nobody is left to be told.
+        // An error means that the client has disconnected.
         let _ = answer(status, &body, false, outparam);
     }
 }
 
-/// The body is sent after the head, in two pieces: whoever takes it has to wait for it.
+/// Sends the request. The body follows the head in two pieces, so the receiver has to wait for it.
 fn ask(method: &Method, host: &str, path: &str) -> Result<(u16, Vec<u8>), ErrorCode> {
     let broken = || ErrorCode::InternalError(None);
     let request = OutgoingRequest::new(Fields::new());
@@ -56,7 +56,7 @@ fn ask(method: &Method, host: &str, path: &str) -> Result<(u16, Vec<u8>), ErrorC
     let incoming = response.consume().map_err(|()| broken())?;
     let stream = incoming.stream().map_err(|()| broken())?;
     let mut whole = Vec::new();
-    // Its end is the end of what can be read, however that came about.
+    // Any read error counts as the end of the body.
     while let Ok(piece) = stream.blocking_read(64 * 1024) {
         whole.extend_from_slice(&piece);
     }

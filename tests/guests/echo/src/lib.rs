@@ -1,4 +1,4 @@
-//! Gives back what it was given: the shortest call that still carries a payload.
+//! Returns its argument: the shortest call that still carries a payload.
 #![no_std]
 
 extern crate alloc;

@@ -1,11 +1,11 @@
-//! Built for WASI 0.3, with stores and configuration beside it that know nothing of that.
+//! A component for WASI 0.3 that also imports store and configuration interfaces that predate it.
 //!
-//! | request | answer |
+//! | request | response |
 //! | --- | --- |
-//! | `GET /HOST/PATH` | a greeting from its configuration, and then what `http://HOST/PATH` says |
+//! | `GET /HOST/PATH` | a greeting from its configuration, followed by the body of `http://HOST/PATH` |
 //! | anything else | the request's body, piece by piece |
 //!
-//! It goes on after it has answered, until the last of that is sent, and logs how that went.
+//! It keeps running after it has returned the response, until the body is sent, and logs the result.
 
 mod stores {
     wit_bindgen::generate!({ path: "../wit/http", world: "forwarder", generate_all });
@@ -19,7 +19,7 @@ use wasip3::http::types::{ErrorCode, Fields, Method, Request, Response, Scheme};
 use wasip3::wit_bindgen::{self, StreamReader, StreamResult, StreamWriter};
 use wasip3::{wit_future, wit_stream};
 
-/// What is read at once, in bytes.
+/// Size of one read, in bytes.
 const PIECE: usize = 16 * 1024;
 
 struct Forwarder;
@@ -44,7 +44,7 @@ impl wasip3::exports::http::handler::Guest for Forwarder {
     }
 }
 
-/// The configured one, and how often it was asked for.
+/// Returns the configured greeting, with the number of times that it was requested.
 fn greeting() -> Result<String, ErrorCode> {
     let broken = |why: String| ErrorCode::InternalError(Some(why));
     let greeting = config::get("greeting").map_err(|error| broken(format!("{error:?}")))?;
@@ -54,7 +54,7 @@ fn greeting() -> Result<String, ErrorCode> {
     Ok(format!("{} {visits}\n", greeting.unwrap_or_default()))
 }
 
-/// The body of what the host named in the path answers.
+/// Returns the response body of the host that the path names.
 async fn ask(request: &Request) -> Result<StreamReader<u8>, ErrorCode> {
     monotonic_clock::wait_for(1_000_000).await;
     let invalid = |()| ErrorCode::HttpRequestUriInvalid;
@@ -70,7 +70,7 @@ async fn ask(request: &Request) -> Result<StreamReader<u8>, ErrorCode> {
     Ok(Response::consume_body(response, read).0)
 }
 
-/// Ends early where nobody takes it any more.
+/// Writes `first` and then `source` to `sink`. Stops early if the reader is gone.
 async fn copy(first: String, mut source: StreamReader<u8>, mut sink: StreamWriter<u8>) {
     let mut piece = first.into_bytes();
     while piece.is_empty() || sink.write_all(piece).await.is_empty() {

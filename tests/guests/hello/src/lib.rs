@@ -1,4 +1,4 @@
-//! Answers every request with the same six bytes: what is measured is everything around it.
+//! Responds to every request with the same six bytes, so that benchmarks measure only the overhead.
 #![no_std]
 
 extern crate alloc;
@@ -16,7 +16,7 @@ struct Hello;
 
 impl Guest for Hello {
     fn handle(_: IncomingRequest, outparam: ResponseOutparam) {
-        // Whatever fails here fails because the asker is gone, so nobody is left to be told.
+        // An error means that the client has disconnected.
         let _ = answer(outparam);
     }
 }

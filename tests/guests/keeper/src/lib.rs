@@ -1,4 +1,4 @@
-//! Has a secret, and tells which one it is without saying it.
+//! Reads a secret, and returns its fingerprint without revealing it.
 
 mod bindings {
     wit_bindgen::generate!({ path: "../wit/secrets", world: "guest", generate_all });
@@ -16,7 +16,7 @@ impl Guest for Keeper {
     }
 }
 
-/// The Fowler-Noll-Vo hash, variant 1a, of 64 bits.
+/// The 64-bit FNV-1a hash.
 fn fnv1a(bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)

@@ -1,8 +1,8 @@
-//! The least that a component needs when it leaves the standard library out: an allocator, an end for panics and
-//! the function through which a caller's values get their memory.
+//! The minimal runtime of a `no_std` component: an allocator, a panic handler, and the function that allocates memory
+//! for a caller's arguments.
 //!
-//! A guest that is measured does without the standard library because that imports the clocks, files and streams
-//! of `wasi:cli` whether or not anybody uses them.
+//! Benchmarked guests avoid the standard library, because it imports the clocks, files and streams of `wasi:cli` even
+//! if they are unused.
 #![no_std]
 
 extern crate alloc;
@@ -10,7 +10,7 @@ extern crate alloc;
 use alloc::alloc::{alloc, realloc};
 use core::alloc::Layout;
 
-/// Says that the guest stands on this crate, which the linker would drop if nobody named it.
+/// Links the guest against this crate, which the linker would drop if nothing referred to it.
 #[macro_export]
 macro_rules! stand {
     () => {
@@ -18,7 +18,7 @@ macro_rules! stand {
     };
 }
 
-// Who compares text needs its `memcmp`. What is not needed is left out.
+// String comparison needs the C library's `memcmp`. The linker drops the unused parts.
 #[link(name = "c")]
 unsafe extern "C" {}
 
@@ -30,11 +30,11 @@ fn trap(_: &core::panic::PanicInfo<'_>) -> ! {
     core::arch::wasm32::unreachable()
 }
 
-/// Memory for a value that comes in from outside. The standard library of this target exports this name; without
-/// it the guest must.
+/// Allocates memory for a value from the host. The standard library of this target exports this function, so a
+/// `no_std` guest must export it itself.
 ///
 /// # Safety
-/// As the component model says: `old` is null, or came from here with that size and alignment.
+/// As the component model requires, `old` is null, or was allocated here with that size and alignment.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cabi_realloc(
     old: *mut u8,
@@ -43,11 +43,11 @@ pub unsafe extern "C" fn cabi_realloc(
     size: usize,
 ) -> *mut u8 {
     if size == 0 {
-        // Nothing will be read from there, but it must be aligned.
+        // The pointer is never read, but it must be aligned.
         return core::ptr::without_provenance_mut(align);
     }
-    // SAFETY: the host names a power of two as alignment, a size that is not zero, and, by this function's own
-    // promise, only memory that it got here.
+    // SAFETY: the host passes a power of two as the alignment, a non-zero size and, by this function's contract, only
+    // memory that was allocated here.
     let new = unsafe {
         if old_size == 0 {
             alloc(Layout::from_size_align_unchecked(size, align))

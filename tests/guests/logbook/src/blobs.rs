@@ -1,4 +1,4 @@
-//! `wasi:blobstore`: each handle is one of the store behind, and so are the streams. No byte of an object passes here.
+//! `wasi:blobstore`: handles and streams are those of the backing store. Object data never passes through here.
 
 use crate::bindings::exports::wasi::blobstore::blobstore;
 use crate::bindings::exports::wasi::blobstore::container::{

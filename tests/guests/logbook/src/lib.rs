@@ -1,5 +1,5 @@
-//! Stands in front of databases, a blob store and a provider of messages: it passes everything on, and logs what is
-//! changed through it.
+//! A proxy for databases, a blob store and a messaging provider: it forwards every operation, and logs those that
+//! change data.
 
 mod bindings {
     wit_bindgen::generate!({ path: "../wit/stores", world: "logbook", generate_all });

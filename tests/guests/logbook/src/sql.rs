@@ -1,4 +1,4 @@
-//! `wattle:sql`: each connection and transaction is one of the database behind.
+//! `wattle:sql`: each connection and transaction wraps one of the backing database.
 
 use crate::bindings::exports::wattle::sql::database::{
     Answer, Connection, Error, Guest, GuestConnection, GuestTransaction, Transaction, Value,

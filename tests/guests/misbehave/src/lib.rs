@@ -1,4 +1,4 @@
-//! Goes over every limit that a node sets, one at a time and on request.
+//! Exceeds each of a node's limits on request.
 
 mod bindings {
     wit_bindgen::generate!({ path: "../wit/bench", world: "misbehaver" });
@@ -30,7 +30,7 @@ impl bindings::exports::wattle::bench::misbehave::Guest for Misbehave {
     }
 }
 
-/// Whether another MiB could be had. Every page of it is written to and none given back.
+/// Allocates one MiB, touches every page and never frees it. Returns whether that succeeded.
 fn hold_one_mib() -> bool {
     let mut block = Vec::new();
     if block.try_reserve_exact(MIB).is_err() {
@@ -41,7 +41,7 @@ fn hold_one_mib() -> bool {
     true
 }
 
-/// The two operations on the way back do not commute, so that no compiler makes a loop of this.
+/// The two operations after the recursive call do not commute, so the compiler can't turn this into a loop.
 #[inline(never)]
 fn descend(depth: u32) -> u32 {
     if depth == 0 {

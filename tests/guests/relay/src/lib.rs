@@ -1,4 +1,4 @@
-//! Passes calls on to `echo`, which may run on another node: what is measured is the way there.
+//! Forwards calls to `echo`, which may run on another node, to measure calls between components.
 #![no_std]
 
 extern crate alloc;

@@ -1,6 +1,6 @@
 //! A blob store for small objects, in a key-value store: a bucket for each container, and a value for each object.
 //!
-//! It sees the bytes of objects, as one that encrypts or a mock would. For that it exports `wasi:io/streams`.
+//! It sees the bytes of objects, as an encrypting store or a mock would, and therefore exports `wasi:io/streams`.
 
 mod bindings {
     wit_bindgen::generate!({ path: "../wit/stores", world: "shelf", generate_all });
@@ -28,7 +28,7 @@ const CONTAINERS: &str = ".containers";
 
 struct Shelf;
 
-/// A bucket whose values begin with the second in which they were written.
+/// A bucket whose values start with the time of their write, in seconds.
 #[derive(Clone)]
 struct Board {
     name: String,

@@ -10,7 +10,7 @@ use crate::bindings::exports::wasi::io::streams::{
 };
 use crate::bindings::wasi::clocks::monotonic_clock::subscribe_duration;
 
-/// How much is taken in one write, in bytes.
+/// Maximum size of one write, in bytes.
 const ROOM: u64 = 64 * 1024;
 
 impl Guest for Shelf {

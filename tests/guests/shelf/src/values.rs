@@ -1,4 +1,4 @@
-//! An object on its way in or out: all of it is in memory.
+//! Incoming and outgoing objects, held entirely in memory.
 
 use std::cell::RefCell;
 
@@ -16,7 +16,7 @@ impl Guest for Shelf {
 
 #[derive(Default)]
 pub(crate) struct Outgoing {
-    /// Where it is put when it is finished.
+    /// The bucket and key that the value is written to when it is finished.
     pub(crate) place: RefCell<Option<(Board, String)>>,
     written: Writer,
 }

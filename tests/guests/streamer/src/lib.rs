@@ -1,11 +1,11 @@
-//! Sends a request's body back while it is still coming in, and holds one chunk of it at a time.
+//! Echoes a request's body while it arrives, holding one chunk at a time.
 //!
-//! | request | answer |
+//! | request | response |
 //! | --- | --- |
 //! | `GET /bytes/N` | `N` bytes, where byte number `i` is `i % 251` |
 //! | `GET /events/N` | `N` server-sent events |
-//! | `/request`, and whatever stands behind it | what is seen of the request, as text |
-//! | `/status/N` | the status `N`, with a body, whether or not it may have one |
+//! | `/request`, with any suffix | the request as the component sees it, as text |
+//! | `/status/N` | status `N` with a body, even if that status allows none |
 //! | anything else | the request's body |
 #![no_std]
 

@@ -1,4 +1,4 @@
-//! What a component sees of a request, as text.
+//! Describes a request as the component sees it.
 
 use alloc::format;
 use alloc::string::String;

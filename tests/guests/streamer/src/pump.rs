@@ -1,4 +1,4 @@
-//! From a stream, or from a pattern, into a stream.
+//! Writes another stream, or a generated pattern, to a stream.
 
 use alloc::vec::Vec;
 
@@ -6,10 +6,10 @@ use crate::bindings::wasi::io::streams::{InputStream, OutputStream, StreamError}
 
 const CHUNK: u64 = 64 * 1024;
 
-/// A prime just under 256, so that no power of two of bytes that goes missing leaves the rest looking right.
+/// A prime just under 256, so that losing a power-of-two number of bytes always breaks the pattern.
 const PERIOD: usize = 251;
 
-/// Moves everything, and lets each chunk go out before it asks for the next.
+/// Copies the whole stream, flushing each chunk before it reads the next.
 pub(crate) fn copy(from: &InputStream, to: &OutputStream) -> Result<(), StreamError> {
     loop {
         match from.blocking_read(CHUNK) {
@@ -23,9 +23,9 @@ pub(crate) fn copy(from: &InputStream, to: &OutputStream) -> Result<(), StreamEr
     }
 }
 
-/// Writes so many bytes of the pattern.
+/// Writes `count` bytes of the pattern.
 pub(crate) fn pattern(count: u64, to: &OutputStream) -> Result<(), StreamError> {
-    // Whole periods: each chunk begins where the pattern begins.
+    // Use whole periods, so that each chunk starts at the start of the pattern.
     let chunk: Vec<u8> = (0..CHUNK as usize / PERIOD).flat_map(|_| 0..PERIOD as u8).collect();
     let mut left = count;
     while left > 0 {
@@ -36,13 +36,13 @@ pub(crate) fn pattern(count: u64, to: &OutputStream) -> Result<(), StreamError> 
     to.blocking_flush()
 }
 
-/// Writes all of this, and lets it go out.
+/// Writes all bytes, and flushes them.
 pub(crate) fn write_all(to: &OutputStream, bytes: &[u8]) -> Result<(), StreamError> {
     write(to, bytes)?;
     to.blocking_flush()
 }
 
-/// Waits until there is room: this is how a slow reader slows its writer down.
+/// Waits for capacity before each write, so that a slow reader applies backpressure.
 fn write(to: &OutputStream, mut bytes: &[u8]) -> Result<(), StreamError> {
     while !bytes.is_empty() {
         let room = usize::try_from(to.check_write()?).unwrap_or(usize::MAX);

@@ -1,4 +1,4 @@
-//! Answers whose body is a stream. One that breaks off is dropped unfinished, which the receiver sees as such.
+//! Responses with a streamed body. After an error the body is dropped unfinished, which the client detects.
 
 use alloc::string::ToString;
 
@@ -9,7 +9,7 @@ use crate::pump;
 
 const BYTES: &str = "application/octet-stream";
 
-/// The body of the request, as it comes in.
+/// Responds with the request's body, as it arrives.
 pub(crate) fn echo(request: &IncomingRequest, outparam: ResponseOutparam) {
     let Ok(incoming) = request.consume() else {
         return;
@@ -20,12 +20,12 @@ pub(crate) fn echo(request: &IncomingRequest, outparam: ResponseOutparam) {
     let _ = send(200, BYTES, None, outparam, |output| pump::copy(&input, output));
 }
 
-/// So many bytes of the pattern.
+/// Responds with `count` bytes of the pattern.
 pub(crate) fn pattern(count: u64, outparam: ResponseOutparam) {
     let _ = send(200, BYTES, Some(count), outparam, |output| pump::pattern(count, output));
 }
 
-/// A short text.
+/// Responds with a short text.
 pub(crate) fn text(status: u16, kind: &str, text: &str, outparam: ResponseOutparam) {
     let length = text.len() as u64;
     let _ = send(status, kind, Some(length), outparam, |output| {
@@ -33,12 +33,12 @@ pub(crate) fn text(status: u16, kind: &str, text: &str, outparam: ResponseOutpar
     });
 }
 
-/// A status and nothing else.
+/// Responds with a status and no body.
 pub(crate) fn refuse(status: u16, outparam: ResponseOutparam) {
     let _ = send(status, BYTES, Some(0), outparam, |_| Ok(()));
 }
 
-/// What fails on the way fails because the asker is gone, so nobody is left to be told.
+/// Sends a response. Errors are ignored: they mean that the client has disconnected.
 fn send(
     status: u16,
     kind: &str,

@@ -28,7 +28,7 @@ use bindings::wasi::keyvalue::store::{self, Error};
 
 lean::stand!();
 
-/// The most that `blocking-write-and-flush` takes at once, in bytes.
+/// Maximum size of one `blocking-write-and-flush`, in bytes.
 const CHUNK: usize = 4096;
 
 struct Till;
