@@ -19,7 +19,7 @@ fuzz *args:
 bench *args:
     cargo xtask bench -- {{args}}
 
-# The WebAssembly components under tests/guests
+# The WebAssembly components in tests/guests and examples
 guests:
     cargo xtask guests
 

@@ -37,6 +37,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/shop/app.toml");
     let text = std::fs::read_to_string(&manifest).unwrap().replace("replicas = 1", "replicas = 5");
+    let text = text.replace("\"build/", "\"../../target/guests/");
     let read = |_: &str| Ok((manifest.display().to_string(), text.clone()));
     let scenario = Scenario::parse("bench.toml", SCENARIO, &read).unwrap();
     let begun = Instant::now();

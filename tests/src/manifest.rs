@@ -14,7 +14,10 @@ impl ManifestText {
     pub fn of_example(name: &str) -> Self {
         let path = paths::in_repository(&format!("examples/{name}/app.toml"));
         let text = std::fs::read_to_string(&path);
-        Self(text.unwrap_or_else(|error| panic!("{}: {error}", path.display())))
+        let text = text.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        // Tests use the components that `cargo xtask guests` has built from these sources.
+        let lines = text.split_inclusive('\n').filter(|line| !line.starts_with("source = "));
+        Self(lines.collect())
     }
 
     /// A manifest of the test's own.

@@ -18,7 +18,7 @@ const PRICING: &str = "example:shop/pricing";
 /// The shop, under a name that is no part of its contracts', with a second component that knows
 /// prices.
 fn shop(basket: &str, pricing: &str, second: &str) -> ManifestText {
-    let component = "[component.pricing]\nwasm = \"../../target/guests/pricing.wasm\"";
+    let component = "[component.pricing]\nwasm = \"build/pricing.wasm\"";
     let two = format!("{component}\n\n{}", component.replace(".pricing", ".second"));
     ManifestText::of_example("shop")
         .named("market")

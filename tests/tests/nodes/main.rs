@@ -32,6 +32,7 @@ mod databases;
 mod detours;
 mod dev;
 mod discovery;
+mod examples;
 mod exit_status;
 mod full_disk;
 mod gateway;

@@ -1,4 +1,4 @@
-//! What can be said of the code without running it.
+//! `cargo xtask check`: static checks.
 
 use anyhow::Result;
 
@@ -6,10 +6,14 @@ use crate::command;
 use crate::deny;
 use crate::guests::rust;
 
-/// Formatting, lints and licences; of the guests too, and the formatting of the fuzz targets.
+/// Checks formatting, lints and licences. The guests and examples are formatted and linted too, and the fuzz targets
+/// are formatted.
 pub(crate) fn run() -> Result<()> {
     command::run(command::cargo().args(["fmt", "--all", "--check"]))?;
-    command::run(rust::cargo().args(["fmt", "--all", "--check"]))?;
+    let guests = rust::workspaces()?;
+    for folder in &guests {
+        command::run(rust::cargo(folder).args(["fmt", "--all", "--check"]))?;
+    }
     let fuzz = crate::paths::fuzz().join("Cargo.toml");
     command::run(command::cargo().args(["fmt", "--check", "--manifest-path"]).arg(fuzz))?;
     command::run(command::cargo().args([
@@ -21,14 +25,16 @@ pub(crate) fn run() -> Result<()> {
         "warnings",
     ]))?;
     rust::install_target()?;
-    command::run(rust::cargo().args([
-        "clippy",
-        "--release",
-        "--workspace",
-        "--",
-        "-D",
-        "warnings",
-    ]))?;
+    for folder in &guests {
+        command::run(rust::cargo(folder).args([
+            "clippy",
+            "--release",
+            "--workspace",
+            "--",
+            "-D",
+            "warnings",
+        ]))?;
+    }
     match deny::program() {
         Ok(program) => deny::run(program, &["all"]),
         Err(error) => {

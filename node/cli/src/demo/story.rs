@@ -23,7 +23,7 @@ use super::nodes::{DemoNode, Site};
 use super::wire::Cut;
 use crate::apply::{self, Changes};
 
-/// The counter, as `cargo xtask guests` builds it from `tests/guests/counter`.
+/// The counter, as `cargo xtask guests` builds it from `examples/counter`.
 const COUNTER: &[u8] = include_bytes!("counter.wasm");
 
 const MANIFEST: &str = r#"app = "counter"

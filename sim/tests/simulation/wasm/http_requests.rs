@@ -43,6 +43,7 @@ fn ask(mesh: &mut SimulatedMesh, node: usize, method: &str, target: &str, body: 
 fn example(name: &str, nodes: usize, more: &str) -> Scenario {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(name);
     let text = std::fs::read_to_string(file.join("app.toml")).unwrap();
+    let text = text.replace("\"build/", "\"../../target/guests/");
     let file = file.join("app.toml").display().to_string();
     let scenario = format!(
         "name = \"example\"\nrun = \"3min\"\n[mesh.links]\nlatency = \"20ms\"\njitter = \"0ms\"\n\

@@ -1,4 +1,4 @@
-//! The components under `tests/guests`: compiled, checked, and put into `target/guests`.
+//! Compiles and checks the components in `tests/guests` and `examples`, and copies them to `target/guests`.
 
 mod c;
 pub(crate) mod rust;
@@ -12,19 +12,19 @@ use anyhow::{Context as _, Result};
 
 use crate::paths;
 
-/// What `cargo xtask guests` takes.
+/// Options of `cargo xtask guests`.
 #[derive(clap::Args, Default)]
 pub(crate) struct Options {
-    /// Also put the new counter into the `wattle demo` binary's source
+    /// Also update the counter that is embedded in `wattle demo`
     #[arg(long)]
     update_demo: bool,
-    /// Leave out the guest that needs a C compiler
+    /// Skip the guest that needs a C compiler
     #[arg(long)]
     without_c: bool,
 }
 
 impl Options {
-    /// All of them, or all but the one that needs a C compiler.
+    /// Options that build all guests, or all except the one that needs a C compiler.
     pub(crate) fn without_c(without_c: bool) -> Self {
         Self { without_c, ..Self::default() }
     }
@@ -34,10 +34,10 @@ impl Options {
 pub(crate) fn run(options: &Options) -> Result<()> {
     rust::build()?;
     for guest in table::GUESTS {
-        let component = match guest.made_by {
-            table::MadeBy::Rust(package) => rust::component(package)?,
-            table::MadeBy::C if options.without_c => continue,
-            table::MadeBy::C => c::component()?,
+        let component = match guest.source {
+            table::Source::Rust(package) => rust::component(package)?,
+            table::Source::C if options.without_c => continue,
+            table::Source::C => c::component()?,
         };
         let imports = shape::check(guest, &component)?;
         let path = paths::guests().join(guest.file);
@@ -56,7 +56,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Writes a file only when that changes it, so that whatever depends on it is not built again.
+/// Writes a file only if its content changes, to avoid rebuilding its dependents.
 fn put(path: &Path, bytes: &[u8]) -> Result<()> {
     if fs::read(path).is_ok_and(|old| old == bytes) {
         return Ok(());

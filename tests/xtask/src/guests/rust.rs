@@ -1,4 +1,4 @@
-//! The guests written in Rust: one workspace, compiled by the cargo that is here.
+//! The guests in Rust: the workspace `tests/guests` and the examples, which share one target folder.
 
 use std::env;
 use std::fs;
@@ -10,30 +10,33 @@ use anyhow::{Context as _, Result};
 use crate::command;
 use crate::paths;
 
-/// What the guests are compiled for.
+/// The compilation target of the guests.
 pub(crate) const TARGET: &str = "wasm32-wasip2";
 
-/// Compiles what changed.
+/// Compiles every workspace.
 pub(crate) fn build() -> Result<()> {
     install_target()?;
-    command::run(cargo().args(["build", "--release", "--locked", "--workspace"]))
-        .context("compiling the guests in tests/guests")
+    for folder in workspaces()? {
+        command::run(cargo(&folder).args(["build", "--release", "--locked", "--workspace"]))
+            .with_context(|| format!("compiling the guests in {}", folder.display()))?;
+    }
+    Ok(())
 }
 
-/// The bytes of a guest that was built.
+/// Reads a built component.
 pub(crate) fn component(package: &str) -> Result<Vec<u8>> {
     let path = paths::guests_build().join(TARGET).join("release").join(format!("{package}.wasm"));
     fs::read(&path).with_context(|| format!("reading {}", path.display()))
 }
 
-/// A cargo in the guests' workspace.
-pub(crate) fn cargo() -> Command {
+/// Returns a `cargo` command for one of the [`workspaces`].
+pub(crate) fn cargo(workspace: &Path) -> Command {
     let mut cargo = command::cargo();
-    cargo.current_dir(folder());
+    cargo.current_dir(workspace);
     cargo.env("CARGO_BUILD_TARGET", TARGET).env("CARGO_TARGET_DIR", paths::guests_build());
-    // Flags for this machine's own code say nothing about WebAssembly, so they are replaced and not added to.
-    cargo.env_remove("RUSTFLAGS").env("CARGO_ENCODED_RUSTFLAGS", without_places());
-    // Clippy compiles otherwise, and a component is to be the same on each machine.
+    // Flags for native code don't apply to WebAssembly, so replace them instead of adding to them.
+    cargo.env_remove("RUSTFLAGS").env("CARGO_ENCODED_RUSTFLAGS", remap_path_flags());
+    // Clippy generates different code, and a component must be the same on every machine.
     cargo.env_remove("RUSTC_WORKSPACE_WRAPPER");
     cargo
 }
@@ -51,8 +54,8 @@ pub(crate) fn install_target() -> Result<()> {
     })
 }
 
-/// Compiler flags that keep the names of this machine's folders out of the components: panics name source files.
-fn without_places() -> String {
+/// Compiler flags that keep this machine's paths out of the components, whose panic messages name source files.
+fn remap_path_flags() -> String {
     let home = env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| env::var_os("HOME").map(|home| PathBuf::from(home).join(".cargo")));
     let mut places = vec![(paths::root(), "wattle")];
@@ -62,6 +65,15 @@ fn without_places() -> String {
     places.into_iter().map(flag).collect::<Vec<_>>().join("\u{1f}")
 }
 
-fn folder() -> PathBuf {
-    paths::root().join("tests/guests")
+/// Returns the folders of the Cargo workspaces with guests: `tests/guests`, then each example in Rust.
+pub(crate) fn workspaces() -> Result<Vec<PathBuf>> {
+    let examples = fs::read_dir(paths::root().join("examples")).context("listing the examples")?;
+    let mut folders = Vec::new();
+    for entry in examples {
+        folders.push(entry?.path());
+    }
+    folders.retain(|folder| folder.join("Cargo.toml").is_file());
+    folders.sort();
+    folders.insert(0, paths::root().join("tests/guests"));
+    Ok(folders)
 }

@@ -1,4 +1,4 @@
-//! Whether a component imports and exports what it should, read from its own bytes.
+//! Checks the imports and exports of a built component.
 
 use anyhow::{Context as _, Result, bail};
 use wit_bindgen_core::wit_parser::{Resolve, WorldItem, WorldKey};
@@ -6,20 +6,20 @@ use wit_component::DecodedWasm;
 
 use super::table::Guest;
 
-/// Gives back how many interfaces are imported.
+/// Checks `component` against the table, and returns the number of imported interfaces.
 pub(crate) fn check(guest: &Guest, component: &[u8]) -> Result<usize> {
     let decoded = wit_component::decode(component)
         .with_context(|| format!("{} is not a component", guest.file))?;
     let DecodedWasm::Component(resolve, world) = decoded else {
         bail!("{} is a WIT package, not a component", guest.file);
     };
-    let world = resolve.worlds.get(world).context("a component without a world")?;
+    let world = resolve.worlds.get(world).context("the component has no world")?;
     let imports = names(&resolve, &world.imports);
     let exports = names(&resolve, &world.exports);
     for import in &imports {
         if !guest.may_import.iter().any(|start| import.starts_with(start)) {
             bail!(
-                "{} imports `{import}`, and should not: see tests/xtask/src/guests/table.rs",
+                "{} imports `{import}`, which is not allowed: see tests/xtask/src/guests/table.rs",
                 guest.file
             );
         }

@@ -1,4 +1,4 @@
-//! The C side of a WIT world: a header, a source file, and an object file that carries the world's types.
+//! C bindings of a WIT world: a header, a source file, and an object file with the world's types.
 
 use std::path::{Path, PathBuf};
 
@@ -6,14 +6,12 @@ use anyhow::{Context as _, Result};
 use wit_bindgen_core::Files;
 use wit_bindgen_core::wit_parser::Resolve;
 
-use crate::paths;
-
-/// The C guest's world is the Rust guest's.
+/// The world of the C guest.
 const WORLD: &str = "counter";
 
 pub(crate) fn generate() -> Result<Files> {
     let mut resolve = Resolve::default();
-    let wit = paths::root().join("tests/guests/wit/http");
+    let wit = super::sources::example().join("wit");
     let (package, _) =
         resolve.push_dir(&wit).with_context(|| format!("reading {}", wit.display()))?;
     let world = resolve
@@ -29,7 +27,7 @@ pub(crate) fn write(files: &Files, folder: &Path) -> Result<()> {
     files.iter().try_for_each(|(name, bytes)| crate::guests::put(&folder.join(name), bytes))
 }
 
-/// Where the generated files of one kind are, once they are written.
+/// Returns the paths in `folder` of the generated files with this extension.
 pub(crate) fn with_extension(files: &Files, folder: &Path, extension: &str) -> Vec<PathBuf> {
     let paths = files.iter().map(|(name, _)| folder.join(name));
     paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect()
@@ -42,6 +40,7 @@ mod tests {
     use wit_bindgen_core::wit_parser::UnresolvedPackageGroup;
 
     use super::*;
+    use crate::paths;
 
     #[test]
     fn every_contract_folder_is_named_after_the_package_in_it() {

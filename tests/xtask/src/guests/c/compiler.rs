@@ -1,5 +1,5 @@
-//! A C compiler for WebAssembly: the machine's clang, or else one out of a Python package, which needs no
-//! administrator, or else Debian's.
+//! Finds a C compiler for WebAssembly: the machine's clang, then zig from a Python package (which needs no root),
+//! then Debian's clang.
 
 use std::env;
 use std::fs;
@@ -13,10 +13,10 @@ use crate::packages;
 use crate::paths;
 use crate::python_package;
 
-/// The Python package whose one program is, among other things, a clang.
+/// The Python package with zig, which includes a clang.
 const ZIG: &str = "ziglang==0.15.2";
 
-/// What may be set to name a clang.
+/// The environment variable that selects a clang.
 const VARIABLE: &str = "CLANG";
 
 pub(crate) enum Compiler {
@@ -29,7 +29,7 @@ impl Compiler {
         if let Some(found) = Self::clang().or_else(Self::zig) {
             return Ok(found);
         }
-        eprintln!("no clang here that knows WebAssembly: fetching the Python package {ZIG}");
+        eprintln!("found no clang with WebAssembly support: installing the Python package {ZIG}");
         let fetched = python_package::install(ZIG);
         if let Some(found) = Self::zig() {
             return Ok(found);
@@ -43,9 +43,9 @@ impl Compiler {
         }
         let why = installed.err().map(|error| format!(" ({error:#})")).unwrap_or_default();
         bail!(
-            "the C guest needs a C compiler that knows WebAssembly{why}. Install one of these and try again: Debian's \
+            "the C guest needs a C compiler for WebAssembly{why}. Install one of these and try again: Debian's \
              `clang`; Debian's `python3-pip`, with which {ZIG} is fetched; any clang, named by the variable {VARIABLE}. \
-             Or leave that guest out: `cargo xtask guests --without-c`"
+             Or skip that guest: `cargo xtask guests --without-c`"
         )
     }
 
@@ -63,13 +63,13 @@ impl Compiler {
             "-Wno-unused-parameter",
             "-mbulk-memory",
         ]);
-        // There is no C library: the few functions that the bindings call are the guest's own.
+        // There is no C library: the guest defines the few functions that the bindings call.
         compile.args(["-ffreestanding", "-fno-builtin", "-nostdlib"]);
         for folder in headers {
             compile.arg("-I").arg(folder);
         }
         command::run(compile.arg("-o").arg(object).arg(source))
-            .context("compiling the C guest in tests/guests/counter-c")
+            .context("compiling the C guest in examples/counter-c")
     }
 
     fn command(&self) -> Command {
@@ -89,7 +89,7 @@ impl Compiler {
         }
     }
 
-    /// Not every clang was built with WebAssembly in it.
+    /// Finds a clang that supports WebAssembly, which not every build does.
     fn clang() -> Option<Self> {
         let path = env::var_os(VARIABLE).map_or_else(|| PathBuf::from("clang"), PathBuf::from);
         let targets = command::ask(Command::new(&path).arg("--print-targets"))?;

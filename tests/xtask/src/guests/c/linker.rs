@@ -1,4 +1,4 @@
-//! Objects to a core module, with the linker that comes with Rust.
+//! Links object files into a core module, with the linker that comes with Rust.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 
 use crate::command;
 
-/// Gives back the module's bytes.
+/// Links `objects` into `module`, and returns its bytes.
 pub(crate) fn link(objects: &[PathBuf], module: &Path) -> Result<Vec<u8>> {
     let mut link = linker();
     link.args([

@@ -1,5 +1,6 @@
-//! The guest written in C. Its bindings are generated, its core module is compiled and linked without a C library,
-//! and the module becomes a component.
+//! Builds the example `counter-c`: generates its bindings, compiles and links a core module, and wraps it in a
+//! component. Unlike `wattle build`, it links the stubs in `tests/guests/libc` instead of a C library, so any clang
+//! with WebAssembly support is enough.
 
 mod bindings;
 mod compiler;
@@ -18,26 +19,26 @@ use crate::paths;
 use compiler::Compiler;
 use sources::Sources;
 
-/// The component, compiled again only when a source changed.
+/// Returns the component. Recompiles it only if a source has changed.
 pub(crate) fn component() -> Result<Vec<u8>> {
     let build = paths::c_guest_build();
     let bindings = bindings::generate()?;
     let sources = Sources::read()?;
     let made_from = fingerprint(&bindings, &sources);
-    let (done, causal_context) = (build.join("counter_c.wasm"), build.join("made-from"));
-    if fs::read_to_string(&causal_context).is_ok_and(|old| old == made_from) && done.is_file() {
+    let (done, stamp) = (build.join("counter_c.wasm"), build.join("made-from"));
+    if fs::read_to_string(&stamp).is_ok_and(|old| old == made_from) && done.is_file() {
         return fs::read(&done).with_context(|| format!("reading {}", done.display()));
     }
     let component = compile(&build, &bindings, &sources)?;
     super::put(&done, &component)?;
-    super::put(&causal_context, made_from.as_bytes())?;
+    super::put(&stamp, made_from.as_bytes())?;
     Ok(component)
 }
 
 fn compile(build: &Path, bindings: &Files, sources: &Sources) -> Result<Vec<u8>> {
     let generated = build.join("bindings");
     bindings::write(bindings, &generated)?;
-    let headers = [generated.clone(), sources::folder().join("libc")];
+    let headers = [generated.clone(), sources::libc()];
     let compiler = Compiler::find_or_install()?;
     let mut objects = bindings::with_extension(bindings, &generated, "o");
     for source in sources.c_files().chain(bindings::with_extension(bindings, &generated, "c")) {
@@ -47,10 +48,12 @@ fn compile(build: &Path, bindings: &Files, sources: &Sources) -> Result<Vec<u8>>
     }
     let module = linker::link(&objects, &build.join("counter_c.core.wasm"))?;
     let encoder = ComponentEncoder::default().validate(true).module(&module);
-    encoder.and_then(|mut encoder| encoder.encode()).context("making a component of the C guest")
+    encoder
+        .and_then(|mut encoder| encoder.encode())
+        .context("converting the C guest to a component")
 }
 
-/// Changes whenever the component might. How it is made is part of that.
+/// Hashes all inputs of the component, including the code that builds it.
 fn fingerprint(bindings: &Files, sources: &Sources) -> String {
     let mut hasher = DefaultHasher::new();
     for recipe in [include_str!("mod.rs"), include_str!("compiler.rs"), include_str!("linker.rs")] {

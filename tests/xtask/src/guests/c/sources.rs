@@ -1,4 +1,4 @@
-//! What people wrote.
+//! The source files of the C guest, without the generated bindings.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,15 +7,14 @@ use anyhow::{Context as _, Result};
 
 use crate::paths;
 
-/// Every file of the C guest with its text, in a fixed order.
+/// Every source file with its content, in a fixed order.
 #[derive(Hash)]
 pub(crate) struct Sources(Vec<(PathBuf, Vec<u8>)>);
 
 impl Sources {
     pub(crate) fn read() -> Result<Self> {
         let mut files = Vec::new();
-        for part in ["libc", "src"] {
-            let folder = folder().join(part);
+        for folder in [libc(), example().join("src")] {
             for entry in
                 fs::read_dir(&folder).with_context(|| format!("reading {}", folder.display()))?
             {
@@ -35,6 +34,11 @@ impl Sources {
     }
 }
 
-pub(crate) fn folder() -> PathBuf {
-    paths::root().join("tests/guests/counter-c")
+pub(crate) fn example() -> PathBuf {
+    paths::root().join("examples/counter-c")
+}
+
+/// The folder of the stubs that replace the C library.
+pub(crate) fn libc() -> PathBuf {
+    paths::root().join("tests/guests/libc")
 }
