@@ -1,4 +1,4 @@
-//! The addresses that there are, by what the kernel says (rtnetlink(7)).
+//! The set of local addresses, as reported by the kernel (rtnetlink(7)).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -8,13 +8,13 @@ use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 
 use crate::IfEvent;
 
-/// Which interface has an address, and the address of the other end where the link has two.
+/// The interface index of an address, and the peer address on a point-to-point link.
 type Place = (u32, Option<IpAddr>);
 
-/// The addresses of this machine, and the changes that were not told yet.
+/// This machine's addresses, and the changes that have not been reported yet.
 #[derive(Debug, Default)]
 pub(crate) struct Addresses {
-    /// Several interfaces may have the same: it is there until the last of them has it no more.
+    /// Several interfaces may share an address. It stays up until the last of them drops it.
     places: BTreeMap<IpAddr, Vec<Place>>,
     events: VecDeque<IfEvent>,
 }
@@ -24,7 +24,7 @@ impl Addresses {
         self.events.pop_front()
     }
 
-    /// The kernel says that there is an address, which it does again when anything about it changes.
+    /// Handles a new address. The kernel repeats this message whenever the address's attributes change.
     pub(crate) fn add(&mut self, message: &AddressMessage) {
         let Some((network, place)) = read(message) else { return };
         let places = self.places.entry(network.addr()).or_default();
@@ -36,7 +36,7 @@ impl Addresses {
         }
     }
 
-    /// The kernel says that there is an address no more.
+    /// Handles the removal of an address.
     pub(crate) fn remove(&mut self, message: &AddressMessage) {
         let Some((network, place)) = read(message) else { return };
         let Some(places) = self.places.get_mut(&network.addr()) else { return };
@@ -48,8 +48,8 @@ impl Addresses {
     }
 }
 
-/// This machine's own address. On a link between two points that is `Local`, and `Address` is that of the other end. IPv6
-/// has `Local` only there.
+/// Extracts the local address. On a point-to-point link it is `Local`, and `Address` is the peer's.
+/// IPv6 sets `Local` only on such links.
 fn read(message: &AddressMessage) -> Option<(IpNet, Place)> {
     let attributes = || message.attributes.iter();
     let address = attributes().find_map(|attribute| match attribute {
@@ -96,7 +96,7 @@ mod tests {
         addresses.add(&link(1, "10.0.0.1", "10.0.0.2"));
         addresses.add(&link(2, "fd00::1", "fd00::2"));
         addresses.add(&link(3, "192.0.2.1", "192.0.2.1"));
-        // As IPv6 addresses of ordinary interfaces are told.
+        // IPv6 addresses of ordinary interfaces are reported in this form.
         addresses.add(&message(3, &[AddressAttribute::Address("fd01::1".parse().unwrap())]));
         for own in ["10.0.0.1", "fd00::1", "192.0.2.1", "fd01::1"] {
             assert_eq!(addresses.next_event(), up(own));

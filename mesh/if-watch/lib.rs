@@ -1,8 +1,8 @@
-//! The addresses of this machine, and how they change, as libp2p wants to be told of them.
+//! Watches this machine's addresses, with the API that libp2p expects.
 //!
-//! It takes the place of the crate of this name, which on a link between two points (PPP, many VPNs) takes the address of
-//! the other end for this machine's: two nodes with nothing but such a link between them never connect then, since each
-//! takes the other's address for its own.
+//! Replaces the crate of the same name, which mistakes the peer address of a point-to-point link
+//! (PPP, many VPNs) for a local one. Two nodes joined only by such a link would never connect,
+//! because each would take the other's address for its own.
 
 mod addresses;
 
@@ -20,16 +20,16 @@ use rtnetlink::{MulticastGroup, new_multicast_connection};
 
 use addresses::Addresses;
 
-/// An address has come or gone.
+/// A change of the local addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfEvent {
-    /// This machine has it from now on.
+    /// The address was added.
     Up(IpNet),
-    /// This machine has it no more.
+    /// The address was removed.
     Down(IpNet),
 }
 
-/// The watcher, where libp2p looks for it.
+/// Re-exports the watcher at the path that libp2p uses.
 pub mod tokio {
     pub use crate::IfWatcher;
 }
@@ -48,7 +48,7 @@ impl std::fmt::Debug for IfWatcher {
 }
 
 impl IfWatcher {
-    /// A watcher that begins with the addresses that there are.
+    /// Creates a watcher, which first reports the existing addresses.
     pub fn new() -> io::Result<Self> {
         let groups = [MulticastGroup::Ipv4Ifaddr, MulticastGroup::Ipv6Ifaddr];
         let (connection, handle, changes) = new_multicast_connection(&groups)?;
@@ -63,7 +63,7 @@ impl IfWatcher {
         Ok(Self { connection, messages, addresses: Addresses::default() })
     }
 
-    /// The next change.
+    /// Polls for the next change.
     pub fn poll_if_event(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<IfEvent>> {
         loop {
             if let Some(event) = self.addresses.next_event() {

@@ -1,9 +1,9 @@
-//! What admission costs: a QUIC handshake alone, and one after which both sides have proved the
-//! mesh's id, and shown and checked their certificates, on one machine.
+//! Measures the cost of admission on one machine: a bare QUIC handshake, against one in which both
+//! sides also prove the mesh id and exchange and verify certificates.
 //!
-//! `cargo bench -p wattle-mesh-net --bench admission -- [PAIRS]`. Both are measured in turn, a pair at a time, from
-//! the first packet until the dialler is done; the medians and their ratio are printed. Nothing is
-//! asserted of time.
+//! `cargo bench -p wattle-mesh-net --bench admission -- [PAIRS]`. The two are measured alternately,
+//! from the first packet until the dialler is done. Prints the medians and their ratio, and asserts
+//! no timings.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a measurement")]
 
@@ -27,11 +27,11 @@ use wattle_contracts::trust::{Invitation, InvitationBody, Invited, NodeCertifica
 use wattle_contracts::wire::AdmissionMessage;
 use wattle_mesh_net::{Mesh, WallClock};
 
-/// Between two handshakes: the listener accepts 33 connections a second of one address in the long
-/// run, and is to be done with the one before.
+/// Pause between handshakes. The listener accepts a sustained 33 connections per second from one
+/// address, and should have finished the previous one.
 const PAUSE: Duration = Duration::from_millis(75);
 
-/// Who dials, and what with.
+/// The identity and credentials of the dialling side.
 struct Dialler {
     number: u8,
     certificate: NodeCertificate,
@@ -114,7 +114,7 @@ fn invited(world: &World, node: &SigningKey, now: UnixMillis) -> NodeCertificate
     NodeCertificate::by_invitation(invitation, &key, node, now).unwrap()
 }
 
-/// A listener that takes every connection and asks for nothing. Gives back where.
+/// Starts a listener that accepts every connection without admission, and returns its address.
 async fn listen_without_a_door() -> Multiaddr {
     let keypair = Keypair::ed25519_from_bytes([99; 32]).unwrap();
     let mut transport = quic::tokio::Transport::new(quic::Config::new(&keypair)).boxed();

@@ -1,9 +1,8 @@
-//! What it costs to find out where a call goes: 10,000 links of 1,000 components in one table, and
-//! as many of a single one; how long a lookup takes, how long the table takes to build, and what
-//! it holds in memory.
+//! Measures link resolution: lookup time, build time and memory of a table with 10,000 links,
+//! spread over 1,000 components or all on one.
 //!
-//! `cargo bench -p wattle-mesh-net --bench links`. Fails if a lookup takes more than 2 µs at the
-//! median of ten rounds.
+//! `cargo bench -p wattle-mesh-net --bench links`. Fails if the median lookup of ten rounds takes
+//! more than 2 µs.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a measurement")]
 
@@ -26,7 +25,7 @@ fn main() -> ExitCode {
     let alone = std::env::args().nth(1).and_then(|components| components.parse().ok());
     let reached = match alone {
         Some(components) => measure(components),
-        // Each in a process of its own: memory that the first gave back would hide the second's.
+        // One process each: memory freed by the first run would hide the usage of the second.
         None => [1000, 1].into_iter().all(|components: usize| {
             let mut command = Command::new(std::env::current_exe().unwrap());
             command.arg(components.to_string()).status().unwrap().success()
@@ -61,7 +60,7 @@ fn measure(components: usize) -> bool {
     median <= LIMIT
 }
 
-/// The mean of many lookups, in an order that no cache foresees.
+/// The mean time of many lookups, in an order that defeats caches.
 fn round(links: &Links, wanted: &[(ComponentId, ContractId)]) -> Duration {
     let begun = Instant::now();
     for (from, contract) in wanted {
@@ -71,8 +70,8 @@ fn round(links: &Links, wanted: &[(ComponentId, ContractId)]) -> Duration {
     begun.elapsed() / u32::try_from(wanted.len()).unwrap()
 }
 
-/// Ten components to an app. Every tenth link is a record of its own in the place of the app's,
-/// so that the table holds `LINKS` in all.
+/// Ten components per app. Every tenth link is an override record instead of part of the app, so
+/// the table holds `LINKS` in total.
 fn declared(components: usize) -> (Vec<App>, Vec<(LinkKey, Link)>) {
     let mut apps: Vec<App> = (0..components.div_ceil(10))
         .map(|app| App::new(format!("app-{app}").parse().unwrap()))
@@ -107,7 +106,7 @@ fn name(component: usize) -> ComponentId {
     format!("app-{}/component-{component}", component / 10).parse().unwrap()
 }
 
-/// What components ask for: the version that they were built against is named.
+/// The imports to look up, each with the version that the component was built against.
 fn wanted(components: usize) -> Vec<(ComponentId, ContractId)> {
     let mut random = SmallRng::seed_from_u64(7);
     let one = |_| {
@@ -119,7 +118,7 @@ fn wanted(components: usize) -> Vec<(ComponentId, ContractId)> {
     (0..LOOKUPS).map(one).collect()
 }
 
-/// What this process has in RAM (proc(5)), in KiB.
+/// The resident memory of this process (proc(5)), in KiB.
 fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

@@ -1,4 +1,4 @@
-//! How fast two nodes call each other over loopback: 128-byte echo, one at a time and 64 at once.
+//! Measures calls between two nodes over loopback: a 128-byte echo, sequentially and 64 at a time.
 //!
 //! `cargo run --release -p wattle-mesh-net --example echo_bench [SECONDS [AT_ONCE BYTES]]`
 
@@ -36,7 +36,7 @@ impl Service for Echo {
     }
 }
 
-/// No disk at all: what is measured declares nothing.
+/// A store without a disk: the benchmark writes no records.
 #[derive(Default)]
 struct Memory;
 
@@ -80,7 +80,7 @@ fn header() -> Result<CallHeader, Box<dyn Error>> {
     })
 }
 
-/// Calls with so many under way at once, for `time`: how many, and how long each took.
+/// Makes calls at the given concurrency for `time`. Returns their number and their latencies.
 async fn measure(
     from: &Mesh,
     to: NodeId,

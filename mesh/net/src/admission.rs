@@ -1,10 +1,9 @@
-//! The admission handshake: two nodes show each other their certificates before anything else is
-//! exchanged.
+//! The admission handshake: two nodes exchange certificates before any other traffic.
 //!
-//! It stands inside the transport's upgrade, on the first substream of a fresh connection, so
-//! the swarm and everything above it never hear of a peer that is not admitted. Who says what, and
-//! when, is decided by [`Admission`]: neither side shows anything before the other has proved that it
-//! knows the mesh, and a listener shows its certificate only to a peer that has shown a good one.
+//! It runs in the transport's upgrade, on the first substream of a new connection, so the swarm and
+//! the layers above never see a peer that is not admitted. [`Admission`] decides the order of the
+//! messages: neither side reveals anything until the other has proved that it knows the mesh, and a
+//! listener sends its certificate only to a peer that has presented a valid one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,23 +33,23 @@ use super::member_registry::MemberRegistry;
 use super::metrics::Metrics;
 use super::refusals::Refusals;
 
-/// How long a refused peer has to read why, before its connection is closed.
+/// Time that a refused peer has to read the reason before its connection is closed.
 const REJECTION_LINGER: Duration = Duration::from_millis(500);
 
-/// The refusal of one peer is worth a warning this often.
+/// Minimum interval between warnings about the same peer's refusal.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Refusals of more peers than this are no news within [`LOG_INTERVAL`].
+/// Maximum number of peers whose refusal is logged as a warning per [`LOG_INTERVAL`].
 const MAX_LOGGED: usize = 256;
 
-/// The longest reason of a peer that is written to the log, in characters.
+/// Maximum length of a peer's reason in the log, in characters.
 const MAX_REASON: usize = 300;
 
 /// The explanation of a refusal with [`Reason::NotOfThisMesh`].
 const OTHER_MESH: &str = "the two do not know the same mesh: that node is not of this mesh, or this \
     one has the certificate of another; compare what `wattle nodes` prints first on both";
 
-/// What the handshake needs.
+/// The shared state of admission handshakes.
 #[derive(Debug)]
 pub(super) struct AdmissionHandler {
     pub(super) mesh: MeshId,
@@ -63,7 +62,7 @@ pub(super) struct AdmissionHandler {
     pub(super) audit: Arc<dyn Audit>,
     /// The peers that refuse this node.
     pub(super) refusals: Arc<Refusals>,
-    /// Peers whose refusal was logged lately.
+    /// Peers whose refusal was logged recently.
     pub(super) logged: Mutex<BTreeMap<PeerId, Instant>>,
 }
 
@@ -76,7 +75,7 @@ pub(super) enum AdmissionError {
     RefusedByPeer {
         peer: PeerId,
         reason: String,
-        /// Whether it has shown that it knows the mesh.
+        /// Whether the peer has proved that it knows the mesh.
         knows_mesh: bool,
     },
     #[error("peer {peer} did not show its certificate within {within:?}")]
@@ -85,7 +84,7 @@ pub(super) enum AdmissionError {
     BrokeOff { peer: PeerId, why: String },
 }
 
-/// What is wrong with a peer.
+/// The reason for rejecting a peer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PeerRejection {
     #[error("its key is not an Ed25519 one")]
@@ -103,7 +102,7 @@ pub(super) enum PeerRejection {
 }
 
 impl AdmissionHandler {
-    /// Admits the peer at the other end of `connection`, which has come about by `point`, or says why not.
+    /// Admits the peer at the other end of `connection`, which was established via `point`.
     pub(super) async fn admit<M>(
         self: Arc<Self>,
         peer: PeerId,
@@ -125,12 +124,12 @@ impl AdmissionHandler {
             };
             let why = |error: M::Error| AdmissionError::BrokeOff { peer, why: error.to_string() };
             let mut stream = stream.map_err(why)?;
-            // What a peer sends is buffered until it is read, stream by stream: before it has shown
-            // a good certificate it has this one.
+            // Incoming data is buffered per stream until it is read, so a peer is limited to this
+            // one stream until it has presented a valid certificate.
             let is_good = AtomicBool::new(false);
             let another = poll_fn(|cx| match is_good.load(Ordering::Relaxed) {
                 true => Poll::Pending,
-                // If the connection is gone, the stream says so.
+                // A lost connection is reported by the stream.
                 false => match connection.poll_inbound_unpin(cx) {
                     Poll::Ready(Ok(_)) => Poll::Ready(()),
                     Poll::Ready(Err(_)) | Poll::Pending => Poll::Pending,
@@ -163,7 +162,7 @@ impl AdmissionHandler {
         }
     }
 
-    /// The whole conversation. `is_good` is set once the peer has shown a good certificate.
+    /// Runs the handshake. Sets `is_good` once the peer has presented a valid certificate.
     async fn talk<S>(
         &self,
         peer: PeerId,
@@ -175,7 +174,7 @@ impl AdmissionHandler {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let broke = |error: io::Error| broke_off(peer, &error);
-        // The peer id is proven by the TLS handshake; everything else has to be of exactly that key.
+        // The TLS handshake proves the peer id. Everything else must belong to exactly that key.
         let Some(them) = node_of(&peer) else {
             send_rejection(stream, &AdmissionMessage::unknown_mesh()).await;
             return Err(AdmissionError::Refused { peer, why: PeerRejection::Key });
@@ -220,11 +219,11 @@ impl AdmissionHandler {
         }
     }
 
-    /// Whether what the node `bearer` shows admits it.
+    /// Checks whether `hello` admits the node `bearer`.
     fn check(&self, bearer: NodeId, hello: &Hello) -> Result<(), PeerRejection> {
         let now = self.clock.now();
         hello.certificate.prove(self.mesh, bearer)?;
-        // It may have been given a newer one that has not found its way there.
+        // The peer may have been issued a newer certificate that it has not received yet.
         let certificate = self.registry.newest(bearer, &hello.certificate);
         self.registry.check_expiry(&certificate, now)?;
         let invitations =
@@ -275,8 +274,8 @@ impl AdmissionHandler {
 }
 
 impl AdmissionHandler {
-    /// Whether the log has not heard of this peer for a while. A node of another mesh in the same
-    /// network connects again and again.
+    /// Whether this peer has not been logged recently. A node of another mesh on the same network
+    /// keeps reconnecting.
     fn is_news(&self, peer: PeerId) -> bool {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         logged.retain(|_, at| at.elapsed() < LOG_INTERVAL);
@@ -296,13 +295,13 @@ fn refused_by(peer: PeerId, reason: &str, knows_mesh: bool) -> AdmissionError {
     if Reason::NotOfThisMesh.matches(reason) {
         return AdmissionError::RefusedByPeer { peer, reason: OTHER_MESH.into(), knows_mesh };
     }
-    // It comes from an unknown peer and goes to a log: one line, of bounded length.
+    // The reason comes from an untrusted peer and is logged, so limit it to one line of bounded length.
     let reason = reason.chars().take(MAX_REASON).map(|c| if c.is_control() { ' ' } else { c });
     AdmissionError::RefusedByPeer { peer, reason: reason.collect(), knows_mesh }
 }
 
-/// Tells the peer why it is refused, and waits a little until it has read that: dropping the
-/// connection at once would discard what is still to be sent.
+/// Sends the rejection and briefly waits for the peer to read it. Dropping the connection at once
+/// would discard unsent data.
 async fn send_rejection<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     as_told_to_peer: &AdmissionMessage,

@@ -1,10 +1,10 @@
-//! Artifacts travel on streams of their own, so that a big one never holds up a call.
+//! Artifact transfer. Each artifact has its own stream, so a large one never blocks a call.
 //!
-//! The fetcher writes the 32 bytes of the digest and the 32 of the node that holds it. The answer
-//! is one byte of status and eight of size (little-endian), then the artifact itself. Where the two
-//! don't reach each other, a common neighbour is asked: it passes the request on to the holder, and
-//! the answer back. It can't forge anything: the fetcher checks the digest. A node of another
-//! cell does not know the holder, and asks a bridge node, which passes the request on within its cell.
+//! The request is the 32-byte digest followed by the 32-byte id of the node that holds the
+//! artifact. The response is a status byte, an 8-byte size (little-endian), and the artifact. If
+//! the fetcher can't reach the holder, a common neighbour forwards the request and the response. It
+//! can't forge anything, because the fetcher verifies the digest. A node of another cell does not
+//! know the holder, and asks a bridge node, which forwards the request within its cell.
 
 mod forwarding;
 
@@ -30,19 +30,18 @@ pub(super) use forwarding::ArtifactForwarder;
 const HERE: u8 = 0;
 const NOT_HERE: u8 = 1;
 const BUSY: u8 = 2;
-/// Of a node in between: it does not reach the holder either.
+/// Sent by a forwarding node that can't reach the holder either.
 const UNREACHABLE: u8 = 3;
 
 const FORGED: &str = "the bytes that came are not those of the digest";
 
-/// How much is read and written at once, in bytes.
+/// Size of one read or write, in bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// A peer that neither reads nor writes for so long is given up.
+/// Timeout for a peer that neither reads nor writes.
 const ARTIFACT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// An artifact that is being fetched. Reading it to its end checks that the bytes are those of
-/// the digest: the last read fails where they are not.
+/// An artifact that is being fetched. The last read fails if the content does not match the digest.
 pub struct Artifact {
     size: u64,
     left: u64,
@@ -103,7 +102,7 @@ impl AsyncRead for Artifact {
     }
 }
 
-/// A fresh stream to a connected node.
+/// Opens a new stream to a connected node.
 pub(super) async fn open(commands: &mpsc::Sender<Command>, node: NodeId) -> Opened {
     let (answer, opened) = oneshot::channel();
     let command = Command::OpenArtifact { node, answer };
@@ -111,8 +110,8 @@ pub(super) async fn open(commands: &mpsc::Sender<Command>, node: NodeId) -> Open
     opened.await.map_err(|_| StreamError::ShuttingDown)?
 }
 
-/// Asks `node` for an artifact of at most `limit` bytes on a fresh stream, to that node or to a
-/// neighbour of it.
+/// Requests an artifact of at most `limit` bytes from `node`, on a new stream to that node or to
+/// one of its neighbours.
 pub(super) async fn fetch(
     node: NodeId,
     mut stream: Stream,
@@ -123,7 +122,7 @@ pub(super) async fn fetch(
     let asked = patiently(ask(&mut stream, digest, node));
     let (status, size) = asked.await.map_err(|source| FetchError::Io { node, digest, source })?;
     match status {
-        // There is no read in which to find this out.
+        // An empty artifact is never read, so verify its digest here.
         HERE if size == 0 && digest != Digest::of(b"") => {
             let source = io::Error::new(io::ErrorKind::InvalidData, FORGED);
             Err(FetchError::Io { node, digest, source })
@@ -144,7 +143,7 @@ pub(super) async fn fetch(
     }
 }
 
-/// Asks, and reads the head of the answer: its status and the size.
+/// Sends the request, and reads the status and size of the response.
 async fn ask(stream: &mut Stream, digest: Digest, holder: NodeId) -> io::Result<(u8, u64)> {
     stream.write_all(&[digest.as_bytes().as_slice(), holder.as_bytes()].concat()).await?;
     stream.flush().await?;
@@ -154,7 +153,7 @@ async fn ask(stream: &mut Stream, digest: Digest, holder: NodeId) -> io::Result<
     Ok((status, u64::from_le_bytes(size)))
 }
 
-/// Reads what a peer asks for.
+/// Reads a peer's request.
 async fn asked(stream: &mut Stream) -> io::Result<(Digest, NodeId)> {
     let (mut digest, mut holder) = ([0; 32], [0; 32]);
     stream.read_exact(&mut digest).await?;
@@ -162,8 +161,7 @@ async fn asked(stream: &mut Stream) -> io::Result<(Digest, NodeId)> {
     Ok((Digest::from_bytes(digest), NodeId::from_bytes(holder)))
 }
 
-/// Serves the artifact that the peer asks for on this stream: from here, or, if another node is to
-/// have it, from there.
+/// Serves the artifact that the peer requests on this stream, locally or by forwarding to its holder.
 pub(super) async fn serve(
     peer: NodeId,
     mut stream: Stream,
@@ -194,7 +192,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Tells the peer that it fetches too much at once.
+/// Tells the peer that it has too many concurrent fetches.
 pub(super) async fn serve_busy(mut stream: Stream) {
     let refused = async {
         patiently(asked(&mut stream)).await?;

@@ -1,16 +1,16 @@
-//! Where the mesh tells what must be recorded.
+//! The sink for the mesh's audit events.
 
 use std::fmt::Debug;
 
 use wattle_contracts::audit::AuditEvent;
 
-/// Takes what happens. It must not wait: it is told from the tasks that move bytes.
+/// Receives audit events. Must not block, because it is called from the network tasks.
 pub trait Audit: Debug + Send + Sync {
-    /// This has happened.
+    /// Records an event.
     fn note(&self, event: AuditEvent);
 }
 
-/// Writes nothing down: for a mesh without a disk.
+/// Discards all events, for a mesh without a disk.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoAudit;
 

@@ -1,4 +1,4 @@
-//! What the swarm does: libp2p's own protocols, limits, and our streams.
+//! The swarm's behaviour: libp2p's protocols, connection limits, and our streams.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -16,23 +16,24 @@ use super::quic::route_source;
 use super::rate_limiter;
 use super::streams;
 
-/// While two nodes dial each other, and one comes back under a living connection, there are more
-/// than one. Above this, the peer misbehaves.
+/// Maximum number of connections per peer. Simultaneous dials, or a restart while the old
+/// connection is still open, cause several. More than this means that the peer misbehaves.
 const MAX_PER_PEER: u32 = 6;
 
-/// Dials under way. More than `core::redial` begins at once, each to a few addresses.
+/// Maximum number of pending dials. Exceeds the number that `core::redial` starts at once, each to
+/// a few addresses.
 const MAX_DIALS: u32 = 64;
 
-/// Between two looks around by mDNS. Gossip finishes what it begins.
+/// Interval between mDNS queries. Gossip discovers the remaining nodes.
 const MDNS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Where multicast DNS is spoken over IPv4 (RFC 6762, section 3).
+/// The IPv4 group address of multicast DNS (RFC 6762, section 3).
 const MDNS_GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const MDNS_PORT: u16 = 5353;
 
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {
-    // First: what it turns away costs nothing else.
+    // First, so that rejected connections cost nothing else.
     pub(super) rate_limiter: rate_limiter::Behaviour,
     limits: connection_limits::Behaviour,
     identify: identify::Behaviour,
@@ -68,8 +69,8 @@ impl Behaviour {
     }
 }
 
-/// mDNS answers with every address on which the node listens. A node that advertises others has
-/// a reason, so then there is none. Each speaks over IPv4 or IPv6 alone.
+/// Creates the mDNS behaviour for either IPv4 or IPv6. mDNS announces every listen address, so it
+/// is disabled on a node that advertises other addresses.
 fn mdns(keypair: &Keypair, config: &MeshConfig, ipv6: bool) -> Option<mdns::tokio::Behaviour> {
     if !config.mdns || !config.advertise.is_empty() {
         return None;
@@ -81,8 +82,8 @@ fn mdns(keypair: &Keypair, config: &MeshConfig, ipv6: bool) -> Option<mdns::toki
         .ok()
 }
 
-/// Whether this machine has an IPv4 network now. Where it has, nodes find each other by that, and hearing
-/// everything twice would help nobody.
+/// Whether this machine currently has an IPv4 network. If so, nodes discover each other over IPv4,
+/// and IPv6 would only duplicate the results.
 fn has_ipv4() -> bool {
     route_source((MDNS_GROUP, MDNS_PORT).into()).is_ok()
 }

@@ -1,4 +1,4 @@
-//! Bodies that are streamed beside a call's payload.
+//! Streamed bodies that accompany a call's payload.
 
 use std::fmt;
 use std::pin::Pin;
@@ -9,21 +9,20 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 use wattle_contracts::call::{CallError, ErrorKind};
 
-/// A body that is read piece by piece, and may fail midway. Dropping it tells the sender to stop.
+/// A body that is read in parts, and may fail midway. Dropping it tells the sender to stop.
 ///
-/// It does not matter where it comes from: one that arrives from a peer can be handed on as the
-/// body of another call or reply as it is.
+/// A body received from a peer can be used unchanged as the body of another call or reply.
 pub struct BodyStream {
     parts: Pin<Box<dyn Stream<Item = Result<Bytes, CallError>> + Send>>,
 }
 
 impl BodyStream {
-    /// The body that `parts` yields, up to its end or its first error.
+    /// Creates a body from `parts`, up to their end or the first error.
     pub fn new(parts: impl Stream<Item = Result<Bytes, CallError>> + Send + 'static) -> Self {
         Self { parts: Box::pin(parts) }
     }
 
-    /// A body that is there already.
+    /// Creates a body from bytes in memory.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
         let part = Some(bytes.into()).filter(|bytes| !bytes.is_empty());
         Self::new(futures::stream::iter(part.map(Ok)))
@@ -49,7 +48,7 @@ impl BodyStream {
         self.parts.next().await
     }
 
-    /// The whole body, if it has at most `limit` bytes.
+    /// Collects the whole body. Fails if it exceeds `limit` bytes.
     pub async fn collect(mut self, limit: usize) -> Result<Bytes, CallError> {
         let mut whole = Vec::new();
         while let Some(part) = self.next().await {
@@ -88,8 +87,8 @@ fn abandoned() -> CallError {
     CallError::new(ErrorKind::Internal, "the writer of the body stopped before its end")
 }
 
-/// The writing end of [`BodyStream::channel`]. A body whose sender is dropped without
-/// [`BodySender::finish`] arrives as one that failed: a half is never taken for the whole.
+/// The writing end of [`BodyStream::channel`]. Dropping it without [`BodySender::finish`] fails the
+/// body, so a partial body is never mistaken for a complete one.
 #[derive(Debug)]
 pub struct BodySender {
     parts: mpsc::Sender<Part>,
@@ -106,7 +105,7 @@ impl fmt::Debug for Part {
 }
 
 impl BodySender {
-    /// Sends the next part, when there is room. `false` when nobody reads any more.
+    /// Sends the next part, waiting for capacity. Returns `false` if the reader is gone.
     pub async fn send(&mut self, part: Bytes) -> bool {
         part.is_empty() || self.parts.send(Part::Bytes(part)).await.is_ok()
     }

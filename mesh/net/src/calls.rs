@@ -1,8 +1,8 @@
 //! Calls to and from one peer, over one stream.
 //!
-//! A [`Link`] is the driver of one [`Mux`](wattle_mesh_core::mux::Mux): a task that reads, a task that
-//! writes everything that is due at once, and a task per served call that has to wait. A call that meets
-//! no other is written by its own caller. No lock is held across an await.
+//! A [`Link`] drives one [`Mux`](wattle_mesh_core::mux::Mux) with a reader task, a writer task that
+//! batches all pending frames, and one task for each served call that has to wait. If no other call
+//! is in flight, the caller writes its frames itself. No lock is held across an await.
 
 mod inbox;
 mod link;

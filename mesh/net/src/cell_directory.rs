@@ -1,12 +1,11 @@
-//! Which cell each node is in, by its own word.
+//! The cell of each node, as reported by that node.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use wattle_contracts::id::{CellName, NodeId};
 
-/// The nodes that this one has met, each with the cell that it named when it was admitted. As
-/// many as certificates were signed, at most.
+/// The cell that each peer declared at admission. Bounded by the number of certificates issued.
 #[derive(Debug)]
 pub(super) struct CellDirectory {
     own: CellName,
@@ -27,14 +26,14 @@ impl CellDirectory {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner).insert(node, cell);
     }
 
-    /// Whether it is in this node's cell. So is one that was never met: only in a cell are nodes
-    /// heard of that were not.
+    /// Whether `node` is in this node's cell. A node that never connected counts as local, because
+    /// such nodes are only learned of within a cell.
     pub(super) fn is_near(&self, node: NodeId) -> bool {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.get(&node).is_none_or(|cell| *cell == self.own)
     }
 
-    /// The cell of a node: this one's, if it was never met.
+    /// The cell of a node. Defaults to this node's cell if it never connected.
     pub(super) fn of(&self, node: NodeId) -> CellName {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.get(&node).unwrap_or(&self.own).clone()

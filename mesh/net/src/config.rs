@@ -1,4 +1,4 @@
-//! What a mesh node is told when it starts.
+//! The startup configuration of a mesh node.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,44 +16,43 @@ use super::error::MeshError;
 use super::quic::multiaddr;
 use super::statement::About;
 
-/// Everything that [`Mesh::start`](super::Mesh::start) needs to know.
+/// The configuration for [`Mesh::start`](super::Mesh::start).
 #[derive(Debug, Clone)]
 pub struct MeshConfig {
     /// The node's private key. Its public half is the node's id.
     pub key: Arc<SigningKey>,
-    /// The certificate that says that this node is a member.
+    /// The certificate that proves this node's membership.
     pub certificate: NodeCertificate,
-    /// Where to listen, as QUIC multiaddresses. Port 0 takes a free one.
+    /// Listen addresses, as QUIC multiaddresses. Port 0 picks a free port.
     pub listen: Vec<Multiaddr>,
-    /// Where others reach this node, if that is not where it listens (behind a port forwarder).
-    /// Where this is not empty, nothing else is told to anybody, and mDNS is off.
+    /// Addresses to advertise instead of the listen addresses, e.g. behind port forwarding. If not
+    /// empty, no other address is announced and mDNS is disabled.
     pub advertise: Vec<Multiaddr>,
-    /// Nodes to begin with.
+    /// Bootstrap nodes.
     pub join: Vec<JoinTarget>,
-    /// Whether nodes on the local network are looked for by multicast DNS.
+    /// Whether to discover nodes on the local network by multicast DNS.
     pub mdns: bool,
-    /// Where nodes on one machine find each other.
+    /// The directory through which nodes on one machine discover each other.
     pub host_directory: HostDirectory,
-    /// The folder in which known peers are remembered. Without one, a restarted node must be
-    /// told again.
+    /// The folder in which known peers are saved. Without one, a restarted node must be given them again.
     pub data: Option<PathBuf>,
-    /// What the node says of itself at first.
+    /// The node's initial description of itself.
     pub about: About,
-    /// How often things happen.
+    /// Intervals and timeouts.
     pub timing: Timing,
-    /// How much is kept and allowed.
+    /// Resource limits.
     pub limits: Limits,
     /// The node's wall clock.
     pub clock: WallClock,
-    /// The threads on which records are checked, hundreds of signatures in a row where a node has
-    /// much to catch up with. `None` takes those of the mesh.
+    /// The runtime on which records are verified. Catching up can take hundreds of signature checks
+    /// in a row. `None` uses the mesh's own runtime.
     pub work: Option<Handle>,
-    /// Where what is admitted, refused and changed is recorded.
+    /// The audit log for admissions, refusals and changes.
     pub audit: Arc<dyn Audit>,
 }
 
 impl MeshConfig {
-    /// The configuration of a node on every interface and a port of the system's choice.
+    /// Creates a configuration that listens on every interface, on a port that the system chooses.
     pub fn new(key: Arc<SigningKey>, certificate: NodeCertificate) -> Self {
         Self {
             key,
@@ -78,58 +77,58 @@ impl MeshConfig {
         self.certificate.body.mesh
     }
 
-    /// The cell that the node is in, by its label.
+    /// The node's cell, from its label.
     pub(super) fn cell(&self) -> Result<CellName, MeshError> {
         let label = self.about.labels.get(CellName::LABEL);
         label.map_or(Ok(CellName::default()), |name| name.parse().map_err(MeshError::Cell))
     }
 
-    /// The node whose key this is.
+    /// The node id that belongs to the key.
     pub fn node(&self) -> NodeId {
         NodeId::from_bytes(self.key.public())
     }
 }
 
-/// libp2p's QUIC sockets for IPv6 take no IPv4, so a node listens twice.
+/// libp2p's IPv6 QUIC sockets don't accept IPv4, so a node has two listeners.
 fn default_listen() -> Vec<Multiaddr> {
     use std::net::{Ipv4Addr, Ipv6Addr};
     vec![multiaddr((Ipv4Addr::UNSPECIFIED, 0).into()), multiaddr((Ipv6Addr::UNSPECIFIED, 0).into())]
 }
 
-/// Where nodes on one machine find each other: mDNS skips the loopback interface.
+/// The directory through which nodes on one machine discover each other. mDNS skips the loopback interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HostDirectory {
-    /// `$XDG_RUNTIME_DIR/wattle`, or a folder of this user below the system's temporary one.
+    /// `$XDG_RUNTIME_DIR/wattle`, or a per-user folder in the system's temporary directory.
     Default,
     /// This folder.
     At(PathBuf),
-    /// Nowhere.
+    /// Disabled.
     Off,
 }
 
-/// How often things happen, and how long they may take.
+/// Intervals and timeouts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two rounds of gossip.
+    /// Interval between gossip rounds.
     pub gossip: Duration,
-    /// Between two looks into the host-local directory.
+    /// Interval between scans of the host-local directory.
     pub host_directory: Duration,
-    /// Between two steps of the clocks of the mesh's state machines.
+    /// Interval between ticks of the mesh's state machines.
     pub tick: Duration,
-    /// Between two measurements of the round trip to each peer.
+    /// Interval between round-trip measurements to each peer.
     pub ping: Duration,
-    /// Between two accounts to the peers of what was learned of other nodes.
+    /// Interval at which the addresses of known nodes are sent to peers.
     pub peers: Duration,
-    /// A connection on which nothing at all arrives for so long is gone.
+    /// A connection that receives nothing for this long is closed.
     pub idle_timeout: Duration,
-    /// A connection that is otherwise silent sends a packet this often.
+    /// Interval between keep-alive packets on an idle connection.
     pub keep_alive: Duration,
-    /// Admission may take so long.
+    /// Timeout of the admission handshake.
     pub admission: Duration,
-    /// Which of several connections to a peer stays is decided after so long: more than two
-    /// [`Timing::ping`], so that a dead one is known as such.
+    /// Delay before choosing which of several connections to a peer to keep. More than twice
+    /// [`Timing::ping`], so that a dead connection is detected first.
     pub settle: Duration,
-    /// How long a call waits for a dial that is under way.
+    /// Maximum time that a call waits for a pending dial.
     pub dial_wait: Duration,
 }
 
@@ -150,20 +149,20 @@ impl Default for Timing {
     }
 }
 
-/// How much is kept and allowed. A caller that meets a full table gets `overloaded`.
+/// Resource limits. A caller that exceeds one gets `overloaded`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Calls under way to one peer, and as many from it.
+    /// In-flight calls per peer, in each direction.
     pub calls: usize,
-    /// Arguments of one peer's calls under way here, in bytes.
+    /// Total size of the arguments of one peer's in-flight calls, in bytes.
     pub held_bytes: usize,
-    /// Bytes waiting to be sent to one peer. A call that finds more waits.
+    /// Bytes queued for one peer. Further calls wait.
     pub outgoing_bytes: usize,
     /// Connections to all peers.
     pub connections: u32,
-    /// Connections that came in and are not admitted yet, of all addresses. Each of them may fill
-    /// the window of one stream; what one address may have of them, `core::rate_limiter` says. So
-    /// that it takes many addresses to keep out who comes from another one.
+    /// Inbound connections that are not admitted yet, from all addresses. Each may fill the window
+    /// of one stream. `core::rate_limiter` limits the share of one address, so it takes many
+    /// addresses to lock out others.
     pub pending: u32,
     /// Artifacts that one peer may fetch at once.
     pub artifacts_out: usize,
@@ -188,7 +187,7 @@ impl Default for Limits {
 /// The wall clock of one node. Tests set it wrong on purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WallClock {
-    /// By how many milliseconds it is ahead of the machine's clock.
+    /// Offset from the machine's clock, in milliseconds. Positive means ahead.
     pub ahead_millis: i64,
 }
 

@@ -1,4 +1,4 @@
-//! The control stream of one connection: gossip, records, addresses of others, goodbyes.
+//! The control stream of one connection: gossip, records, peer addresses and leave messages.
 
 use std::io;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use wattle_contracts::wire::{self, WireError};
 
 use super::metrics::{Counter, Metrics};
 
-/// Messages that wait for one peer. What is more is dropped: gossip comes again, and the
-/// comparison of records finds what a push missed.
+/// Capacity of one peer's send queue. Excess messages are dropped: gossip is repeated, and record
+/// synchronization finds whatever a push missed.
 pub(super) const QUEUE: usize = 64;
 
-/// Messages that go into one write.
+/// Maximum number of messages per write.
 const MESSAGES_PER_WRITE: usize = 16;
 
 /// Why a control stream ended.
@@ -44,7 +44,7 @@ impl Ended {
     }
 }
 
-/// What a peer says to the driver.
+/// A peer's message to the driver.
 #[derive(Debug)]
 pub(super) enum PeerMessage {
     Peers(Vec<PeerHint>),
@@ -54,7 +54,7 @@ pub(super) enum PeerMessage {
     Clock(UnixMillis),
 }
 
-/// Where the messages of peers go.
+/// The channels to which incoming messages are dispatched.
 #[derive(Debug, Clone)]
 pub(super) struct Inbound {
     pub(super) gossip: mpsc::Sender<(NodeId, Vec<u8>)>,
@@ -67,14 +67,13 @@ pub(super) struct Inbound {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ControlPeer {
     pub(super) node: NodeId,
-    /// Whether it is of this node's cell.
+    /// Whether it is in this node's cell.
     pub(super) near: bool,
-    /// The version of the wire that the two have agreed on.
+    /// The negotiated protocol version.
     pub(super) version: u16,
 }
 
-/// Reads and writes a control stream until it ends. What a node of another cell says, and is told,
-/// is counted.
+/// Reads and writes a control stream until it ends. Traffic with nodes of other cells is counted.
 pub(super) async fn run(
     peer: ControlPeer,
     stream: Stream,
@@ -103,12 +102,12 @@ async fn read(
         if let Some(counter) = counter {
             counter.add(bytes as u64);
         }
-        // Of a version to come.
+        // Ignore messages of a future version.
         let Some(message) = message else { continue };
         let full = match message {
-            // A full queue of gossip must not hold up records.
+            // A full gossip queue must not block records.
             Control::Gossip(bytes) => inbound.gossip.try_send((peer, bytes)).is_err(),
-            // Here the peer has to wait: a lost answer costs a whole round of comparison.
+            // Apply backpressure: a lost response costs a whole round of synchronization.
             Control::Records(message) => inbound.records.send((peer, message)).await.is_err(),
             Control::Peers(hints) => {
                 inbound.driver.try_send((peer, PeerMessage::Peers(hints))).is_err()
@@ -125,7 +124,7 @@ async fn read(
             Control::Clock(time) => {
                 inbound.driver.try_send((peer, PeerMessage::Clock(time))).is_err()
             }
-            // Of a version to come. An unknown number is malformed; this is a known one.
+            // A known kind that is reserved for a future version. An unknown number would be malformed.
             _ => false,
         };
         if full {
@@ -134,7 +133,7 @@ async fn read(
     }
 }
 
-/// The next message, if it is of a kind that is known here, and its size in bytes.
+/// Reads the next message and its size in bytes. The message is `None` if its kind is unknown.
 async fn next(
     version: u16,
     stream: &mut ReadHalf<Stream>,
@@ -153,7 +152,7 @@ async fn next(
         return Err(WireError::TooLong { length, limit: MAX_CONTROL }.into());
     }
     let mut body = Vec::new();
-    // Grows with what arrives, not with what is claimed.
+    // The buffer grows with the data received, not with the claimed length.
     (&mut *stream).take(length as u64).read_to_end(&mut body).await?;
     if body.len() < length {
         return Err(Ended::CutShort);
@@ -174,7 +173,7 @@ async fn write(
     let mut due = Vec::with_capacity(MESSAGES_PER_WRITE);
     loop {
         if queue.recv_many(&mut due, MESSAGES_PER_WRITE).await == 0 {
-            // The last words are on their way; the peer shall see an end after them.
+            // The last messages are written. Close the stream so that the peer sees its end.
             let _ = stream.close().await;
             return Ended::Here;
         }

@@ -1,4 +1,4 @@
-//! Where a node hears of other nodes. Every source ends in a hint for the redial loop.
+//! Peer discovery. Every source produces hints for the redial loop.
 
 mod address;
 mod host_directory;

@@ -1,4 +1,5 @@
-//! The task that owns the swarm: it moves what the node's state machine ([`Node`]) wants moved, and keeps the time.
+//! The task that owns the swarm. It performs the I/O and runs the timers of the node's state
+//! machine ([`Node`]).
 
 mod clocks;
 mod connections;
@@ -56,16 +57,16 @@ use renewal::Renewing;
 pub(super) use start::start;
 use view::Shown;
 
-/// What the handle asks for.
+/// A request from the mesh handle to the driver.
 #[derive(Debug)]
 pub(super) enum Command {
-    /// A stream for an artifact of that node.
+    /// Open an artifact stream to that node.
     OpenArtifact { node: NodeId, answer: oneshot::Sender<Opened> },
-    /// Pass on what this node says of itself.
+    /// Publish a statement of this node.
     Publish(Box<PublishedStatement>),
     /// Accept and make no more connections, and return the links of all open ones.
     Drain(oneshot::Sender<BTreeMap<ConnectionId, Arc<Link>>>),
-    /// Close everything, and say when it is done.
+    /// Close everything, and report completion.
     Stop(oneshot::Sender<()>),
 }
 
@@ -73,7 +74,7 @@ pub(super) enum Command {
 pub(super) struct Driver {
     config: MeshConfig,
     node: NodeId,
-    /// Decides.
+    /// The state machine, which makes all decisions.
     machine: Node<ConnectionId>,
     swarm: Swarm<Behaviour>,
     started: Instant,
@@ -90,22 +91,22 @@ pub(super) struct Driver {
     publisher: Arc<StatementPublisher>,
     about: Arc<watch::Sender<AboutStatement>>,
     listening: watch::Sender<Vec<Multiaddr>>,
-    /// Where others are told to reach this node.
+    /// The addresses advertised to other nodes.
     reachable: watch::Sender<Vec<Multiaddr>>,
     view: watch::Sender<Arc<View>>,
-    /// Whether the next view may be another one.
+    /// Whether the view needs to be rebuilt.
     is_view_stale: bool,
     shown: Shown,
-    /// The plan for the cells of which the log tells.
+    /// The cell plan that was logged last.
     logged_plan: Plan,
-    /// Whom to remember, for the task that writes it down.
+    /// The known peers, for the task that saves them.
     remember: watch::Sender<Vec<(NodeId, Vec<Multiaddr>)>>,
-    /// Whether it accepts and makes no more connections.
+    /// Whether the node has stopped accepting and making connections.
     leaving: bool,
-    /// When it last did what it does by the clock.
+    /// The time of the last tick.
     ticked: Time,
     cell_directory: Arc<CellDirectory>,
-    /// The records, and where new ones go. There once the record replicator has started.
+    /// The records, and the channel for new ones. Set once the record replicator has started.
     records: Option<watch::Receiver<Arc<Records>>>,
     puts: Option<mpsc::Sender<Put>>,
     registry: Arc<MemberRegistry>,
@@ -117,7 +118,7 @@ pub(super) struct Driver {
     wrong_clock: watch::Sender<Option<WrongClock>>,
 }
 
-/// What wakes the driver besides the swarm.
+/// The driver's event sources besides the swarm.
 pub(super) struct Inputs {
     commands: mpsc::Receiver<Command>,
     said: mpsc::Receiver<(NodeId, PeerMessage)>,
@@ -190,7 +191,7 @@ impl Driver {
         self.is_view_stale |= self.shown.is_outdated(now, &self.machine);
     }
 
-    /// Hands the machine the summaries of the cells, if there may be new ones.
+    /// Passes the cell summaries to the state machine, if the records have changed.
     fn read_summaries(&mut self) {
         let Some(records) = &mut self.records else { return };
         if records.has_changed().unwrap_or(false) {
@@ -240,7 +241,7 @@ impl Driver {
         self.machine.handle_gossip(now, (live, dead), statements, &mut self.rng);
     }
 
-    /// The addresses at which others are told to reach this node.
+    /// The addresses advertised to other nodes.
     fn reachable_at(&self) -> Vec<Multiaddr> {
         match self.config.advertise.is_empty() {
             true => self.listening.borrow().iter().filter_map(canonical).collect(),

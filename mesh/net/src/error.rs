@@ -1,4 +1,4 @@
-//! Why a mesh node does not start, or can't do what it is asked.
+//! The errors of a mesh node.
 
 use std::io;
 
@@ -18,37 +18,37 @@ pub enum MeshError {
     /// Another process listens there.
     #[error("can't listen on {address}: the port is in use by another process")]
     PortInUse {
-        /// Where.
+        /// The address.
         address: Multiaddr,
     },
-    /// It can't listen there for another reason, or others could not dial it.
+    /// The node can't listen on the address for another reason, or other nodes could not dial it.
     #[error("can't use the address {address}: {why}")]
     Listen {
-        /// Where.
+        /// The address.
         address: Multiaddr,
-        /// Why not.
+        /// The reason.
         why: String,
     },
-    /// The label that names the node's cell can't.
+    /// The `cell` label is not a valid cell name.
     #[error("the label `cell` of this node names no cell: {0}")]
     Cell(IdError),
     /// There is no address to listen on.
     #[error("no address to listen on was given")]
     NoAddress,
-    /// The transport could not be made.
+    /// The transport could not be created.
     #[error("the QUIC transport can't be set up: {0}")]
     Transport(String),
     /// A file or folder of the node can't be used.
     #[error("{what} `{path}` can't be used: {source}")]
     File {
-        /// What it is for.
+        /// The purpose of the file.
         what: &'static str,
-        /// Where it is.
+        /// Its path.
         path: String,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The records that were kept on disk can't be read.
+    /// The records stored on disk can't be read.
     #[error("the records kept by this node can't be read: {0}")]
     Store(#[from] StoreError),
     /// Gossip could not be started.
@@ -56,7 +56,7 @@ pub enum MeshError {
     Gossip(String),
 }
 
-/// Why an artifact did not come.
+/// A failure to fetch an artifact.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FetchError {
@@ -66,47 +66,47 @@ pub enum FetchError {
     /// That node does not have it.
     #[error("node {node} does not have {digest}")]
     NotFound {
-        /// Who was asked.
+        /// The node that was asked.
         node: NodeId,
-        /// For what.
+        /// The requested artifact.
         digest: Digest,
     },
-    /// That node is busy with others.
+    /// That node is serving too many artifacts.
     #[error("node {0} serves as many artifacts as it may")]
     Overloaded(NodeId),
-    /// It is larger than was allowed.
+    /// The artifact exceeds the size limit.
     #[error("{digest} has {size} bytes, where at most {limit} are allowed")]
     TooLarge {
-        /// Which artifact.
+        /// The requested artifact.
         digest: Digest,
-        /// Its size, in bytes, as its holder says.
+        /// Its size according to its holder, in bytes.
         size: u64,
-        /// The largest allowed, in bytes.
+        /// The limit, in bytes.
         limit: u64,
     },
-    /// The stream broke off, or its bytes are not those that were asked for.
+    /// The stream failed, or the content does not match the digest.
     #[error("fetching {digest} from {node} failed: {source}")]
     Io {
-        /// Who was asked.
+        /// The node that was asked.
         node: NodeId,
-        /// For what.
+        /// The requested artifact.
         digest: Digest,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// Why a statement of this node was not passed on.
+/// A failure to publish a statement of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SayError {
-    /// It does not fit into a message of gossip.
+    /// The statement does not fit in a gossip message.
     #[error("what this node says of itself takes {size} bytes, more than gossip carries")]
     TooLong {
         /// Its size, in bytes.
         size: usize,
     },
-    /// So much is waiting to be said that this has to be said again later.
+    /// The queue is full. Retry later.
     #[error("gossip is busy; say it again later")]
     Busy,
 }

@@ -1,11 +1,11 @@
-//! What each node says of itself, carried by chitchat over the control streams.
+//! Gossip: each node's statements about itself, carried by chitchat over the control streams.
 //!
-//! chitchat brings the statements everywhere in the node's cell and notices who has fallen silent. It is not
-//! trusted: every statement is signed by the node that makes it, and what arrives is checked
-//! before chitchat sees it, because an unknown id in a digest creates state there.
+//! chitchat spreads the statements within the node's cell and detects failed nodes. It is not
+//! trusted: every statement is signed by its author, and incoming messages are filtered before
+//! chitchat sees them, because an unknown id in a digest creates state there.
 //!
-//! What of it knows neither sockets nor tasks is public: the simulator runs chitchat with the
-//! same settings, behind the same check, and reads it in the same way.
+//! The parts that use neither sockets nor tasks are public, so that the simulator can run chitchat
+//! with the same settings, filter and reader.
 
 mod delta;
 mod encoding;
@@ -46,16 +46,16 @@ use sequence_file::SequenceFile;
 pub use sequence_file::skip_statement_numbers;
 use transport::Carrier;
 
-/// So many rounds a generation lasts at the least. A member that lies all the time makes no more of them than
-/// others have places for.
+/// Minimum lifetime of a generation, in rounds. A member that lies constantly then can't cause more
+/// generations than other nodes have room for.
 const MIN_GENERATION_ROUNDS: u32 = 30;
 
-/// What a node wants to be known of itself.
+/// A request to the gossip task.
 #[derive(Debug)]
 pub(super) enum GossipCommand {
-    /// A statement.
+    /// Publish a statement.
     SignedStatement(PublishedStatement),
-    /// A connection to this node stands: gossip with it at once.
+    /// This node has just connected: gossip with it immediately.
     Greet(NodeId),
 }
 
@@ -65,7 +65,7 @@ pub(super) struct StatementPublisher {
     key: Arc<SigningKey>,
     clock: WallClock,
     sequence: std::sync::Mutex<Sequence>,
-    /// Where it is recorded how far that goes.
+    /// The file that persists the highest reserved sequence number.
     file: Option<SequenceFile>,
 }
 
@@ -81,7 +81,7 @@ impl StatementPublisher {
         &self.key
     }
 
-    /// The signed statement, or how long its text would be.
+    /// Signs a statement. The error is the length of its text, if that is too long.
     pub(super) fn sign<T: serde::Serialize>(
         &self,
         topic: Topic,
@@ -131,30 +131,30 @@ pub(super) struct PublishedStatement {
     pub(super) text: String,
 }
 
-/// What gossip tells the driver.
+/// An update from gossip to the driver.
 #[derive(Debug, Default)]
 pub(super) struct GossipUpdate {
-    /// Nodes whose heartbeat moves.
+    /// Nodes whose heartbeat advances.
     pub(super) live: BTreeSet<NodeId>,
     /// Nodes whose heartbeat has stopped.
     pub(super) dead: BTreeSet<NodeId>,
     /// New statements of nodes, not checked yet.
     pub(super) statements: Vec<SignedStatement>,
-    /// The nodes whose key another one uses too, where they are others than before.
+    /// The nodes whose key is used twice, if that set has changed.
     pub(super) duplicates: Option<BTreeSet<NodeId>>,
 }
 
-/// Through which gossip hears and is heard here.
+/// The channels of the gossip task.
 pub(super) struct Channels {
-    /// Messages of peers.
+    /// Messages from peers.
     pub(super) inbox: mpsc::Receiver<(NodeId, Vec<u8>)>,
-    /// What this node says.
+    /// Commands from the driver.
     pub(super) says: mpsc::Receiver<GossipCommand>,
-    /// What others say.
+    /// Updates to the driver.
     pub(super) heard: mpsc::Sender<GossipUpdate>,
 }
 
-/// Everything that gossip needs.
+/// The state of the gossip task.
 pub(super) struct Gossip {
     node: NodeId,
     mesh: String,
@@ -170,13 +170,13 @@ pub(super) struct Gossip {
     heard: mpsc::Sender<GossipUpdate>,
 }
 
-/// Why gossip has to start again, or not.
+/// The reason why a run of chitchat ended.
 enum End {
     /// The mesh is gone.
     Over,
     /// chitchat has stopped.
     Stopped(Result<(), String>),
-    /// Nobody would listen.
+    /// Peers hold a forged version or heartbeat of this node, and would ignore its statements.
     LiedAbout,
 }
 
@@ -221,8 +221,8 @@ impl Gossip {
             .map_err(|error| MeshError::Gossip(format!("{error:#}")))
     }
 
-    /// Gossips for as long as the mesh lives. Should chitchat stop, or what drives it here, because a peer
-    /// found a way to make it panic, it is started again.
+    /// Runs gossip until the mesh stops. Restarts chitchat if it or its driver stops, e.g. because
+    /// a peer made it panic.
     pub(super) async fn run(mut self, mut chitchat: ChitchatHandle) {
         loop {
             let outcome = AssertUnwindSafe(self.round(&chitchat)).catch_unwind().await;
@@ -239,7 +239,7 @@ impl Gossip {
             }
             self.metrics.gossip_restarts.one();
             chitchat.abort();
-            // Not in a tight circle, should the reason persist.
+            // Avoid a busy loop if the cause persists.
             tokio::time::sleep(self.interval).await;
             match self.start().await {
                 Ok(restarted) => chitchat = restarted,
@@ -251,7 +251,7 @@ impl Gossip {
         }
     }
 
-    /// Gossips until something ends that.
+    /// Drives one run of chitchat until it ends.
     async fn round(&mut self, chitchat: &ChitchatHandle) -> End {
         let mut tick = tokio::time::interval(self.interval);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -301,7 +301,7 @@ impl Gossip {
         }
     }
 
-    /// Tells the driver what is new. An error when it is gone.
+    /// Sends changes to the driver. Fails if the driver is gone.
     async fn pass_on(
         &self,
         news: Option<GossipChanges>,

@@ -1,12 +1,11 @@
-//! The driver that moves bytes: a libp2p swarm over QUIC, and the tasks around it.
+//! The mesh's network driver: a libp2p swarm over QUIC, and the tasks around it.
 //!
-//! Everything above talks to a [`Mesh`]: it calls other nodes, says what this one is and runs,
-//! declares records, and watches what becomes of the others. What it lends to the mesh are a
-//! [`Service`], which answers calls, and a [`RecordStore`], which is a disk.
+//! The layers above use a [`Mesh`] to call other nodes, publish this node's state, write records,
+//! and watch the other nodes. They supply a [`Service`], which handles calls, and a
+//! [`RecordStore`], which persists records.
 //!
-//! Nothing is decided here that a state machine of [`wattle_mesh_core`] could decide. What is here is
-//! bounded: every queue, table and buffer has a limit, and a caller that meets a full one gets an
-//! error.
+//! Decisions are left to the state machines of [`wattle_mesh_core`] wherever possible. Every queue,
+//! table and buffer here is bounded, and a caller that finds one full gets an error.
 
 mod admission;
 mod artifact;

@@ -1,5 +1,5 @@
-//! The members of the mesh, by the certificates that were shown and by the records: asked at the
-//! door, and again and again while a connection stands.
+//! Tracks the members of the mesh, from presented certificates and from the records. It is
+//! consulted at admission, and repeatedly while a connection is open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -17,24 +17,23 @@ use wattle_mesh_core::rights::{NotAMember, Rights, Verifier};
 use super::config::MeshConfig;
 use super::versions::VersionsFile;
 
-/// The certificate of a node that was admitted is remembered so long, although no connection to
-/// it has come of that.
+/// Time for which an admitted node's certificate is kept while there is no connection to it.
 const CONNECTING_GRACE_TIME: Duration = Duration::from_secs(30);
 
-/// The certificates of this node and of its peers, and the rights by the records.
+/// The certificates of this node and its peers, and the rights that the records grant.
 #[derive(Debug)]
 pub(super) struct MemberRegistry {
     me: NodeId,
     mesh: MeshId,
     own: watch::Sender<NodeCertificate>,
     rights: RwLock<Arc<Rights>>,
-    /// What nodes showed when they were admitted, and when they were last seen.
+    /// The certificates that nodes presented at admission, and when each node was last seen.
     shown: Mutex<BTreeMap<NodeId, (NodeCertificate, Instant)>>,
-    /// Whether the rights have changed since the driver last looked.
+    /// Whether the rights have changed since the driver last checked.
     news: AtomicBool,
     /// Notifies when a node may have become known.
     known: Notify,
-    /// The version of the wire that the records need.
+    /// The protocol version that the records require.
     needs: AtomicU16,
     versions: VersionsFile,
     /// Whether this node is a renewer, or sees one alive.
@@ -43,7 +42,7 @@ pub(super) struct MemberRegistry {
     peer_time: Mutex<Option<(Instant, UnixMillis)>>,
 }
 
-/// Why a peer has no place here any more.
+/// The reason why a peer is no longer a member.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MembershipEnded {
     #[error(transparent)]
@@ -105,12 +104,12 @@ impl MemberRegistry {
         self.certificates(now).into_iter().filter(counts).map(|one| one.node()).collect()
     }
 
-    /// The version of the wire that a node of this mesh needs: the records hold something that takes it.
+    /// The protocol version that a node needs in order to read this mesh's records.
     pub(super) fn needs(&self) -> u16 {
         self.needs.load(Ordering::Relaxed)
     }
 
-    /// The records hold what needs this version. That never sinks.
+    /// Raises the required protocol version. It never decreases.
     pub(super) fn need(&self, version: u16) {
         let before = self.needs.fetch_max(version, Ordering::Relaxed);
         if before < version {
@@ -121,7 +120,7 @@ impl MemberRegistry {
         }
     }
 
-    /// Nodes have said what they read.
+    /// Records the protocol versions that nodes have reported.
     pub(super) fn hear_versions(
         &self,
         said: impl IntoIterator<Item = (NodeId, u16)>,
@@ -130,7 +129,7 @@ impl MemberRegistry {
         self.versions.hear(said, |node| self.is_member(node, now));
     }
 
-    /// The newest version that `node` reads, by what it said last.
+    /// The newest protocol version that `node` last reported.
     pub(super) fn reads(&self, node: NodeId) -> u16 {
         self.versions.of(node)
     }
@@ -143,7 +142,7 @@ impl MemberRegistry {
         self.mesh
     }
 
-    /// The certificate that this node shows.
+    /// The certificate that this node presents.
     pub(super) fn own(&self) -> NodeCertificate {
         self.own.borrow().clone()
     }
@@ -156,8 +155,7 @@ impl MemberRegistry {
         self.rights.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Takes over what the records say now. The certificate of this node that counts by them is its
-    /// certificate from now on.
+    /// Installs new rights. This node adopts the certificate that they make effective for it.
     pub(super) fn publish(&self, rights: Arc<Rights>) {
         self.own.send_if_modified(|own| match rights.certificate(self.me, Some(own)) {
             Some(certificate) if certificate != *own => {
@@ -171,12 +169,12 @@ impl MemberRegistry {
         self.known.notify_waiters();
     }
 
-    /// Whether the rights may have changed since this was last asked.
+    /// Whether the rights may have changed since the last call.
     pub(super) fn take_news(&self) -> bool {
         self.news.swap(false, Ordering::Relaxed)
     }
 
-    /// Lets a node in that shows this verified certificate, or says why not.
+    /// Admits a node that presents this verified certificate.
     pub(super) fn admit(
         &self,
         node: NodeId,
@@ -196,7 +194,7 @@ impl MemberRegistry {
         Ok(())
     }
 
-    /// Forgets those who are not among the `connected`, after a while.
+    /// Forgets nodes that are not `connected`, after a grace period.
     pub(super) fn forget(&self, connected: impl Fn(NodeId) -> bool) {
         self.shown().retain(|node, (_, seen)| {
             if connected(*node) {
@@ -206,12 +204,12 @@ impl MemberRegistry {
         });
     }
 
-    /// The certificate that counts of `node`, which shows this one.
+    /// The effective certificate of `node`, given that it presents `shown`.
     pub(super) fn newest(&self, node: NodeId, shown: &NodeCertificate) -> NodeCertificate {
         self.rights().certificate(node, Some(shown)).unwrap_or_else(|| shown.clone())
     }
 
-    /// The certificate that counts of `node`, as far as this node knows.
+    /// The effective certificate of `node`, as far as this node knows.
     pub(super) fn certificate(&self, node: NodeId) -> Option<NodeCertificate> {
         if node == self.me {
             return Some(self.own());
@@ -220,7 +218,7 @@ impl MemberRegistry {
         self.rights().certificate(node, shown.as_ref())
     }
 
-    /// The certificates that count of all known members at `now`.
+    /// The effective certificates of all known members at `now`.
     pub(super) fn certificates(&self, now: UnixMillis) -> Vec<NodeCertificate> {
         let rights = self.rights();
         let mut nodes: BTreeSet<NodeId> = self.shown().keys().copied().collect();
@@ -235,8 +233,7 @@ impl MemberRegistry {
         certificates.filter(belongs).map(|(_, certificate)| certificate).collect()
     }
 
-    /// Whether a peer is still a member. Of whom no certificate is known, only that it is revoked
-    /// can be.
+    /// Checks that a peer is still a member. If no certificate is known, only revocation is checked.
     pub(super) fn check(&self, node: NodeId, now: UnixMillis) -> Result<(), MembershipEnded> {
         self.status(node, now).unwrap_or_else(|| match self.is_revoked(node) {
             true => Err(NotAMember::Revoked.into()),
@@ -244,19 +241,19 @@ impl MemberRegistry {
         })
     }
 
-    /// Whether `node` is a member, of which others may have told: it has shown its certificate
-    /// here, or it is recorded how it came. What others say of a node makes it no member.
+    /// Whether `node` is a member, according to a certificate presented here or its membership
+    /// record. Reports from other nodes are not enough.
     pub(super) fn is_member(&self, node: NodeId, now: UnixMillis) -> bool {
         node == self.me || self.status(node, now).is_some_and(|status| status.is_ok())
     }
 
-    /// Waits until a certificate of each of `nodes` is known here, for `patience` at most: how one
-    /// came that has just come may arrive after what it sends.
+    /// Waits at most `patience` until a certificate is known for each of `nodes`. A new node's
+    /// membership record may arrive after its first messages.
     pub(super) async fn until_known(&self, nodes: &[NodeId], now: UnixMillis, patience: Duration) {
         let is_unknown = |node: &NodeId| *node != self.me && self.status(*node, now).is_none();
         let wait = async {
             loop {
-                // Before it is asked, so that nothing falls in between.
+                // Register before checking, so that no notification is missed.
                 let mut news = std::pin::pin!(self.known.notified());
                 news.as_mut().enable();
                 if !nodes.iter().any(is_unknown) {
@@ -268,7 +265,7 @@ impl MemberRegistry {
         let _ = tokio::time::timeout(patience, wait).await;
     }
 
-    /// Whether `node` is a member by its certificate; `None` where none is known.
+    /// Checks `node`'s membership by its certificate. `None` if no certificate is known.
     fn status(&self, node: NodeId, now: UnixMillis) -> Option<Result<(), MembershipEnded>> {
         let rights = self.rights();
         let shown = self.shown().get(&node).map(|(certificate, _)| certificate.clone());
@@ -277,13 +274,12 @@ impl MemberRegistry {
         Some(stands.and_then(|certificate| Ok(self.check_expiry(&certificate, now)?)))
     }
 
-    /// Those who have shown a certificate here that admitted them, and are there, or were a moment
-    /// ago.
+    /// The nodes that were admitted here, and are connected or recently were.
     pub(super) fn shown_here(&self) -> Vec<NodeId> {
         self.shown().keys().copied().collect()
     }
 
-    /// How `node` came, where that is to be recorded.
+    /// The membership record of `node`, if it still needs to be written.
     pub(super) fn unwritten(&self, node: NodeId) -> Option<MembershipRecord> {
         let certificate = match node == self.me {
             true => self.own(),
@@ -296,11 +292,11 @@ impl MemberRegistry {
             (Some(invitation), Some(came)) => {
                 by(came) == Some(invitation) || came.body.issued >= certificate.body.issued
             }
-            // That it came by an invitation stays recorded, whatever the authority gave it since.
+            // The record of joining by invitation stays, whatever the authority has issued since.
             (None, Some(_)) => true,
-            // How it came is recorded elsewhere, and comes from there.
+            // Its membership is recorded on another node, and will be replicated from there.
             (_, None) if certificate.body.invited_by.is_some() => true,
-            // Those who have not met it go by this.
+            // Nodes that never connected to it rely on this record.
             (_, None) => false,
         };
         (!is_known).then(|| MembershipRecord {
@@ -308,7 +304,7 @@ impl MemberRegistry {
         })
     }
 
-    /// What `node` is, whatever it says.
+    /// The labels that `node`'s invitation binds it to, whatever it reports itself.
     pub(super) fn labels(&self, node: NodeId) -> Option<Labels> {
         let rights = self.rights();
         let written = rights
@@ -317,12 +313,12 @@ impl MemberRegistry {
         written.or_else(|| self.shown().get(&node).and_then(|(certificate, _)| bound(certificate)))
     }
 
-    /// The same, of this node.
+    /// The labels that this node's invitation binds it to.
     pub(super) fn own_labels(&self) -> Option<Labels> {
         self.labels(self.me).or_else(|| bound(&self.own()))
     }
 
-    /// What `node` was called first: by the records, or by the certificate that it shows.
+    /// The original id of `node` before any key rotation, from the records or from its certificate.
     pub(super) fn first(&self, node: NodeId) -> NodeId {
         let rights = self.rights();
         let known = rights.first(node);
@@ -357,13 +353,15 @@ impl Host for MemberRegistry {
             && key.right == Right::Member
             && record.version.writer == self.me
         {
-            // A node that has met nobody is recorded by nobody, and may say nothing before it is.
+            // No peer has recorded a node that never connected, and it can't write records until it
+            // is recorded.
             let own = self.unwritten(self.me)?;
             let key = RecordKey::Membership(own.first_certificate.body.node);
             return Some((key, RecordBody::Membership(Box::new(own))));
         }
         let RecordBody::Renewed(certificate) = &record.body else { return None };
-        // Of whom nobody has met, nothing else says it once he shows this one.
+        // Once a node that never connected presents the renewed certificate, nothing else shows how
+        // it joined.
         let is_due = certificate.body.invited_by.is_some()
             || !self.rights().is_membership_recorded(certificate);
         let admitted = self.unwritten(certificate.node()).filter(|_| is_due)?;
@@ -380,8 +378,8 @@ fn by(certificate: &NodeCertificate) -> Option<InviteKey> {
     certificate.invitation.as_ref().map(|invitation| invitation.body.key)
 }
 
-/// Whether `node` is a member at `now`, which shows this proven certificate, and by which one: what
-/// the records give it counts as if it had shown that.
+/// Checks that `node`, which presents this proven certificate, is a member at `now`, and returns
+/// its effective certificate. A certificate from the records counts as if it had been presented.
 fn stands(
     rights: &Rights,
     node: NodeId,
@@ -398,7 +396,7 @@ fn stands(
     Ok(counts)
 }
 
-/// How many others have shown a certificate of the same invitation, and are not recorded.
+/// The number of other nodes that presented a certificate of the same invitation and are not recorded yet.
 fn others(
     rights: &Rights,
     shown: &BTreeMap<NodeId, (NodeCertificate, Instant)>,

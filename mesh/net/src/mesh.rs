@@ -1,4 +1,4 @@
-//! The handle by which everything above talks to the mesh.
+//! The handle through which the layers above use the mesh.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,16 +37,16 @@ use super::service::{RecordStore, Reply, Service};
 use super::statement::{About, AboutStatement, Load, Runs, Topic};
 use super::view::View;
 
-/// How long a dial may take, for an artifact.
+/// Timeout for dialling a node to fetch an artifact.
 const DIAL_FOR_ARTIFACT: Duration = Duration::from_secs(5);
 
-/// A node of the mesh, running. Cheap to clone; the mesh stops when the last clone is gone.
+/// A running mesh node. Cheap to clone. The node stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Mesh {
     inner: Arc<Inner>,
 }
 
-/// What the handle shares with its clones.
+/// The state shared by all clones of the handle.
 pub(super) struct Inner {
     pub(super) node: NodeId,
     pub(super) mesh: MeshId,
@@ -69,8 +69,7 @@ pub(super) struct Inner {
 }
 
 impl Mesh {
-    /// Joins the mesh: loads the records, listens, and begins to look for others. Returns once
-    /// the node listens.
+    /// Joins the mesh: loads the records, listens, and starts discovery. Returns once the node is listening.
     pub async fn start(
         config: MeshConfig,
         store: Arc<dyn RecordStore>,
@@ -80,7 +79,7 @@ impl Mesh {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// This node.
+    /// This node's id.
     pub fn node_id(&self) -> NodeId {
         self.inner.node
     }
@@ -90,12 +89,12 @@ impl Mesh {
         self.inner.publisher.key()
     }
 
-    /// The mesh that it belongs to.
+    /// The id of the mesh.
     pub fn mesh_id(&self) -> MeshId {
         self.inner.mesh
     }
 
-    /// Where it listens.
+    /// The addresses that this node listens on.
     pub fn listen_addresses(&self) -> Vec<Multiaddr> {
         self.inner.listening.borrow().clone()
     }
@@ -105,9 +104,9 @@ impl Mesh {
         *self.inner.wrong_clock.borrow()
     }
 
-    /// Calls a component or provider on node `to`; on this node, without a detour; through a common
-    /// neighbour, where the two don't reach each other. Dropping the future gives the call up, and the callee stops. No later than `header.time_left` from now
-    /// there is an answer or an error.
+    /// Calls a component or provider on node `to`. Local calls bypass the network, and calls to a
+    /// node that is not directly reachable are relayed by a common neighbour. Dropping the future
+    /// cancels the call and stops the callee. Completes within `header.time_left`.
     pub async fn call(
         &self,
         to: NodeId,
@@ -118,8 +117,7 @@ impl Mesh {
         self.call_made(to, header, |_| Ok(payload), body).await
     }
 
-    /// [`Mesh::call`] with a payload that is made when it is known whether the call goes through
-    /// another node.
+    /// Like [`Mesh::call`], but builds the payload once it is known whether the call is relayed.
     pub(super) async fn call_made(
         &self,
         to: NodeId,
@@ -182,18 +180,17 @@ impl Mesh {
         link.call(header, payload, body).await
     }
 
-    /// Fetches an artifact of at most `limit` bytes from node `from`; through a common neighbour,
-    /// where the two don't reach each other. What is read from it is checked against the digest
-    /// when it ends.
+    /// Fetches an artifact of at most `limit` bytes from node `from`, through a common neighbour if
+    /// necessary. The content is verified against the digest when it has been read to the end.
     pub async fn fetch_artifact(
         &self,
         from: NodeId,
         digest: Digest,
         limit: u64,
     ) -> Result<Artifact, FetchError> {
-        // One of another cell is connected first.
+        // A node of another cell must be connected first.
         let _ = self.inner.peers.link_soon(from, DIAL_FOR_ARTIFACT).await;
-        // Where the two don't reach each other, their neighbour passes it on.
+        // Without a direct connection, a common neighbour forwards the request.
         let asked = match self.inner.peers.route(from) {
             Some(PeerRoute::Through(link)) => link.peer(),
             _ => from,
@@ -205,38 +202,38 @@ impl Mesh {
         artifact::fetch(from, stream, digest, limit, self.inner.metrics.clone()).await
     }
 
-    /// What this node knows of all nodes now.
+    /// The current view of all nodes.
     pub fn view(&self) -> Arc<View> {
         self.inner.view.borrow().clone()
     }
 
-    /// The same, as it changes.
+    /// Subscribes to changes of the view.
     pub fn watch_view(&self) -> watch::Receiver<Arc<View>> {
         self.inner.view.clone()
     }
 
-    /// Says what this node is.
+    /// Publishes this node's description.
     pub fn say_about(&self, about: About) -> Result<(), SayError> {
         let statement =
             AboutStatement { about: about.clone(), ..self.inner.about.borrow().clone() };
-        // The driver says it, together with the addresses, which only it knows; but a caller that
-        // says too much shall get an error.
+        // The driver publishes it, because only the driver knows the addresses. Sign it here too,
+        // so that the caller gets an error if it is too long.
         self.inner.publisher.sign(Topic::About, &statement).map_err(SayError::too_long)?;
         self.inner.about.send_modify(|statement| statement.about = about);
         Ok(())
     }
 
-    /// Says what this node runs and holds.
+    /// Publishes what this node runs and holds.
     pub fn say_runs(&self, runs: &Runs) -> Result<(), SayError> {
         self.say(Topic::Runs, runs)
     }
 
-    /// Says how busy this node is.
+    /// Publishes this node's load.
     pub fn say_load(&self, load: &Load) -> Result<(), SayError> {
         self.say(Topic::Load, load)
     }
 
-    /// Says how far this node's audit log reaches, so that others can tell if it is cut short.
+    /// Publishes the head of this node's audit log, so that other nodes can detect truncation.
     pub fn say_audit(&self, head: &Head) -> Result<(), SayError> {
         self.say(Topic::Audit, head)
     }
@@ -247,9 +244,9 @@ impl Mesh {
         self.inner.commands.try_send(command).map_err(|_| SayError::Busy)
     }
 
-    /// Declares something: signs it as the newest statement on its key, writes it to disk, and
-    /// tells the others. When this returns, it is durable here; the others have it soon, or when
-    /// they are back.
+    /// Writes a record: signs it as the newest version of its key, persists it, and replicates it.
+    /// On return it is durable on this node. Other nodes receive it shortly, or when they
+    /// reconnect.
     pub async fn put_record(&self, key: RecordKey, body: RecordBody) -> Result<Record, PutError> {
         let (answer, done) = oneshot::channel();
         let put = Put::Sign { key, body, answer };
@@ -257,7 +254,7 @@ impl Mesh {
         done.await.map_err(|_| PutError::Stopped)?
     }
 
-    /// Takes a record that another signer has signed, for instance an operator beside this node.
+    /// Accepts a record from another signer, such as an operator who uses this node.
     pub async fn take_record(&self, record: Record) -> Result<Record, PutError> {
         let (answer, done) = oneshot::channel();
         let put = Put::Take { record: Box::new(record), answer };
@@ -265,7 +262,7 @@ impl Mesh {
         done.await.map_err(|_| PutError::Stopped)?
     }
 
-    /// Where the next record of `key` stands, for an operator who signs it.
+    /// The causal context for the next record of `key`, for an operator who signs it.
     pub async fn causal_context(&self, key: RecordKey) -> Result<CausalContext, PutError> {
         let (answer, done) = oneshot::channel();
         let put = Put::CausalContext { key, answer };
@@ -273,43 +270,42 @@ impl Mesh {
         done.await.map_err(|_| PutError::Stopped)
     }
 
-    /// Who may write what, and who is a member, by the records that this node holds now.
+    /// The write permissions and memberships according to this node's current records.
     pub fn rights(&self) -> Arc<Rights> {
         self.inner.registry.rights()
     }
 
-    /// The version of the wire that a node must read to hold this mesh's records.
+    /// The protocol version that a node needs in order to read this mesh's records.
     pub fn needs(&self) -> u16 {
         self.inner.registry.needs()
     }
 
-    /// The members because of which nothing can be recorded that needs this version of the wire.
+    /// The members that are too old for records that need this protocol version, and so block them.
     pub fn behind(&self, version: u16, now: UnixMillis) -> Vec<NodeId> {
         let registry = &self.inner.registry;
         match registry.needs() >= version {
-            // Who reads less can't come in any more.
+            // Older nodes can no longer join.
             true => Vec::new(),
             false => registry.behind(version, now),
         }
     }
 
-    /// The node as it is called now, if it has another key since it was called so.
+    /// The current id of a node, following key rotations.
     pub fn present(&self, node: NodeId) -> NodeId {
         self.inner.registry.rights().present(node)
     }
 
-    /// The node as it was called first, before it had other keys.
+    /// The original id of a node, before any key rotation.
     pub fn first(&self, node: NodeId) -> NodeId {
         self.inner.registry.first(node)
     }
 
-    /// The certificate of a node that counts, as far as this node knows it.
+    /// The effective certificate of a node, as far as this node knows.
     pub fn certificate(&self, node: NodeId) -> Option<NodeCertificate> {
         self.inner.registry.certificate(node)
     }
 
-    /// The certificates that count of all members at `now`, as far as this node knows
-    /// them: of those who are recorded, and of its peers.
+    /// The effective certificates of all known members at `now`: recorded members and this node's peers.
     pub fn certificates(&self, now: UnixMillis) -> Vec<NodeCertificate> {
         self.inner.registry.certificates(now)
     }
@@ -319,7 +315,7 @@ impl Mesh {
         self.inner.registry.members(now)
     }
 
-    /// This node's own certificate, as it is renewed.
+    /// Subscribes to renewals of this node's certificate.
     pub fn watch_certificate(&self) -> watch::Receiver<NodeCertificate> {
         self.inner.registry.watch_own()
     }
@@ -329,7 +325,7 @@ impl Mesh {
         self.inner.records.borrow().clone()
     }
 
-    /// The same, as it changes.
+    /// Subscribes to changes of the records.
     pub fn watch_records(&self) -> watch::Receiver<Arc<Records>> {
         self.inner.records.clone()
     }
@@ -344,13 +340,13 @@ impl Mesh {
         self.inner.metrics.snapshot()
     }
 
-    /// Whether this node has finished the calls under way and is about to close: what comes now is not to be begun.
+    /// Whether this node has drained its calls and is about to close. New work must not be started.
     pub fn is_leaving(&self) -> bool {
         self.inner.leaving.load(Ordering::Relaxed)
     }
 
-    /// Leaves on purpose: asks for no new calls, waits at most `drain` for those under way, says
-    /// goodbye and closes.
+    /// Leaves gracefully: asks peers to stop calling, waits at most `drain` for in-flight calls,
+    /// sends the leave message and closes.
     pub async fn leave(&self, drain: Duration) {
         let mut machine = Drain::new(self.view().nodes.values().filter_map(|node| node.rtt));
         let begun = Instant::now();
@@ -369,7 +365,7 @@ impl Mesh {
         if tokio::time::timeout(drain, idle).await.is_err() {
             tracing::warn!(?drain, "calls are still under way; leaving nevertheless");
         }
-        // Not before: calls under way may need other nodes.
+        // Set only now, because in-flight calls may need other nodes.
         self.inner.leaving.store(true, Ordering::Relaxed);
         let (done, stopped) = oneshot::channel();
         if self.inner.commands.send(Command::Stop(done)).await.is_ok() {

@@ -1,8 +1,8 @@
-//! Messages by subject: taken from publishers here, kept on disk where they are durable, and given
-//! to the groups that subscribe, on whichever node runs those.
+//! Messaging by subject: accepts messages from local publishers, persists the durable ones, and
+//! delivers them to the subscribed groups on whichever node those run.
 //!
-//! The driver of [`wattle_mesh_core::outbox`]. Bodies stay on disk until they are sent; every queue has
-//! a limit, and a caller that meets a full one gets an error.
+//! This is the driver of [`wattle_mesh_core::outbox`]. Bodies stay on disk until they are sent.
+//! Every queue is bounded, and a caller that finds one full gets an error.
 
 mod age;
 mod counts;
@@ -44,13 +44,13 @@ use super::error::StoreError;
 use super::mesh::Mesh;
 use super::records::Records;
 
-/// How many live messages may be under way from this node.
+/// Maximum number of live messages in flight from this node.
 const MAX_LIVE_MESSAGES: usize = 1024;
 
 /// Maximum number of dropped messages in one write, for which other writes have to wait.
 const DROP_BATCH: usize = 1024;
 
-/// The time for which a caller waits until dropped messages are gone from the disk.
+/// Maximum time that a caller waits for dropped messages to be deleted from disk.
 const DROP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Publishes, delivers and handles messages on one node. Cheap to clone.
@@ -66,11 +66,12 @@ struct Inner {
     contract: ContractId,
     started: Instant,
     ages: AgeClock,
-    /// What the clock said when it was noted last.
+    /// The outbox time at the last checkpoint of the clock.
     noted: Mutex<OutboxTime>,
     outbox: Mutex<(Outbox, SmallRng)>,
     inbox: Mutex<Inbox>,
-    /// With what they were made of. Weak, so that the records need not be copied to be changed.
+    /// The cached subscriptions, with the records they were built from. Weak, so that the records
+    /// can be changed without a copy.
     subscriptions: RwLock<(Weak<Records>, Arc<Subscriptions>)>,
     wake: Notify,
     deliveries: DeliveryTracker,
@@ -79,7 +80,7 @@ struct Inner {
     counters: Counters,
 }
 
-/// Why a message is not published. Nothing of it is kept.
+/// A failure to publish a message. Nothing is stored.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
@@ -89,22 +90,22 @@ pub enum PublishError {
         /// Its size, in bytes.
         size: usize,
     },
-    /// Too many durable messages wait.
+    /// Too many durable messages are queued.
     #[error("{0}")]
     Full(Full),
-    /// Too many live messages are under way.
+    /// Too many live messages are in flight.
     #[error(
         "too many live messages for its subscribers are under way from this node, which has room \
          for {MAX_LIVE_MESSAGES} in all"
     )]
     Busy,
-    /// It could not be recorded.
+    /// The message could not be written to disk.
     #[error("the message can't be kept: {0}")]
     Disk(StoreError),
 }
 
 impl Messenger {
-    /// Takes up what the disk holds. [`Messenger::run`] then delivers it.
+    /// Loads the stored messages. [`Messenger::run`] then delivers them.
     pub fn new(
         mesh: Mesh,
         store: Arc<dyn MessageStore>,
@@ -146,7 +147,7 @@ impl Messenger {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Delivers what waits, for as long as this is polled.
+    /// Delivers queued messages for as long as the future is polled.
     pub async fn run(&self) {
         let (mut view, mut records) =
             (self.inner.mesh.watch_view(), self.inner.mesh.watch_records());
@@ -164,8 +165,7 @@ impl Messenger {
         }
     }
 
-    /// Keeps a message for every group that subscribes to its subject. It is on disk when this
-    /// returns.
+    /// Stores a message for every group that subscribes to its subject. It is on disk when this returns.
     pub async fn publish_durable(
         &self,
         subject: &Subject,
@@ -174,9 +174,9 @@ impl Messenger {
         self.keep(&MessageOrigin::Mesh, subject, body, TraceContext::default())?.await
     }
 
-    /// Takes a message of `origin` in, for every group that is to get it. It has its place in the
-    /// order when this returns, and is on disk when what is returned has ended well. What becomes
-    /// of it belongs to `trace`, unless this node restarts before.
+    /// Accepts a durable message from `origin` for all its recipient groups. Its position in the
+    /// order is fixed when this returns, and it is on disk once the returned future succeeds. Its
+    /// delivery belongs to `trace`, unless this node restarts first.
     pub fn keep(
         &self,
         origin: &MessageOrigin,
@@ -201,8 +201,7 @@ impl Messenger {
         self.inner.traces.keep(sequence, trace);
         let kept = KeptMessage { subject: subject.clone(), body, taken: time, groups };
         let messenger = self.clone();
-        // In a task of its own: a publisher that goes away must not leave a message that is
-        // neither kept nor forgotten.
+        // Spawned, so that a cancelled publisher can't leave a message that is neither stored nor discarded.
         let write = tokio::spawn(async move {
             let written = messenger.inner.store.keep(sequence, kept).await;
             messenger.outbox().0.written(sequence, written.is_ok());
@@ -219,22 +218,22 @@ impl Messenger {
         }))
     }
 
-    /// Looks again where messages can go now: something was begun or ended here that takes them.
+    /// Re-evaluates deliveries, after a local subscriber has started or stopped.
     pub fn wake(&self) {
         self.inner.wake.notify_one();
     }
 
-    /// What waits for whom.
+    /// The queue status of each group.
     pub fn status(&self) -> Vec<GroupStatus> {
         self.outbox().0.status(self.time())
     }
 
-    /// What is parked.
+    /// The parked messages.
     pub fn parked(&self) -> Vec<ParkedMessage> {
         self.outbox().0.parked(self.time())
     }
 
-    /// Puts what is parked for `group` at the end of its queue. Returns how many messages.
+    /// Moves the parked messages of `group` to the end of its queue, and returns their number.
     pub async fn retry_parked(&self, group: &Group) -> Result<usize, StoreError> {
         let time = self.time();
         let moved = self.outbox().0.unpark(time, group);
@@ -249,11 +248,11 @@ impl Messenger {
         Ok(count)
     }
 
-    /// Gives up what is parked for `group`. Returns how many messages.
+    /// Deletes the parked messages of `group`, and returns their number.
     pub async fn drop_parked(&self, group: &Group) -> Result<usize, StoreError> {
         let sequences = self.outbox().0.take_parked(group);
         let (count, messenger, group) = (sequences.len(), self.clone(), group.clone());
-        // In a task of its own: who asked may go away, and what was taken out must come back or go.
+        // Spawned, because the caller may be cancelled, and the removed messages must be restored or deleted.
         let write = async move {
             let written = messenger.inner.store.drop_parked(&group, sequences.clone()).await;
             messenger.outbox().0.dropped(&group, &sequences, written.is_ok());
@@ -296,7 +295,7 @@ impl Messenger {
         self.inner.outbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Who subscribes to what, by the records as they are now.
+    /// The subscriptions according to the current records.
     pub fn subscriptions(&self) -> Arc<Subscriptions> {
         let current = self.inner.mesh.records();
         {
@@ -322,7 +321,7 @@ impl Messenger {
         CallHeader { trace, ..header }
     }
 
-    /// Answers a call of another node's messenger.
+    /// Handles a call from another node's messenger.
     pub async fn serve(
         &self,
         from: NodeId,

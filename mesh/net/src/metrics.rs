@@ -1,4 +1,4 @@
-//! What is counted. Counters only grow, and start at zero with the process.
+//! The mesh's counters. They start at zero with the process, and never decrease.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,14 +19,14 @@ macro_rules! counters {
         #[non_exhaustive]
         pub struct MetricsSnapshot {
             $($(#[doc = $doc])* pub $name: u64,)*
-            /// Calls from here to other nodes that ended.
+            /// Completed outgoing calls.
             pub calls_out: OutcomesSnapshot,
-            /// Calls from other nodes that ended here.
+            /// Completed incoming calls.
             pub calls_in: OutcomesSnapshot,
         }
 
         impl MetricsSnapshot {
-            /// Each counter without a label with its name, and what it counts.
+            /// The name, description and value of each counter that has no label.
             pub fn named(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> + use<> {
                 [$((stringify!($name), concat!($($doc),*), self.$name)),*].into_iter()
             }
@@ -143,7 +143,7 @@ impl Counter {
     }
 }
 
-/// Counters of how calls ended.
+/// Counters of call outcomes.
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
     succeeded: Counter,
@@ -168,17 +168,17 @@ impl Outcomes {
     }
 }
 
-/// How many calls ended in which way.
+/// The number of calls by outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OutcomesSnapshot {
-    /// With a result.
+    /// Successful calls.
     pub succeeded: u64,
-    /// With an error, by its kind.
+    /// Failed calls, by error kind.
     pub failed: Vec<(ErrorKind, u64)>,
 }
 
 impl OutcomesSnapshot {
-    /// How many ended with an error of this kind.
+    /// The number of calls that failed with this kind of error.
     pub fn failed_with(&self, kind: ErrorKind) -> u64 {
         self.failed.iter().filter(|(known, _)| *known == kind).map(|(_, count)| count).sum()
     }

@@ -1,4 +1,4 @@
-//! The peers that this node can talk to now. Written by the driver, read by everybody else.
+//! The table of connected peers. The driver writes it, and all other tasks read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,16 +14,16 @@ use super::calls::Link;
 use super::gossip::synthetic;
 use super::metrics::Metrics;
 
-/// The connection to one peer that is used for what is new.
+/// The connection to a peer that new traffic uses.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
     pub(super) link: Arc<Link>,
     pub(super) control: mpsc::Sender<Control>,
-    /// Whether it is of this node's cell.
+    /// Whether it is in this node's cell.
     pub(super) near: bool,
 }
 
-/// Everybody who is connected.
+/// All connected peers.
 #[derive(Debug)]
 pub(super) struct Peers {
     table: RwLock<Table>,
@@ -35,23 +35,23 @@ pub(super) struct Peers {
 struct Table {
     peers: BTreeMap<NodeId, Peer>,
     gossip: BTreeMap<SocketAddr, NodeId>,
-    /// Nodes to which a dial is under way.
+    /// Nodes with a pending dial.
     dialling: BTreeSet<NodeId>,
-    /// Through whom the nodes are reached that this one does not reach by itself.
+    /// The relay for each node that is not directly reachable.
     detours: BTreeMap<NodeId, NodeId>,
-    /// Nodes of other cells, which are connected when they are called; each with whether a caller
-    /// wanted that since the driver last asked.
+    /// Nodes of other cells, which are connected on demand. The flag is set if a caller has needed
+    /// the node since the driver last checked.
     far: BTreeMap<NodeId, AtomicBool>,
-    /// Those with which records are exchanged.
+    /// Nodes of other cells with which records are exchanged.
     remote_peers: BTreeSet<NodeId>,
 }
 
-/// The way to a node.
+/// The route to a node.
 #[derive(Debug)]
 pub(super) enum PeerRoute {
-    /// Over a connection of this node's own.
+    /// Over a direct connection.
     Direct(Arc<Link>),
-    /// Over the connection to another node, which is asked to pass on what is for that one.
+    /// Over the connection to a relay.
     Through(Arc<Link>),
 }
 
@@ -64,7 +64,7 @@ impl Table {
 
     fn route(&self, node: NodeId) -> Option<PeerRoute> {
         let link = |node| self.peers.get(&node).map(|peer| peer.link.clone());
-        // Usually there is none at all.
+        // Usually there are no relayed routes.
         if !self.detours.is_empty()
             && let Some(link) = self.detours.get(&node).and_then(|relay| link(*relay))
         {
@@ -83,12 +83,12 @@ impl Peers {
         self.read().peers.get(&node).map(|peer| peer.link.clone())
     }
 
-    /// How to reach `node` now.
+    /// The current route to `node`.
     pub(super) fn route(&self, node: NodeId) -> Option<PeerRoute> {
         self.read().route(node)
     }
 
-    /// The same, for a call of this node: one to another cell makes a connection of its own.
+    /// The route for an outgoing call. A call to another cell also requests a direct connection.
     pub(super) fn route_for_call(&self, node: NodeId) -> Option<PeerRoute> {
         let table = self.read();
         // Usually there is only one cell.
@@ -107,19 +107,18 @@ impl Peers {
         self.soon(node, patience, look).await
     }
 
-    /// Whether there may be a connection to `node` in a moment.
+    /// Whether a connection to `node` may be established shortly.
     fn is_coming(&self, node: NodeId) -> bool {
         let table = self.read();
         table.dialling.contains(&node) || table.far.contains_key(&node)
     }
 
-    /// The same as [`Peers::route`]; if a dial is under way, also one that comes up within
-    /// `patience`.
+    /// Like [`Peers::route`], but waits up to `patience` for a pending dial.
     pub(super) async fn route_soon(&self, node: NodeId, patience: Duration) -> Option<PeerRoute> {
         self.soon(node, patience, || self.route(node)).await
     }
 
-    /// What `look` finds, as soon as it does, while there may be a connection to `node` in a moment.
+    /// Waits until `look` returns a value, for as long as a connection to `node` may still be established.
     async fn soon<T>(
         &self,
         node: NodeId,
@@ -146,26 +145,26 @@ impl Peers {
         self.changes.subscribe()
     }
 
-    /// Those of this node's cell.
+    /// The peers in this node's cell.
     pub(super) fn near(&self) -> Vec<NodeId> {
         self.read().peers.iter().filter(|(_, peer)| peer.near).map(|(node, _)| *node).collect()
     }
 
-    /// Those with which records are exchanged, each with whether it is of this node's cell.
+    /// The peers with which records are exchanged, each with whether it is in this node's cell.
     pub(super) fn for_records(&self) -> BTreeSet<(NodeId, bool)> {
         let table = self.read();
         let all = table.peers.iter().map(|(node, peer)| (*node, peer.near));
         all.filter(|(node, near)| *near || table.remote_peers.contains(node)).collect()
     }
 
-    /// The nodes of other cells that a caller wanted since this was last asked.
+    /// The nodes of other cells that callers have needed since the last call.
     pub(super) fn take_called(&self) -> Vec<NodeId> {
         let table = self.read();
         let called = table.far.iter().filter(|(_, called)| called.swap(false, Ordering::Relaxed));
         called.map(|(node, _)| *node).collect()
     }
 
-    /// These are the nodes of other cells; with these of them records are exchanged.
+    /// Sets the nodes of other cells, and the subset with which records are exchanged.
     pub(super) fn set_far(&self, far: &BTreeSet<NodeId>, remote_peers: &BTreeSet<NodeId>) {
         let table = self.read();
         if table.far.keys().eq(far) && table.remote_peers == *remote_peers {
@@ -197,7 +196,7 @@ impl Peers {
         told.unwrap_or(false)
     }
 
-    /// Uses this connection for what is new; `None` when there is none left.
+    /// Sets the connection for new traffic to `node`. `None` if there is none left.
     pub(super) fn set(&self, node: NodeId, peer: Option<Peer>) {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         match peer {
@@ -217,7 +216,7 @@ impl Peers {
         self.changed();
     }
 
-    /// Goes through these nodes, each to the one before it, instead of over its own connection.
+    /// Sets the relayed routes, as a map from target to relay. They take precedence over direct connections.
     pub(super) fn set_detours(&self, detours: BTreeMap<NodeId, NodeId>) {
         if self.read().detours == detours {
             return;
@@ -236,7 +235,7 @@ impl Peers {
         self.changed();
     }
 
-    /// Lets go of everybody.
+    /// Removes all peers.
     pub(super) fn clear(&self) {
         *self.table.write().unwrap_or_else(PoisonError::into_inner) = Table::default();
         self.changed();

@@ -1,7 +1,7 @@
-//! libp2p's QUIC, as a transport of our own over quinn (docs/decisions/0002).
+//! Our own libp2p QUIC transport, built on quinn (docs/decisions/0002).
 //!
-//! On the wire it is what `libp2p-quic` speaks. That crate decides on the cipher, the size of datagrams and the buffers of
-//! its sockets, and has no settings for them.
+//! It is wire-compatible with `libp2p-quic`, which has no settings for the cipher, the datagram
+//! size or the socket buffers.
 
 mod certificate;
 mod connection;

@@ -1,5 +1,4 @@
-//! Asks the [`ConnectionRateLimiter`] about every connection that comes in, before anything is read
-//! from it.
+//! Checks every inbound connection with the [`ConnectionRateLimiter`] before anything is read from it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -55,11 +54,11 @@ impl Behaviour {
     }
 }
 
-/// An address that stands for those that are not IP addresses.
+/// The placeholder for addresses that are not IP addresses.
 const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
-/// Who may take the time of everybody else: whole networks count as one where an attacker has as
-/// many addresses as it likes (IPv6: a /64, which is what one host is given, RFC 6177).
+/// The prefix by which an address is rate-limited. An IPv6 /64 counts as one address, because a
+/// single host is given that many (RFC 6177) and an attacker could use them all.
 pub fn rate_limit_prefix(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => address,
@@ -171,7 +170,7 @@ mod tests {
         }
         assert_eq!(check("2001:db8::ffff"), Err(RateLimited::TooManyPending));
         assert_eq!(check("2001:db8:0:1::1"), Ok(()));
-        // An IPv4 address is the same one however it is written.
+        // An IPv4 address and its IPv4-mapped form count as one.
         assert_eq!(check("192.0.2.9"), Ok(()));
         assert_eq!(check("::ffff:192.0.2.9"), Ok(()));
         assert_eq!(check("192.0.2.9"), Err(RateLimited::TooManyPending));

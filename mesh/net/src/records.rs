@@ -1,6 +1,6 @@
-//! Drives the [`Replicator`]: what operators declare, on the disk and with the others.
+//! Drives the [`Replicator`], which persists records and exchanges them with peers.
 //!
-//! One task owns it. It waits while the disk is read or written, and what comes meanwhile waits in its channels.
+//! One task owns it. The task waits for disk I/O, and new input queues in its channels meanwhile.
 
 mod shown;
 mod telling;
@@ -32,22 +32,22 @@ use super::peers::Peers;
 use super::service::RecordStore;
 pub use shown::Records;
 
-/// Declarations of this node that wait.
+/// Capacity of the queue of local writes.
 const QUEUE: usize = 64;
 
-/// The state machine's clock runs at least this often.
+/// Maximum interval between ticks of the state machine.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
-/// So many refusals are told in the log in [`WARNING_PERIOD`]; the others are counted.
+/// Maximum number of refusals logged per [`WARNING_PERIOD`]. The rest are only counted.
 const MAX_WARNINGS: usize = 10;
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
 
-/// What this node asks of its own records.
+/// A local request to the replicator.
 pub(super) type Put = replicator::Put<Answer, oneshot::Sender<CausalContext>>;
 
 type Answer = oneshot::Sender<Result<Record, PutError>>;
 
-/// Loads what is on the disk, and begins.
+/// Loads the records from disk, and starts the task.
 pub(super) async fn start(
     config: &MeshConfig,
     registry: Arc<MemberRegistry>,
@@ -91,7 +91,7 @@ struct Driver {
     audit: Arc<dyn Audit>,
     replicator: Replicator<Answer, oneshot::Sender<CausalContext>>,
     shown: watch::Sender<Arc<Records>>,
-    /// How many refusals were told in the log, since when.
+    /// The start of the current warning period, and the number of refusals in it.
     warned: (Time, usize),
 }
 
@@ -135,7 +135,7 @@ impl Driver {
         self.replicator.next_deadline().since(self.now()).min(MAX_SLEEP)
     }
 
-    /// Lets the replicator take what has come, and does what it asks for.
+    /// Lets the replicator process its input, and executes its outputs.
     async fn advance(&mut self) {
         self.replicator.handle_peers(self.peers.for_records());
         let (now, wall) = (self.now(), self.registry.record_time(self.clock.now()));
@@ -180,7 +180,7 @@ impl Driver {
                     changed.push(key);
                 }
                 SetOutput::Send { to, message } => {
-                    // What is lost is found by the next comparison.
+                    // The next synchronization recovers a lost message.
                     self.peers.tell(to, Control::Records(message));
                 }
                 SetOutput::Refused { from, reason } => self.report(from, &reason),
@@ -196,7 +196,7 @@ impl Driver {
         }
     }
 
-    /// Publishes the rights, if what changed may tell.
+    /// Publishes the rights, if the changed keys affect them.
     fn tell_rights(&self, changed: &[RecordKey]) {
         let tells = changed.iter().any(Rights::is_about_rights);
         if let Some(rights) = self.replicator.records().and_then(Set::rights).filter(|_| tells) {
@@ -241,8 +241,7 @@ impl Driver {
     async fn load(&mut self) -> Result<(), StoreError> {
         let store = self.store.clone();
         let (me, mesh, limits) = (self.me, self.registry.mesh(), Limits::default());
-        // A newcomer knows by its certificate which key the mesh's authority has, before any record
-        // comes.
+        // A new node learns the authority's current key from its certificate, before any record arrives.
         let known_rotations = self.registry.own().chains().next().cloned().unwrap_or_default();
         let loading = tokio::task::spawn_blocking(move || {
             let loaded = store.load()?;

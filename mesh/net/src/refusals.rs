@@ -1,4 +1,4 @@
-//! The peers that refuse this node, with what they say: for people who wonder why it is alone.
+//! The peers that refuse this node, and their reasons, for diagnosing an isolated node.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,31 +8,32 @@ use wattle_contracts::id::NodeId;
 
 use super::discovery::{node_of, without_peer};
 
-/// A refusal that was not repeated for so long is forgotten. Peers are dialled more often than that.
+/// A refusal expires unless it is repeated within this time. Peers are dialled more often than that.
 const RETENTION: Duration = Duration::from_secs(5 * 60);
 
-/// More refusals are not kept: other meshes in the same network may have many nodes.
+/// Maximum number of refusals kept. Other meshes on the same network may have many nodes.
 const MAX_REFUSALS: usize = 64;
 
-/// That a peer refuses to admit this node.
+/// A peer's refusal to admit this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// The peer.
     pub peer: NodeId,
-    /// Where this node dialled it, if it did.
+    /// The address at which this node dialled it, if it did.
     pub address: Option<Multiaddr>,
-    /// Whether it has shown that it knows the mesh. Else it is of another one, and its reason is anybody's word.
+    /// Whether the peer proved that it knows the mesh. If not, it belongs to another mesh and its
+    /// reason is untrusted.
     pub knows_mesh: bool,
-    /// Why, in one line.
+    /// The reason, in one line.
     pub reason: String,
 }
 
-/// The refusals that hold.
+/// The current refusals.
 #[derive(Debug, Default)]
 pub(super) struct Refusals(Mutex<Vec<(Refusal, Instant)>>);
 
 impl Refusals {
-    /// `peer` refuses this node, which has dialled it at `address`, if it is told.
+    /// Records that `peer` refused this node. `address` is set if this node dialled.
     pub(super) fn refused(
         &self,
         peer: &PeerId,
@@ -55,7 +56,7 @@ impl Refusals {
         self.kept().retain(|(old, _)| Some(old.peer) != peer);
     }
 
-    /// All of them, the oldest first.
+    /// All refusals, oldest first.
     pub(super) fn all(&self) -> Vec<Refusal> {
         self.kept().iter().map(|(refusal, _)| refusal.clone()).collect()
     }

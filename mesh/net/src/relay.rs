@@ -1,8 +1,8 @@
-//! Calls that are passed on, because their caller and their callee don't reach each other.
+//! Relays calls between nodes that can't reach each other.
 //!
-//! A relay is a call in the one direction and a call in the other: what is streamed, cancelled or
-//! too late on one side is so on the other, and each side's limits hold. What may be passed on is
-//! decided by [`RelayGuard`].
+//! A relayed call is an incoming call joined to an outgoing one. Streaming, cancellation and
+//! timeouts propagate between the two, and the limits of both apply. [`RelayGuard`] decides which
+//! calls may be relayed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -23,21 +23,21 @@ use super::metrics::Metrics;
 use super::peers::{PeerRoute, Peers};
 use super::service::Reply;
 
-/// Passes on calls of others.
+/// Relays other nodes' calls.
 #[derive(Debug)]
 pub(super) struct Relays {
     node: NodeId,
     key: Arc<SigningKey>,
     clock: WallClock,
-    /// Of this node's calls, by which they are told from those of its earlier runs.
+    /// Distinguishes this run's calls from those of this node's earlier runs.
     run: u64,
-    /// Calls of others that were passed on to this node.
+    /// The relayed calls that this node has accepted, to detect replays.
     taken: Mutex<Taken>,
     /// Weak, because the links hold this.
     peers: Weak<Peers>,
     metrics: Arc<Metrics>,
     passing: Mutex<RelayGuard>,
-    /// The number of this node's next call that others pass on.
+    /// The number of this node's next relayed call.
     next: AtomicU64,
 }
 
@@ -50,13 +50,13 @@ impl Relays {
     ) -> Self {
         let (peers, metrics) = (Arc::downgrade(peers), metrics.clone());
         let mut random = SmallRng::from_os_rng();
-        // Far from where the numbers end.
+        // Start far from overflow.
         let next = AtomicU64::new(random.random::<u64>() >> 1);
         let (run, taken, passing) = (random.random(), Mutex::default(), Mutex::default());
         Self { node, key, clock, run, taken, peers, metrics, passing, next }
     }
 
-    /// The way of a call of this node that is to go to `to` through another one.
+    /// The relay header for a call from this node to `to` through another node.
     pub(super) fn first(&self, to: NodeId) -> Relay {
         self.metrics.calls_detoured.one();
         let call = self.next.fetch_add(1, Ordering::Relaxed);
@@ -82,8 +82,7 @@ impl Relays {
         Ok(())
     }
 
-    /// Whether a call that has come to this node through others is that of the node that it names,
-    /// and has not come before.
+    /// Checks that a relayed call is from the node that it names, and is not a replay.
     pub(super) fn check(
         &self,
         from: NodeId,
@@ -114,7 +113,7 @@ impl Relays {
         }
     }
 
-    /// Passes a call that `from` has passed on further towards its target.
+    /// Forwards a call received from `from` towards its target.
     pub(super) async fn pass_on(
         &self,
         from: NodeId,
@@ -148,12 +147,12 @@ impl Relays {
     }
 }
 
-/// Whether calls of `source` are signed when they are passed on. Messages are by themselves.
+/// Whether relayed calls from `source` are signed. Messages carry their own signature.
 fn signs(source: &Source) -> bool {
     *source != Source::Messages
 }
 
-/// A call that is being passed on; not any more when this is dropped.
+/// Counts a call as being relayed until it is dropped.
 struct UnderWay<'a> {
     relays: &'a Relays,
     id: (NodeId, u64),

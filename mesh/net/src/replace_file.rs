@@ -1,17 +1,18 @@
-//! Small files that a node remembers things in.
+//! Atomic replacement of a node's small state files.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Replaces a file so that a crash leaves the old content or the new, and after this returns the new.
+/// Replaces a file atomically and durably: a crash leaves the old or the new content, and the new
+/// once this has returned.
 pub(super) fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let draft = path.with_extension("new");
     let mut file = File::create(&draft)?;
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(&draft, path)?;
-    // Which file has the name is written in the folder.
+    // Sync the folder to make the rename durable.
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
 }

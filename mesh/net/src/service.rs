@@ -1,4 +1,4 @@
-//! What the node above lends to the mesh: something that answers calls, and a disk.
+//! The traits through which the node gives the mesh its call handler and its record storage.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,9 +13,9 @@ use super::error::StoreError;
 /// The result of a call that succeeded.
 #[derive(Debug, Default)]
 pub struct Reply {
-    /// The result, written as the call's header says.
+    /// The result, encoded as the call's header specifies.
     pub payload: Bytes,
-    /// What follows the result, where the contract streams something.
+    /// The streamed body that follows the result, if the contract has one.
     pub body: Option<BodyStream>,
 }
 
@@ -31,11 +31,11 @@ impl Reply {
     }
 }
 
-/// Answers what other nodes ask.
+/// Handles requests from other nodes.
 pub trait Service: Send + Sync + 'static {
-    /// Answers a call that `from` has passed on; [`CallHeader::origin`] says which node it comes
-    /// from, and that is shown. The future is dropped when the caller gives up, is evicted, or
-    /// when the deadline in the header has passed.
+    /// Handles a call received from `from`. [`CallHeader::origin`] is the verified original caller.
+    /// The future is dropped when the caller cancels or is evicted, or when the header's deadline
+    /// passes.
     fn call(
         &self,
         from: NodeId,
@@ -67,20 +67,20 @@ impl std::fmt::Debug for ArtifactSource {
     }
 }
 
-/// Where this node keeps the records of the mesh. Called on threads that may block.
+/// Persistent storage for the mesh's records. Called on threads that may block.
 pub trait RecordStore: Send + Sync + 'static {
     /// Everything that was persisted and can still be read.
     fn load(&self) -> Result<Loaded, StoreError>;
 
-    /// Makes these changes, all of them or none. They are on the disk when this returns.
+    /// Applies these writes atomically. They are on disk when this returns.
     fn persist(&self, writes: &[Write]) -> Result<(), StoreError>;
 }
 
-/// What was on a disk.
+/// The records loaded from disk.
 #[derive(Debug, Default)]
 pub struct Loaded {
-    /// What could be read.
+    /// The readable records.
     pub records: Vec<Stored>,
-    /// What could not, and why: one line each, for the log.
+    /// One log line for each unreadable record, with the reason.
     pub damaged: Vec<String>,
 }

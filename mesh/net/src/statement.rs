@@ -1,4 +1,4 @@
-//! What a node says of itself: the statements inside the signed facts of gossip.
+//! The statements that a node signs and gossips about itself.
 
 pub(super) use wattle_mesh_core::statement::Topic;
 pub use wattle_mesh_core::statement::{

@@ -1,8 +1,8 @@
-//! The streams of a connection: negotiated by the swarm, then handed to tasks of their own.
+//! The streams of a connection. The swarm negotiates them, then hands them to their own tasks.
 //!
-//! The side that dialled opens one control stream and one call stream as soon as the connection
-//! stands; either side opens a stream per artifact that it fetches. Once negotiated, no byte of
-//! them passes through the swarm again.
+//! The dialling side opens one control stream and one call stream as soon as the connection is
+//! established. Either side opens one stream per artifact that it fetches. After negotiation, no
+//! data passes through the swarm.
 
 mod handler;
 
@@ -21,7 +21,7 @@ use wattle_contracts::wire::{OPEN_RECORDS, VERSION};
 
 use handler::{Handler, Order};
 
-/// What a stream is for.
+/// The purpose of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Kind {
     Control,
@@ -32,8 +32,8 @@ pub(super) enum Kind {
 impl Kind {
     pub(super) const ALL: [Kind; 3] = [Kind::Control, Kind::Calls, Kind::Artifact];
 
-    /// The protocols of such a stream, each with the version of the wire that is spoken on it. The two sides take the first
-    /// that both have: a node of Wattle 0.1 has the last of each.
+    /// The protocols for this kind of stream, each with its wire version. The two sides use the
+    /// first that both support. Wattle 0.1 supports the last of each list.
     pub(super) fn protocols(self) -> impl Iterator<Item = (StreamProtocol, u16)> {
         let protocols: &[_] = match self {
             Kind::Control => &[("/wattle/control/2", OPEN_RECORDS), ("/wattle/control/1", VERSION)],
@@ -43,7 +43,7 @@ impl Kind {
         protocols.iter().map(|(name, version)| (StreamProtocol::new(name), *version))
     }
 
-    /// Which kind of stream this protocol is for, and which version is spoken on it.
+    /// The stream kind and wire version of a protocol.
     fn of(protocol: &StreamProtocol) -> Option<(Self, u16)> {
         Self::ALL.into_iter().find_map(|kind| {
             let (_, version) = kind.protocols().find(|(known, _)| known == protocol)?;
@@ -52,10 +52,11 @@ impl Kind {
     }
 }
 
-/// What happened to the streams of a connection.
+/// An event on a connection's streams.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A control or call stream stands, or the peer wants an artifact on this one. With the version that is spoken.
+    /// A control or call stream is open, or the peer has opened an artifact stream. Includes the
+    /// negotiated version.
     Opened { connection: ConnectionId, kind: Kind, version: u16, stream: Stream },
     /// The control or call stream could not be opened.
     Failed { peer: PeerId, connection: ConnectionId, kind: Kind, why: String },

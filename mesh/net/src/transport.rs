@@ -20,7 +20,7 @@ pub(super) fn keypair(key: &SigningKey) -> Result<Keypair, MeshError> {
     Keypair::ed25519_from_bytes(&mut seed).map_err(|error| MeshError::Transport(error.to_string()))
 }
 
-/// A transport whose connections are all admitted.
+/// Builds a transport that yields only admitted connections.
 pub(super) fn build(
     keypair: &Keypair,
     timing: &Timing,

@@ -1,4 +1,5 @@
-//! What the members of the mesh read, as each said last, in this node's data folder: one may be away for long.
+//! Persists the protocol version that each member last reported, because a member may be offline
+//! for a long time.
 
 use std::fs;
 use std::io;
@@ -8,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::versions::Versions;
 
-/// The oldest version of the wire that a member reads, as recorded in the data folder `data`.
+/// The oldest protocol version of any member, as recorded in the data folder `data`.
 pub fn oldest_known_version(data: &Path) -> Option<u16> {
     let file = VersionsFile::open(Some(data));
     file.versions.into_inner().unwrap_or_else(PoisonError::into_inner).oldest()
@@ -22,7 +23,7 @@ pub(super) struct VersionsFile {
 }
 
 impl VersionsFile {
-    /// What was written last. Where that can't be read, the others are asked again, and count as old until then.
+    /// Loads the saved versions. If they can't be read, other nodes count as old until they report again.
     pub(super) fn open(data: Option<&Path>) -> Self {
         let path = data.map(|data| data.join("versions"));
         let text = match path.as_deref().map(fs::read_to_string) {
@@ -36,14 +37,14 @@ impl VersionsFile {
         Self { path, versions: Mutex::new(Versions::from_text(&text)) }
     }
 
-    /// Nodes have said what they read. Of those who are no members nothing is kept.
+    /// Records reported versions, and drops those of non-members.
     pub(super) fn hear(
         &self,
         said: impl IntoIterator<Item = (NodeId, u16)>,
         is_member: impl Fn(NodeId) -> bool,
     ) {
         let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
-        // Asked each time that anything changes in the mesh, and mostly there is nothing new.
+        // This runs on every change in the mesh, and there is usually nothing new.
         let is_news = |(node, version): &(NodeId, u16)| {
             versions.said(*node) != Some(*version) && is_member(*node)
         };

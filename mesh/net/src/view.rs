@@ -1,4 +1,4 @@
-//! What a node knows of the nodes of its mesh, at one moment.
+//! A snapshot of what a node knows about the nodes of its mesh.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl MeshView for View {
 }
 
 impl View {
-    /// What is known of `node`.
+    /// The entry for `node`.
     pub fn node(&self, node: NodeId) -> Option<&NodeView> {
         self.nodes.get(&node)
     }
@@ -102,66 +102,64 @@ impl View {
         LiveNodes::new(me, nodes)
     }
 
-    /// How many other nodes this one has a connection to.
+    /// The number of other nodes that this one is connected to.
     pub fn connected(&self) -> usize {
         self.nodes.values().filter(|node| node.connected).count()
     }
 }
 
-/// What is known of one node.
+/// The known state of one node.
 #[derive(Debug, Clone)]
 pub struct NodeView {
     /// The node.
     pub id: NodeId,
-    /// Its name, by its own word. Others may be called the same.
+    /// Its self-reported name, which need not be unique.
     pub name: Option<String>,
     /// Whether it is this node itself.
     pub is_self: bool,
     /// The cell that it is in.
     pub cell: CellName,
-    /// Whether most of what is known of it was told by the summary of its cell, which is another
-    /// one than this node's.
+    /// Whether it is in another cell, and known mostly from that cell's summary.
     pub from_summary: bool,
     /// Whether it is a bridge of its cell.
     pub bridge: bool,
-    /// How it is, as far as this node can tell.
+    /// Its status, as seen from this node.
     pub status: NodeStatus,
     /// Whether this node has a connection to it now.
     pub connected: bool,
-    /// The node through which calls to it go, where this one does not reach it by itself and a
-    /// common neighbour does.
+    /// The common neighbour that relays calls to it, if it is not directly reachable.
     pub via: Option<NodeId>,
-    /// Whether its packets arrive here while it does not hear the answers.
+    /// Whether its packets arrive here while it does not receive the replies.
     pub one_way: bool,
     /// Whether another node runs with the same key, because a disk image or a data folder was copied.
     pub duplicate_key: bool,
-    /// How it says that it sees the others.
+    /// Its own report of which nodes it reaches.
     pub sees: Option<Arc<Report>>,
-    /// Where it is reached.
+    /// Its addresses.
     pub addresses: Vec<Multiaddr>,
-    /// The newest version of the wire that it reads, by its own word.
+    /// The newest protocol version that it reports to support.
     pub reads: u16,
-    /// How this node first heard of it.
+    /// The way in which this node discovered it.
     pub found_by: FoundBy,
-    /// The measured round trip, where there is a connection.
+    /// The measured round-trip time, if there is a connection.
     pub rtt: Option<Duration>,
-    /// What it says it is. Default until it has said something.
+    /// Its description of itself. The default until it has published one.
     pub about: About,
-    /// What it says it runs and holds.
+    /// Its report of what it runs and holds.
     pub runs: Runs,
-    /// How busy it says it is.
+    /// Its reported load.
     pub load: Load,
-    /// How far it says that its audit log reaches.
+    /// The reported head of its audit log.
     pub audit: Option<Head>,
 }
 
-/// How a node was found.
+/// The way in which a node was discovered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum FoundBy {
     /// It is this node.
     Itself,
-    /// Its address was given at the start.
+    /// Its address was given at startup.
     Join,
     /// In the host-local directory.
     HostDirectory,
@@ -169,7 +167,7 @@ pub enum FoundBy {
     Mdns,
     /// It was remembered from an earlier run.
     Remembered,
-    /// Another node told of it.
+    /// Another node reported it.
     Peer,
     /// It connected to this node.
     InboundHandshake,
@@ -178,7 +176,7 @@ pub enum FoundBy {
 }
 
 impl FoundBy {
-    /// A word for it.
+    /// The name used in output.
     pub fn name(self) -> &'static str {
         match self {
             FoundBy::Itself => "itself",

@@ -1,4 +1,5 @@
-//! Ten thousand connections that never say who they are. A program of its own: it looks at how much memory it has.
+//! Ten thousand connections that never identify themselves. This is a separate test binary, because
+//! it measures its own memory.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test ends so")]
 #![allow(clippy::indexing_slicing, reason = "a test ends so")]
@@ -22,24 +23,26 @@ use common::*;
 
 const FLOOD: usize = 10_000;
 
-/// From so many addresses: together they may have more waiting than one node once let wait in all.
+/// The number of source addresses. Together they may have more pending connections than a node's
+/// former total limit.
 const ADDRESSES: usize = 4;
 
-/// How many each of them begins at once: more than one address may have waiting.
+/// Concurrent connections per address: more than one address may have pending.
 const AT_ONCE: usize = 25;
 
-/// More than this does not stay, in KiB: what is turned away costs some memory for some seconds, on
-/// both sides, which are one process here. If none of it were given back, it would be twice as much.
+/// Maximum lasting memory growth, in KiB. A rejected connection costs some memory for a few seconds
+/// on both sides, which share this process. If none of it were freed, the growth would be twice
+/// this.
 const MAX_GROWTH: u64 = 512 * 1024;
 
-/// The resident memory of this process, in KiB. Zero where the system does not say.
+/// The resident memory of this process, in KiB. Zero if the system does not report it.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or_default()
 }
 
-/// Begins connections from 127.0.0.`from`, and says nothing on any of them.
+/// Opens connections from 127.0.0.`from`, and sends nothing on them.
 async fn flood(at: Multiaddr, from: usize, begun: Arc<AtomicUsize>) {
     let keypair = Keypair::ed25519_from_bytes([77; 32]).unwrap();
     let mut config = quic::Config::new(&keypair);
@@ -48,14 +51,14 @@ async fn flood(at: Multiaddr, from: usize, begun: Arc<AtomicUsize>) {
     let own = format!("/ip4/127.0.0.{from}/udp/0/quic-v1").parse().unwrap();
     transport.listen_on(ListenerId::next(), own).unwrap();
     let mut transport = transport.boxed();
-    // Its socket is there once it says where.
+    // The socket is ready once the transport reports its address.
     futures::future::poll_fn(|cx| std::pin::Pin::new(&mut transport).poll(cx)).await;
     let mut held = futures::stream::FuturesUnordered::new();
     while begun.fetch_add(1, Ordering::Relaxed) < FLOOD {
         let options = DialOpts { role: Endpoint::Dialer, port_use: PortUse::Reuse };
         let dial = transport.dial(at.clone(), options).unwrap();
         held.push(async move {
-            // One that is up is held for a while, in silence.
+            // Hold an established connection for a while without sending anything.
             if let Ok(connection) = dial.await {
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 drop(connection);
@@ -86,7 +89,7 @@ async fn ten_thousand_half_open_connections_keep_nobody_out_and_cost_little() {
     });
     eventually("the flood has begun", || one.metrics().turned_away > 100).await;
 
-    // Who has certificates comes in meanwhile, from another address.
+    // Meanwhile, a node with a valid certificate joins from another address.
     let before = Instant::now();
     let two = start(world.joining(2, &one)).await;
     until_standing(&one, two.node_id(), NodeStatus::Alive).await;
@@ -99,7 +102,7 @@ async fn ten_thousand_half_open_connections_keep_nobody_out_and_cost_little() {
 
     flooding.await.unwrap();
     let metrics = one.metrics();
-    // What each address may have looked at: so many in a row, and then one now and then.
+    // Each address is allowed an initial burst, and then a steady rate.
     let Config { burst, every, .. } = Config::default();
     let later = started.elapsed().as_millis() / every.as_millis();
     let allowed = ADDRESSES as u64 * (u64::from(burst) + later as u64 + 1);
@@ -110,7 +113,7 @@ async fn ten_thousand_half_open_connections_keep_nobody_out_and_cost_little() {
         metrics.turned_away, metrics.admissions_failed
     );
     assert!(begun.load(Ordering::Relaxed) >= FLOOD);
-    // All but these are turned away before anything is read; and of these few wait at a time.
+    // All other connections are rejected before anything is read, and few of the rest are pending at a time.
     assert!(metrics.admissions_failed <= allowed, "{metrics:?}");
     assert!(metrics.turned_away + allowed >= FLOOD as u64 * 9 / 10, "{metrics:?}");
     assert!(grown < MAX_GROWTH, "{grown} KiB more than before the flood");

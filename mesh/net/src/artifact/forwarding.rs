@@ -1,7 +1,7 @@
-//! Artifacts between two nodes that don't reach each other, through this one.
+//! Forwards artifacts between two nodes that can't reach each other.
 //!
-//! One node in between, and no more: what is passed on goes to the holder itself or nowhere. The
-//! limits of both sides hold, and nothing is kept here but one chunk.
+//! There is at most one intermediate node: a request is forwarded only to the holder itself. The
+//! limits of both sides apply, and only one chunk is buffered here.
 
 use std::io;
 use std::sync::Arc;
@@ -15,18 +15,17 @@ use super::{CHUNK_BYTES, HERE, UNREACHABLE, ask, head, open, patiently, refuse};
 use crate::driver::Command;
 use crate::metrics::Metrics;
 
-/// The way to other nodes.
+/// Forwards artifact requests to other nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct ArtifactForwarder {
     pub(crate) me: NodeId,
-    /// Weak, so that a mesh of which nobody holds a handle ends.
+    /// Weak, so that the mesh stops when its last handle is dropped.
     pub(crate) commands: mpsc::WeakSender<Command>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
 impl ArtifactForwarder {
-    /// Fetches an artifact from `holder`, to which there is a connection, for the peer that asks on
-    /// `stream`.
+    /// Fetches an artifact from the connected node `holder`, for the peer on `stream`.
     pub(super) async fn pass_on(
         &self,
         stream: &mut Stream,

@@ -1,5 +1,5 @@
-//! The parts of a body that have arrived and are not read yet. The credit that the multiplexer
-//! hands out bounds their bytes; small parts are joined, so that it bounds their number too.
+//! Buffers the received parts of a body. The multiplexer's credit bounds their total size. Small
+//! parts are coalesced, so that it bounds their number too.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,7 +19,7 @@ pub(super) struct Inbox {
 #[derive(Debug, Default)]
 struct Inner {
     parts: VecDeque<Bytes>,
-    /// Small parts that came after `parts`.
+    /// Small parts received after `parts`.
     joined: Vec<u8>,
     end: Option<Result<(), CallError>>,
     reader: Option<Waker>,
@@ -43,7 +43,7 @@ impl Inbox {
         wake(inner);
     }
 
-    /// Nothing more comes. Only the first end counts.
+    /// Marks the end of the body. Only the first call has an effect.
     pub(super) fn end(&self, how: Result<(), CallError>) {
         let mut inner = self.lock();
         if inner.end.is_none() {
@@ -52,7 +52,7 @@ impl Inbox {
         }
     }
 
-    /// The next part. An error comes after what arrived before it.
+    /// Polls for the next part. An error is returned after the parts that preceded it.
     pub(super) fn poll_next(&self, cx: &Context<'_>) -> Poll<Option<Result<Bytes, CallError>>> {
         let mut inner = self.lock();
         if inner.parts.is_empty() {
@@ -64,7 +64,7 @@ impl Inbox {
         match inner.end.clone() {
             Some(Ok(())) => Poll::Ready(None),
             Some(Err(error)) => {
-                // Said once.
+                // Report the error only once.
                 inner.end = Some(Ok(()));
                 Poll::Ready(Some(Err(error)))
             }
@@ -94,7 +94,7 @@ impl Inner {
     }
 }
 
-/// Wakes the reader after the lock is released: it wants it.
+/// Releases the lock before waking the reader, which needs it.
 fn wake(mut inner: MutexGuard<'_, Inner>) {
     let reader = inner.reader.take();
     drop(inner);

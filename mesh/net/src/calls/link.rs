@@ -26,37 +26,38 @@ use crate::metrics::Metrics;
 use crate::relay::Relays;
 use crate::service::{Reply, Service};
 
-/// So many frames are worth a write of their own: the peer works on them while this node makes
-/// the next ones. Were they all left to the writing task, both nodes would work in turns.
+/// Number of pending frames that triggers an immediate write, so that the peer can process them
+/// while this node produces more. If all were left to the writer task, the two nodes would take
+/// turns.
 pub(super) const FRAMES_PER_WRITE: usize = 16;
 
-/// What a link needs besides its stream.
+/// The limits and shared services of a link.
 #[derive(Clone)]
 pub(crate) struct LinkConfig {
     pub(crate) limits: Limits,
-    /// Arguments of calls under way that one peer may make this node hold, in bytes.
+    /// Maximum total size of the arguments of one peer's in-flight calls, in bytes.
     pub(crate) held_bytes: usize,
     pub(crate) service: Arc<dyn Service>,
-    /// Passes on calls that are for other nodes.
+    /// Relays calls that are addressed to other nodes.
     pub(crate) relays: Arc<Relays>,
     /// The members.
     pub(crate) registry: Arc<MemberRegistry>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// What is kept of a call of this node.
+/// The state of an outgoing call.
 #[derive(Debug)]
 pub(crate) struct OutCall {
     /// Taken when the reply begins.
     pub(super) answer: Option<oneshot::Sender<Result<Reply, CallError>>>,
     /// The body of the reply.
     pub(super) inbox: Option<Arc<Inbox>>,
-    /// For the task that sends the body of the call.
+    /// Signals the task that sends the request body.
     pub(super) sender: Option<Arc<Signal>>,
 }
 
 impl OutCall {
-    /// The call is over with an error.
+    /// Fails the call.
     pub(super) fn fail(mut self, error: CallError) {
         match (self.answer.take(), &self.inbox) {
             (Some(answer), _) => {
@@ -76,10 +77,10 @@ impl Drop for OutCall {
     }
 }
 
-/// What is kept of a call of the peer.
+/// The state of an incoming call.
 #[derive(Debug)]
 pub(crate) struct InCall {
-    /// For the task that serves it.
+    /// Signals the task that serves the call.
     pub(super) server: Arc<Signal>,
     /// The body of the call.
     pub(super) inbox: Option<Arc<Inbox>>,
@@ -100,18 +101,18 @@ pub(crate) struct Link {
     mux: Mutex<Mux<OutCall, InCall>>,
     pub(super) stream: Duplex,
     outbox: Outbox,
-    /// Told when less waits to be written.
+    /// Notified when the write queue has capacity again.
     pub(super) room: Notify,
-    /// Calls that wait for room.
+    /// Number of calls waiting for capacity.
     waiting: AtomicUsize,
-    /// Bytes of arguments of the peer's calls that are under way.
+    /// Total size of the arguments of the peer's in-flight calls, in bytes.
     pub(super) held: AtomicUsize,
     pub(super) config: LinkConfig,
     closed: Mutex<Option<String>>,
 }
 
 impl Link {
-    /// The link on a fresh stream. It works while [`Link::run`] does.
+    /// Creates a link on a new stream. It is driven by [`Link::run`].
     pub(crate) fn new(peer: NodeId, stream: Stream, config: LinkConfig) -> Arc<Self> {
         Arc::new(Self {
             peer,
@@ -131,10 +132,9 @@ impl Link {
         self.peer
     }
 
-    /// Reads and writes until the stream ends, and says why it did. Every call that is still
-    /// under way ends then.
+    /// Reads and writes until the stream ends, and returns the reason. All in-flight calls fail then.
     pub(crate) async fn run(self: Arc<Self>) -> Ended {
-        // However this ends: aborted, too. A call on a stream that nobody reads would never end.
+        // Close the link even if this task is aborted. A call on a stream without a reader would never end.
         let _closing = Closing(&self);
         let reading = read::run(&self);
         let writing = std::future::poll_fn(|cx| {
@@ -145,13 +145,13 @@ impl Link {
             error = writing => Ended::Lost(error),
         };
         self.close(&ended.to_string());
-        // The peer's reader shall see an end, not wait for the connection to go.
+        // Let the peer's reader see the end of the stream without waiting for the connection to close.
         let close = std::future::poll_fn(|cx| self.stream.poll_close(cx));
         let _ = tokio::time::timeout(Duration::from_millis(100), close).await;
         ended
     }
 
-    /// Calls the peer. Dropping the future gives the call up.
+    /// Calls the peer. Dropping the future cancels the call.
     pub(crate) async fn call(
         self: &Arc<Self>,
         header: CallHeader,
@@ -178,7 +178,7 @@ impl Link {
         }
     }
 
-    /// Queues a call, when there is room for it.
+    /// Queues a call, waiting for capacity if necessary.
     async fn open(
         &self,
         header: CallHeader,
@@ -190,11 +190,11 @@ impl Link {
         if self.mux().has_room() {
             return Ok(self.mux().open(Box::new(header), payload, streams, handle)?);
         }
-        // In a box of its own: it is rare, and every call's future would else have room for it.
+        // Boxed because this path is rare, and would otherwise enlarge every call's future.
         Box::pin(self.open_soon(header, payload, handle, deadline)).await
     }
 
-    /// Waits for room, and queues a call then.
+    /// Waits for capacity, then queues the call.
     async fn open_soon(
         &self,
         mut header: CallHeader,
@@ -223,7 +223,7 @@ impl Link {
         }
     }
 
-    /// A place among the calls that wait for room.
+    /// Reserves a slot among the calls that wait for capacity.
     fn wait_in_line(&self) -> Result<impl Drop, CallError> {
         struct Place<'a>(&'a AtomicUsize);
         impl Drop for Place<'_> {
@@ -241,7 +241,7 @@ impl Link {
         }
     }
 
-    /// Tells the peer that this node takes no more calls.
+    /// Tells the peer that this node accepts no more calls.
     pub(crate) fn drain(&self) {
         self.mux().drain();
         self.flush();
@@ -257,8 +257,8 @@ impl Link {
         !self.mux().is_draining()
     }
 
-    /// Makes no new calls to the peer if none is under way; returns whether none is. The stream can then be
-    /// closed without losing a call that another task is about to make.
+    /// Stops new calls to the peer if the link is idle, and returns whether it is. The stream can
+    /// then be closed without losing a call that another task is about to make.
     pub(crate) fn drain_if_idle(&self) -> bool {
         let mut mux = self.mux();
         let is_idle = mux.is_idle() && self.outbox.is_empty();
@@ -268,17 +268,17 @@ impl Link {
         is_idle
     }
 
-    /// Whether no call is under way and everything is written.
+    /// Whether no call is in flight and everything is written.
     pub(crate) fn is_idle(&self) -> bool {
         self.mux().is_idle() && self.outbox.is_empty()
     }
 
-    /// Whether the stream is still there.
+    /// Whether the stream is still open.
     pub(crate) fn is_open(&self) -> bool {
         self.reason().is_none()
     }
 
-    /// Ends every call, for this reason.
+    /// Fails every call with this reason.
     pub(crate) fn close(&self, reason: &str) {
         {
             let mut closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
@@ -294,10 +294,9 @@ impl Link {
         self.outbox.wake();
     }
 
-    /// Sees to it that what is due is written: at once, where there is one call and nothing to
-    /// write it together with, or where enough is together; else by the writing task, which finds
-    /// more when its turn comes. (At 64 calls at once that is a third more calls per second; at
-    /// one, a task fewer.)
+    /// Gets the pending frames written: immediately if at most one call is in flight or a batch is
+    /// full, otherwise by the writer task, which can batch more. This gives a third more calls per
+    /// second at 64 concurrent calls, and saves a task switch for a single call.
     pub(super) fn flush(&self) {
         let (under_way, due) = {
             let mux = self.mux();
@@ -335,7 +334,7 @@ impl std::fmt::Debug for Link {
     }
 }
 
-/// Closes the link, if nothing else did.
+/// Closes the link on drop, unless it is already closed.
 struct Closing<'a>(&'a Link);
 
 impl Drop for Closing<'_> {
@@ -344,7 +343,7 @@ impl Drop for Closing<'_> {
     }
 }
 
-/// A call whose caller still waits. Dropped before the answer, it cancels the call.
+/// Cancels the call if it is dropped before the response arrives.
 struct UnderWay<'a> {
     link: &'a Link,
     call: u64,
@@ -365,7 +364,7 @@ fn too_late(what: &str) -> CallError {
     CallError::new(ErrorKind::Deadline, format!("no answer in time; {what}"))
 }
 
-/// Sends the body of a call of this node.
+/// Sends the body of an outgoing call.
 async fn send_request(link: Arc<Link>, call: u64, body: BodyStream, signal: Arc<Signal>) {
     if let End::Failed(error) = send_body(&link, call, Side::Caller, body, &signal).await {
         let handle = link.mux().cancel(call);
@@ -376,7 +375,7 @@ async fn send_request(link: Arc<Link>, call: u64, body: BodyStream, signal: Arc<
     }
 }
 
-/// The body that the other side of a call sends.
+/// The body received from the other side of a call.
 pub(super) struct Arriving {
     pub(super) link: Arc<Link>,
     pub(super) call: u64,

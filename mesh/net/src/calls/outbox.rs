@@ -1,7 +1,7 @@
 //! The writing half of a link.
 //!
-//! One write carries everything that is due at that moment. Usually the writing task does it; who
-//! has queued a frame may, unless another task is writing already or the stream is full.
+//! One write carries all pending frames. Usually the writer task performs it. The task that queued
+//! a frame may also write, unless another task is already writing or the stream is full.
 
 use std::io;
 use std::pin::Pin;
@@ -13,10 +13,10 @@ use futures::{AsyncRead, AsyncWrite};
 use libp2p::Stream;
 use wattle_contracts::wire::{Frame, FrameEncoder};
 
-/// How many bytes of payload go into one write.
+/// Maximum payload of one write, in bytes.
 const WRITE_BYTES: usize = 128 * 1024;
 
-/// A buffer that grew beyond this for one big frame is let go afterwards.
+/// A buffer that grew beyond this size for a large frame is shrunk afterwards.
 const MAX_KEPT_BUFFER_BYTES: usize = 4 * WRITE_BYTES;
 
 /// A stream whose halves are used by different tasks. The lock is held for one poll.
@@ -66,24 +66,24 @@ struct Writing {
 }
 
 impl Outbox {
-    /// Writes what is due, as far as that goes without waiting. `take` hands over the frames that
-    /// are due, up to so many bytes.
+    /// Writes as many pending frames as possible without waiting. `take` supplies them, up to the
+    /// given number of bytes.
     pub(super) fn flush(&self, stream: &Duplex, take: impl FnMut(&mut Vec<Frame>, usize)) {
         let mut writing = match self.writing.try_lock() {
             Ok(writing) => writing,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            // The writer may have looked before the new frame was there.
+            // The current writer may have checked the queue before the new frame was added.
             Err(TryLockError::WouldBlock) => return self.waker.wake(),
         };
         let mut nobody = Context::from_waker(futures::task::noop_waker_ref());
-        // An error shows again, and is handled, in the writing task.
+        // An error recurs in the writer task, which handles it.
         if !matches!(writing.poll(&mut nobody, stream, take), Poll::Ready(Ok(()))) {
             drop(writing);
             self.waker.wake();
         }
     }
 
-    /// The writing task's work: never done but by an error.
+    /// Polls the writer task's work, which completes only with an error.
     pub(super) fn poll(
         &self,
         cx: &mut Context<'_>,

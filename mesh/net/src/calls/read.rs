@@ -19,10 +19,10 @@ use super::serve::{Job, serve};
 use super::signal::Signal;
 use crate::service::Reply;
 
-/// How much is read at once, in bytes.
+/// Size of one read, in bytes.
 const READ_BYTES: usize = 64 * 1024;
 
-/// After so many reads without a pause, others get their turn.
+/// Number of consecutive reads after which the task yields.
 const READS_PER_TURN: u32 = 64;
 
 /// Why a stream ended.
@@ -68,7 +68,7 @@ pub(super) async fn run(link: &Arc<Link>) -> Ended {
             return ended;
         }
         for (begun, job) in jobs.drain(..).enumerate() {
-            // QUIC's task sends the answers so far, and the peer goes on with them meanwhile.
+            // Let QUIC's task send the responses so far, so that the peer can process them meanwhile.
             if begun > 0 && begun % FRAMES_PER_WRITE == 0 {
                 tokio::task::yield_now().await;
             }
@@ -81,16 +81,16 @@ pub(super) async fn run(link: &Arc<Link>) -> Ended {
     }
 }
 
-/// Serves a call until it has to wait, which a short one never does. Only then it gets a task.
+/// Polls a call inline, and spawns a task only if it has to wait. Short calls never do.
 fn begin(job: Job) {
-    // A panic ends this call, whose answer says so, and not the stream.
+    // A panic fails only this call, with an error response, and leaves the stream open.
     let mut serving = Box::pin(AssertUnwindSafe(serve(job)).catch_unwind());
     if serving.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
         tokio::spawn(serving);
     }
 }
 
-/// Takes in the frames that are whole, and adds the calls among them to `jobs`.
+/// Processes all complete frames, and adds the new calls among them to `jobs`.
 fn take_all(
     link: &Arc<Link>,
     decoder: &mut FrameDecoder,
@@ -99,14 +99,14 @@ fn take_all(
     while let Some(frame) = decoder.next_frame()? {
         jobs.extend(take(link, frame)?);
     }
-    // Refusals are queued without anybody who would write them.
+    // No other task would flush the rejections that were just queued.
     if link.mux().has_outgoing() {
         link.flush();
     }
     Ok(())
 }
 
-/// Takes one frame in. Gives back the call that is to be served, if it is one.
+/// Processes one frame. Returns the job if it is a new call.
 fn take(link: &Arc<Link>, frame: Frame) -> Result<Option<Job>, Violation> {
     let mut accepted = None;
     let has_body = matches!(frame.head, FrameHead::Call { streams: true, .. });
@@ -151,8 +151,8 @@ fn take(link: &Arc<Link>, frame: Frame) -> Result<Option<Job>, Violation> {
             let inbox = Arc::<Inbox>::default();
             handle.inbox = Some(inbox.clone());
             let answer = handle.answer.take();
-            // Nobody may wait any more; dropping the body then tells the peer to stop, for which
-            // it needs the lock.
+            // The caller may be gone. The body is then dropped, which needs the lock to tell the
+            // peer to stop.
             drop(mux);
             let arriving = Arriving { link: link.clone(), call, side: Side::Caller, inbox };
             let reply = Reply { payload, body: Some(arriving.into_body()) };
@@ -179,7 +179,7 @@ fn take(link: &Arc<Link>, frame: Frame) -> Result<Option<Job>, Violation> {
     Ok(None)
 }
 
-/// A call of the peer, if this node can hold its arguments.
+/// Accepts a peer's call, if its arguments fit in that peer's memory budget.
 fn admit(
     link: &Arc<Link>,
     call: u64,
@@ -195,7 +195,7 @@ fn admit(
         let text = "the arguments of calls from that node fill its share of memory; \
                     the call was not begun";
         let error = CallError::new(ErrorKind::Overloaded, text);
-        // It may have been given up meanwhile.
+        // The call may have been cancelled meanwhile.
         let _ = link.mux().fail(call, error);
         return None;
     }

@@ -1,4 +1,4 @@
-//! Answers one call of the peer.
+//! Serves one incoming call.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::source::{End, send_body};
 use crate::body::BodyStream;
 use crate::service::Reply;
 
-/// A call of the peer that was taken.
+/// An accepted incoming call.
 pub(super) struct Job {
     pub(super) link: Arc<Link>,
     pub(super) call: u64,
@@ -27,10 +27,10 @@ pub(super) struct Job {
     pub(super) inbox: Option<Arc<Inbox>>,
 }
 
-/// How long a node may have called before it is known here how it came.
+/// Maximum time to wait for the membership record of a calling node to arrive.
 const MEMBERSHIP_PROPAGATION_TIME: Duration = Duration::from_secs(2);
 
-/// Serves the call and sends its answer.
+/// Serves the call and sends its response.
 pub(super) async fn serve(job: Job) {
     let Job { link, call, mut header, payload, server, inbox } = job;
     let mut answer = Answer { link, call, held: payload.len(), outcome: None };
@@ -69,8 +69,8 @@ pub(super) async fn serve(job: Job) {
     }
 }
 
-/// Whether everybody on the way of a call that others have passed on is a member. Before anything
-/// is remembered of it: a peer that makes up nodes must not take the room of those that there are.
+/// Checks that every node on a relayed call's path is a member. This runs before any state is
+/// stored for the call, so that a peer that invents nodes can't displace real ones.
 async fn check_path(link: &Link, relay: &Relay, time_left: Duration) -> Result<(), String> {
     if relay.path.len() > Relay::MAX {
         return Err(format!("more than {} nodes", Relay::MAX));
@@ -89,8 +89,8 @@ async fn check_path(link: &Link, relay: &Relay, time_left: Duration) -> Result<(
     }
 }
 
-/// The answer that is owed. One that is dropped unsent, because whatever should have made it
-/// panicked, is an error too: the caller must not wait for its deadline.
+/// The pending response. If it is dropped unsent because the handler panicked, it sends an error,
+/// so that the caller does not wait until its deadline.
 struct Answer {
     link: Arc<Link>,
     call: u64,
@@ -103,17 +103,17 @@ impl Answer {
         let sent = self.link.mux().reply(self.call, payload, body.is_some());
         match sent {
             Err(ReplyError::Gone) => self.outcome = Some(Err(ErrorKind::Cancelled)),
-            // Not `Overloaded`, which says that the call was not begun: it has run.
+            // Not `Overloaded`, which means that the call was not started. This call has run.
             Err(error @ (ReplyError::TooLarge { .. } | ReplyError::Full { .. })) => {
                 self.fail(CallError::new(ErrorKind::Internal, error.to_string()));
             }
             Ok(streams) => {
                 self.link.flush();
-                // The arguments are long forgotten while a body is sent.
+                // The arguments are no longer held while the body is sent.
                 self.release();
                 match body.filter(|_| streams) {
                     None => self.outcome = Some(Ok(())),
-                    // In a box, like all that few calls need: the future is moved for each.
+                    // Boxed, like all rare paths, because the future is moved for every call.
                     Some(body) => Box::pin(self.send_body(body, server)).await,
                 }
             }
@@ -130,7 +130,7 @@ impl Answer {
 
     fn fail(&mut self, error: CallError) {
         self.outcome = Some(Err(error.kind));
-        // It may have been given up meanwhile.
+        // The call may have been cancelled meanwhile.
         let _ = self.link.mux().fail(self.call, error);
         self.link.flush();
     }

@@ -1,5 +1,4 @@
-//! How the reading task tells the task that works on a call that there is room again, or that
-//! the call is over.
+//! Signals from the reader task to a call's task: capacity is available, or the call has ended.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -11,14 +10,14 @@ use futures::task::AtomicWaker;
 const ROOM: u8 = 1;
 const GONE: u8 = 2;
 
-/// One listener, any number of tellers.
+/// A signal with one receiver and any number of senders.
 #[derive(Debug, Default)]
 pub(super) struct Signal {
     state: AtomicU8,
     waker: AtomicWaker,
 }
 
-/// The call is over; nobody waits for what is being done.
+/// The call has ended, and its result is no longer needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CallOver;
 
@@ -36,7 +35,7 @@ impl Signal {
         self.waker.wake();
     }
 
-    /// Waits until there was room since the last time, or the call is over.
+    /// Waits until capacity has been signalled since the last wait, or the call has ended.
     pub(super) async fn wait(&self) -> Result<(), CallOver> {
         poll_fn(|cx| {
             self.waker.register(cx.waker());
@@ -49,7 +48,7 @@ impl Signal {
         .await
     }
 
-    /// Does `work`, and drops it when the call is over.
+    /// Runs `work`, and cancels it if the call ends.
     pub(super) async fn or_over<T>(&self, work: impl Future<Output = T>) -> Result<T, CallOver> {
         let mut work = pin!(work);
         poll_fn(|cx| {

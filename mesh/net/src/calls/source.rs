@@ -1,4 +1,4 @@
-//! Sends a streamed body, as fast as its receiver takes it in.
+//! Sends a streamed body at the pace of its receiver.
 
 use std::sync::Arc;
 
@@ -12,17 +12,17 @@ use super::link::Link;
 use super::signal::{CallOver, Signal};
 use crate::body::BodyStream;
 
-/// Longer parts are not copied to be joined.
+/// Maximum size of coalesced parts, in bytes. Larger parts are not copied.
 const MAX_JOINED_BYTES: usize = 2048;
 
-/// How sending a body ended.
+/// The outcome of sending a body.
 #[derive(Debug)]
 pub(super) enum End {
-    /// It is all on its way, or the receiver wants no more.
+    /// The whole body is queued, or the receiver wants no more.
     Sent,
-    /// The call is over.
+    /// The call has ended.
     Gone,
-    /// Its source failed.
+    /// The body's source failed.
     Failed(CallError),
 }
 
@@ -50,10 +50,11 @@ pub(super) async fn send_body(
     }
 }
 
-/// A body as it is sent. Each frame wakes its reader, so what is there already goes in one: of most bodies, all of it.
+/// A body that is being sent. Each frame wakes the receiver, so parts that are ready are coalesced.
+/// Most bodies fit in one frame.
 struct Parts {
     body: BodyStream,
-    /// What was read of it and not taken yet.
+    /// The item that was read ahead.
     ahead: Option<Option<Result<Bytes, CallError>>>,
 }
 
@@ -90,7 +91,7 @@ async fn send_part(
     signal: &Signal,
 ) -> Sent {
     loop {
-        // Before the attempt: room that is made in between must not be missed.
+        // Register before the attempt, so that capacity freed in between is not missed.
         let mut room = std::pin::pin!(link.room.notified());
         room.as_mut().enable();
         let (sent, has_room) = {

@@ -1,4 +1,4 @@
-//! Addresses: what a user writes, and what libp2p dials.
+//! Converts between the addresses that users write and those that libp2p dials.
 
 use std::fmt;
 use std::io;
@@ -13,14 +13,14 @@ use wattle_contracts::id::NodeId;
 use super::lookup::look_up;
 use crate::quic::multiaddr;
 
-/// Resolving a name takes at most so long.
+/// Timeout for resolving a host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// More addresses of one name are not tried.
+/// Maximum number of addresses tried per host name.
 const MAX_RESOLVED: usize = 16;
 
-/// A node to begin with: a multiaddress (`/ip4/192.0.2.1/udp/4433/quic-v1`, also with `/dns/…` in
-/// front and `/p2p/…` behind), or `HOST:PORT`.
+/// A bootstrap node: `HOST:PORT`, or a multiaddress such as `/ip4/192.0.2.1/udp/4433/quic-v1`,
+/// which may start with `/dns/…` and end with `/p2p/…`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinTarget {
     host: Host,
@@ -32,11 +32,11 @@ pub struct JoinTarget {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Host {
     Ip(IpAddr),
-    /// Resolved again for each attempt: names move.
+    /// Resolved again for each attempt, because DNS records change.
     Name(String),
 }
 
-/// Why a text is not an address to join at.
+/// An invalid join address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{text}` is no address to join at ({why}); expected HOST:PORT or a multiaddress such as \
@@ -48,12 +48,12 @@ pub struct AddressError {
 }
 
 impl JoinTarget {
-    /// The node that must answer there, where the address says so.
+    /// The expected node, if the address names one.
     pub fn node(&self) -> Option<NodeId> {
         self.node
     }
 
-    /// Whether it is this address. One with a name is none before it is looked up.
+    /// Whether this target is `address`. Always false for a host name, which is not resolved here.
     pub fn is_at(&self, address: &Multiaddr) -> bool {
         match self.host {
             Host::Ip(ip) => quic(SocketAddr::new(ip, self.port)) == without_peer(address),
@@ -61,7 +61,7 @@ impl JoinTarget {
         }
     }
 
-    /// The same, shorter, for people.
+    /// The target as `HOST:PORT`, for display.
     pub fn host_and_port(&self) -> String {
         match &self.host {
             Host::Ip(ip) => SocketAddr::new(*ip, self.port).to_string(),
@@ -69,7 +69,7 @@ impl JoinTarget {
         }
     }
 
-    /// The addresses behind it now.
+    /// Resolves the target to its current addresses.
     pub(crate) async fn resolve(&self) -> io::Result<Vec<Multiaddr>> {
         let found = match &self.host {
             Host::Ip(ip) => vec![SocketAddr::new(*ip, self.port)],
@@ -159,26 +159,26 @@ fn from_multiaddr(text: &str) -> Result<(Host, u16, Option<NodeId>), String> {
 }
 
 fn quic(socket: SocketAddr) -> Multiaddr {
-    // A resolver may answer with an IPv4 address dressed as IPv6; the IPv6 socket can't send there.
+    // A resolver may return an IPv4-mapped IPv6 address, which the IPv6 socket can't send to.
     multiaddr(SocketAddr::new(socket.ip().to_canonical(), socket.port()))
 }
 
-/// libp2p's name of a node.
+/// Converts a node id to a libp2p peer id.
 pub(crate) fn peer_id(node: NodeId) -> Option<PeerId> {
     PeerId::from_bytes(&node.to_peer_id_bytes()).ok()
 }
 
-/// The node behind libp2p's name.
+/// Converts a libp2p peer id to a node id.
 pub(crate) fn node_of(peer: &PeerId) -> Option<NodeId> {
     NodeId::from_peer_id_bytes(&peer.to_bytes())
 }
 
-/// The address without the peer at its end.
+/// The address without its `/p2p` suffix.
 pub(crate) fn without_peer(address: &Multiaddr) -> Multiaddr {
     address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()
 }
 
-/// Whether this is a QUIC address that can be dialled: of an IP address and a port.
+/// Whether this is a QUIC address with an IP address and a port that can be dialled.
 pub(crate) fn is_dialable(address: &Multiaddr) -> bool {
     let mut parts = address.iter();
     let host = match parts.next() {
@@ -193,14 +193,13 @@ pub(crate) fn is_dialable(address: &Multiaddr) -> bool {
     host && port && parts.next() == Some(Protocol::QuicV1)
 }
 
-/// The address as hints carry it, if it is one that can be dialled.
+/// The address in the form used in hints, if it can be dialled.
 pub(crate) fn canonical(address: &Multiaddr) -> Option<Multiaddr> {
     let address = without_peer(address);
     is_dialable(&address).then_some(address)
 }
 
-/// Without those of the loopback interface, if there are others: on another machine they lead to
-/// another node.
+/// Removes loopback addresses, unless there are no others. On another machine they lead to a different node.
 pub(crate) fn for_others(mut addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
     if addresses.iter().any(|address| !is_loopback(address)) {
         addresses.retain(|address| !is_loopback(address));

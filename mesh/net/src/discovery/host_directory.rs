@@ -1,7 +1,7 @@
-//! How nodes on one machine find each other: a folder with one file per living node.
+//! Discovery of nodes on the same machine, through a folder with one file per running node.
 //!
-//! A node holds a lock on its own file for as long as it lives. A file that nobody holds was left
-//! behind by a node that crashed, and is not looked at.
+//! A node holds a lock on its file while it runs. An unlocked file was left by a crashed node, and
+//! is ignored.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write as _};
@@ -17,19 +17,19 @@ use super::canonical;
 use crate::config::HostDirectory;
 use crate::error::MeshError;
 
-/// A file longer than this is not one of ours, in bytes.
+/// Maximum size of an entry, in bytes.
 const MAX_FILE: u64 = 16 * 1024;
 
-/// More files are not looked at in one round.
+/// Maximum number of files read per scan.
 const MAX_FILES: usize = 1024;
 
-/// What a crash left behind is removed after so long.
+/// Age after which a crashed node's file is removed.
 const STALE_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// All files are looked at so often where the folder does not change.
+/// Interval between full scans while the folder is unchanged.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A change that is older than this is another one than the next.
+/// Changes at least this far apart have different timestamps.
 const TIMESTAMP_GRANULARITY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,14 +43,14 @@ struct Entry {
 pub(crate) struct HostFiles {
     folder: PathBuf,
     node: NodeId,
-    /// The living file: the lock is on it.
+    /// This node's file, which holds the lock.
     own: Option<File>,
-    /// When all files were last looked at, and when the folder had changed then.
+    /// The time of the last full scan, and the folder's modification time then.
     looked: Option<(Instant, SystemTime)>,
 }
 
 impl HostFiles {
-    /// The folder of `mesh` for this user, made if need be.
+    /// Opens this user's folder for `mesh`, creating it if necessary.
     pub(crate) fn open(
         place: &HostDirectory,
         mesh: MeshId,
@@ -61,7 +61,7 @@ impl HostFiles {
             HostDirectory::At(root) => root.clone(),
             HostDirectory::Default => default_root(),
         };
-        // A mesh id holds a `:`, which some tools take for a separator.
+        // A mesh id contains a `:`, which some tools treat as a separator.
         let folder = root.join(mesh.to_string().replace(':', "-"));
         private_folder(&root).and_then(|()| private_folder(&folder)).map_err(|source| {
             let path = folder.display().to_string();
@@ -74,11 +74,11 @@ impl HostFiles {
         self.node
     }
 
-    /// Says where this node is reached.
+    /// Publishes this node's addresses.
     pub(crate) fn announce(&mut self, addresses: &[Multiaddr]) -> io::Result<()> {
         let entry = Entry { node: self.node, addresses: addresses.to_vec() };
         let text = serde_json::to_vec(&entry)?;
-        // The lock comes before the name: nobody ever sees the file without it.
+        // Lock before renaming, so that the file is never visible unlocked.
         let draft = self.folder.join(format!(".{}.{}", self.node, std::process::id()));
         let mut file =
             OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
@@ -89,7 +89,7 @@ impl HostFiles {
         Ok(())
     }
 
-    /// Where another living node is reached that says to be this one.
+    /// The addresses of another running node that claims this node's id.
     pub(crate) fn duplicate(&self) -> Option<Vec<Multiaddr>> {
         if self.is_announced() {
             return None;
@@ -106,13 +106,14 @@ impl HostFiles {
         self.own.as_ref().is_some_and(|own| same(own).unwrap_or(false))
     }
 
-    /// Those of [`HostFiles::others`], if a node may have come since this was last asked, and else
-    /// now and then: with many nodes, opening all of their files every second is what an idle node
-    /// does most. Who comes, or comes back, puts a file there, which changes the folder.
+    /// Returns [`HostFiles::others`] if the folder may have changed since the last call or a rescan
+    /// is due, and otherwise nothing. With many nodes, opening every file each second would
+    /// dominate an idle node's work. A node that starts or restarts creates a file, which changes
+    /// the folder.
     pub(crate) fn news(&mut self) -> io::Result<Vec<(NodeId, Vec<Multiaddr>)>> {
         let changed = fs::metadata(&self.folder)?.modified()?;
-        // Times of files are as coarse as the kernel's clock: what changed just now may change again
-        // within the same time.
+        // File times are only as precise as the kernel's clock, so a folder that just changed may
+        // change again without a new timestamp.
         let is_settled = changed.elapsed().is_ok_and(|age| age > TIMESTAMP_GRANULARITY);
         let is_known =
             |(at, then): &(Instant, SystemTime)| at.elapsed() < RESCAN_INTERVAL && *then == changed;
@@ -124,7 +125,7 @@ impl HostFiles {
         Ok(others)
     }
 
-    /// The other living nodes.
+    /// The other running nodes.
     fn others(&self) -> io::Result<Vec<(NodeId, Vec<Multiaddr>)>> {
         let mut found = Vec::new();
         for file in fs::read_dir(&self.folder)?.take(MAX_FILES) {
@@ -141,7 +142,7 @@ impl HostFiles {
         Ok(found)
     }
 
-    /// Takes this node's file away.
+    /// Removes this node's file.
     pub(crate) fn withdraw(&mut self) {
         if self.is_announced() {
             let _ = fs::remove_file(self.own_path());
@@ -160,11 +161,11 @@ impl Drop for HostFiles {
     }
 }
 
-/// The entry of a living node.
+/// Reads an entry, if its node is running.
 fn read(path: &Path) -> io::Result<Option<Entry>> {
     let file = File::open(path)?;
     match file.try_lock_shared() {
-        // Nobody holds it: its node is gone.
+        // The file is unlocked, so its node is gone.
         Ok(()) => {
             let age = file.metadata()?.modified()?.elapsed().unwrap_or_default();
             if age > STALE_AFTER {
@@ -187,8 +188,8 @@ fn default_root() -> PathBuf {
     }
 }
 
-/// Makes the folder for this user alone, or makes sure that it is this user's: below a temporary
-/// folder anybody could have put one of that name there.
+/// Creates a folder private to this user, or checks that this user owns the existing one. In a
+/// temporary directory, anybody could have created it.
 fn private_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let metadata = fs::symlink_metadata(path)?;
@@ -225,7 +226,7 @@ mod tests {
         assert_eq!(one.others().unwrap(), [(two.node, vec![address(2)])]);
         assert_eq!(two.others().unwrap(), [(one.node, vec![address(1)])]);
 
-        // A new address takes the place of the old one, without a moment in between.
+        // A new address replaces the old one atomically.
         two.announce(&[address(3)]).unwrap();
         assert_eq!(one.others().unwrap(), [(two.node, vec![address(3)])]);
 
@@ -241,7 +242,7 @@ mod tests {
         let (mut one, mut two) = (files(root.path(), 1), files(root.path(), 2));
         two.announce(&[address(2)]).unwrap();
         let there = [(two.node, vec![address(2)])];
-        // As long as the folder may change unseen, it is looked into each time.
+        // While the folder could change unnoticed, every call scans it.
         assert_eq!(one.news().unwrap(), there);
         assert_eq!(one.news().unwrap(), there);
         let long_ago = SystemTime::now() - Duration::from_secs(60);

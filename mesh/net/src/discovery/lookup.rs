@@ -1,4 +1,4 @@
-//! Names, as the system looks them up.
+//! Host name resolution through the system resolver.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -6,13 +6,13 @@ use std::thread;
 
 use tokio::sync::oneshot;
 
-/// The addresses behind a name.
+/// Resolves a host name.
 pub(super) async fn look_up(name: String, port: u16) -> io::Result<Vec<SocketAddr>> {
     detached("lookup", move || Ok((name.as_str(), port).to_socket_addrs()?.collect())).await
 }
 
-/// What `work` gives, which runs on a thread of its own and is left alone when the process ends. A runtime would wait for
-/// its own threads, and the system may take ten seconds and more to find that no name server answers.
+/// Runs `work` on a detached thread. A runtime waits for its own threads at shutdown, and the
+/// resolver can take ten seconds or more to time out when no name server responds.
 async fn detached<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,

@@ -1,4 +1,4 @@
-//! The peers that this node knew when it last ran, so that it finds them again by itself.
+//! The peers known from the previous run, so that a restarted node can reconnect by itself.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -11,13 +11,13 @@ use wattle_contracts::id::NodeId;
 use super::canonical;
 use crate::replace_file::replace_file;
 
-/// A longer file is not read, in bytes.
+/// Maximum size of the file, in bytes.
 const MAX_FILE: u64 = 4 * 1024 * 1024;
 
-/// More addresses of one peer are not kept.
+/// Maximum number of addresses saved per peer.
 const MAX_ADDRESSES: usize = 8;
 
-/// One peer, and where it was reached.
+/// A peer and its last known addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
     node: NodeId,
@@ -43,7 +43,7 @@ impl PeersFile {
         Self { path: data.join("peers.json"), limit, written: Vec::new() }
     }
 
-    /// Who was known. A file that can't be read costs a node its memory, not its life.
+    /// Loads the saved peers. An unreadable file is logged and treated as empty.
     pub(crate) fn read(&self) -> Vec<(NodeId, Vec<Multiaddr>)> {
         let content = match self.try_read() {
             Ok(content) => content,
@@ -63,7 +63,7 @@ impl PeersFile {
             .collect()
     }
 
-    /// Remembers `peers`. Writes only what has changed.
+    /// Saves `peers`, unless they are unchanged.
     pub(crate) fn write(
         &mut self,
         peers: impl IntoIterator<Item = (NodeId, Vec<Multiaddr>)>,

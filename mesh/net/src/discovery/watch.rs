@@ -1,5 +1,5 @@
-//! The tasks that look into the host-local directory and write the remembered peers down. Both
-//! touch the disk, so neither is the driver's.
+//! The tasks that scan the host-local directory and save the known peers. Both do disk I/O, so they
+//! run outside the driver.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use wattle_mesh_core::redial::Source;
 
 use super::{HostFiles, PeersFile};
 
-/// Peers that come and go within this time are recorded together.
+/// Changes of peers within this time are saved together.
 const WRITE_DELAY: Duration = Duration::from_millis(200);
 
-/// A source says that a node may be reached.
+/// Possible addresses of a node, from one discovery source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hint {
     pub(crate) node: NodeId,
@@ -21,7 +21,7 @@ pub(crate) struct Hint {
     pub(crate) source: Source,
 }
 
-/// Keeps this node's own file, and tells of the others'. Ends with the driver.
+/// Maintains this node's file, and reports the other nodes' files as hints. Ends with the driver.
 pub(crate) async fn watch_host(
     mut files: HostFiles,
     mut addresses: watch::Receiver<Vec<Multiaddr>>,
@@ -66,7 +66,7 @@ fn complain(error: &std::io::Error) {
     tracing::warn!(%error, "the host-local directory can't be used");
 }
 
-/// Writes down whom to remember, whenever that changes. Ends with the driver.
+/// Saves the known peers whenever they change. Ends with the driver.
 pub(crate) async fn remember(
     mut file: PeersFile,
     mut peers: watch::Receiver<Vec<(NodeId, Vec<Multiaddr>)>>,

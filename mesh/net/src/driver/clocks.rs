@@ -16,15 +16,16 @@ const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(300);
 /// A step of the wall clock by more than this is sent to the peers at once.
 const MAX_UNREPORTED_STEP: Duration = Duration::from_secs(5);
 
-/// Number of pings for which a wrong clock must last before it is logged. A machine that was asleep takes some of them to
-/// notice which peers it has lost, and its clock seems to have jumped until then.
+/// Number of ping intervals for which the clock must be wrong before that is logged. After a
+/// suspend, a machine needs a few to notice which peers it has lost, and until then its clock
+/// appears to have jumped.
 const PINGS_UNTIL_LOGGED: u32 = 10;
 
 /// The state of the comparison of clocks.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
     others: OtherClocks,
-    /// The time that all peers were last sent, by the monotonic clock and by the wall clock.
+    /// The time of the last broadcast to all peers, on the monotonic clock and the wall clock.
     sent: Option<(Time, UnixMillis)>,
     wrong_since: Option<Time>,
     is_logged: bool,

@@ -1,4 +1,4 @@
-//! What this node holds of each connection: its streams, and what limits them.
+//! Per-connection state: the streams and their limits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::control::Ended as ControlEnded;
 use crate::member_registry::MemberRegistry;
 use crate::peers::Peer;
 
-/// How a stream of a connection ended.
+/// The outcome of one of a connection's streams.
 #[derive(Debug)]
 pub(super) enum StreamEnd {
     Control(ConnectionId, ControlEnded),
@@ -29,7 +29,7 @@ pub(super) enum StreamEnd {
 pub(super) struct OpenConnection {
     pub(super) node: NodeId,
     pub(super) peer: PeerId,
-    /// Whether it is to a node of this one's cell.
+    /// Whether the peer is in this node's cell.
     pub(super) near: bool,
     pub(super) control: Option<mpsc::Sender<Control>>,
     pub(super) link: Option<Arc<Link>>,
@@ -38,16 +38,16 @@ pub(super) struct OpenConnection {
 }
 
 impl OpenConnection {
-    /// What others need to talk to the peer; nothing before all streams are open.
+    /// The handles for talking to the peer, once all streams are open.
     pub(super) fn usable(&self) -> Option<Peer> {
         Some(Peer { link: self.link.clone()?, control: self.control.clone()?, near: self.near })
     }
 }
 
-/// Every connection that stands.
+/// All established connections.
 pub(super) type Connections = BTreeMap<ConnectionId, OpenConnection>;
 
-/// What the machine asks for while it decides.
+/// The state that the state machine queries while it runs.
 pub(super) struct HostState<'a> {
     pub(super) connections: &'a Connections,
     pub(super) registry: &'a MemberRegistry,
@@ -90,7 +90,7 @@ impl Host<ConnectionId> for HostState<'_> {
     }
 
     fn may_write_records(&self) -> bool {
-        // Nobody takes a record of a node of which it is not known how it came.
+        // Peers reject the records of a node that has no membership record.
         self.registry.rights().is_recorded(self.registry.me())
     }
 }

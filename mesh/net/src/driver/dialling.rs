@@ -1,4 +1,4 @@
-//! Attempts to connect: whom and when, the machine decides; how is done here.
+//! Performs dials. The state machine decides which nodes to dial, and when.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,29 +12,29 @@ use wattle_mesh_core::redial::Target;
 use super::Driver;
 use crate::discovery::{JoinTarget, canonical, node_of, peer_id};
 
-/// More addresses behind one name are not dialled.
+/// Maximum number of addresses dialled per host name.
 const MAX_RESOLVED: usize = 4;
 
-/// Addresses behind a target.
+/// The resolved addresses of a target.
 #[derive(Debug)]
 pub(super) struct Resolved {
     target: Target,
     addresses: Vec<Multiaddr>,
-    /// Who must answer, where the target says so.
+    /// The expected node, if the target names one.
     node: Option<NodeId>,
 }
 
-/// The attempts under way.
+/// The pending dials.
 #[derive(Debug, Default)]
 pub(super) struct Dialling {
     attempts: BTreeMap<ConnectionId, Target>,
     resolving: JoinSet<Resolved>,
-    /// The addresses of which a person was told that nobody answers there.
+    /// Join addresses that have already been logged as unresponsive.
     silent: BTreeSet<String>,
 }
 
 impl Dialling {
-    /// Begins to look up the addresses of a target, to dial it then.
+    /// Starts resolving a target's addresses, in order to dial it.
     pub(super) fn resolve(&mut self, target: Target, addresses: Vec<String>) {
         self.resolving.spawn(resolve(target, addresses));
     }
@@ -50,7 +50,7 @@ impl Dialling {
         }
     }
 
-    /// The attempt that this connection has come of, if it was one of this node's.
+    /// Ends the attempt that produced this connection and returns its target, if this node dialled.
     pub(super) fn connected(&mut self, connection: ConnectionId) -> Option<Target> {
         let target = self.attempts.remove(&connection)?;
         if let Target::Address(text) = &target {
@@ -59,7 +59,7 @@ impl Dialling {
         Some(target)
     }
 
-    /// An attempt came to nothing. Gives back its target, if no other attempt on it is under way.
+    /// Records a failed attempt. Returns its target, unless another attempt on it is pending.
     fn failed(&mut self, connection: ConnectionId, error: &DialError) -> Option<Target> {
         let target = self.attempts.remove(&connection)?;
         if self.attempts.values().any(|other| *other == target) {
@@ -77,7 +77,7 @@ impl Dialling {
         Some(target)
     }
 
-    /// The address that was to be joined at, if an attempt was one on such.
+    /// Ends an attempt on a join address, and returns that address.
     pub(super) fn take_address(&mut self, connection: ConnectionId) -> Option<String> {
         match self.attempts.get(&connection)? {
             Target::Address(address) => {
@@ -91,14 +91,15 @@ impl Dialling {
 }
 
 impl Driver {
-    /// Dials what was looked up.
+    /// Dials a resolved target.
     pub(super) fn dial(&mut self, resolved: Resolved) {
         if self.leaving {
             return;
         }
         let Resolved { target, mut addresses, node } = resolved;
         if node.is_some() {
-            // Behind two NATs, both may have the same address: dialled, it is this node itself.
+            // Behind two NATs, both nodes may have the same private address. Dialling it would
+            // reach this node.
             let own = self.listening.borrow();
             addresses.retain(|address| !own.contains(address));
         }
@@ -128,7 +129,7 @@ impl Driver {
         }
     }
 
-    /// An attempt came to nothing.
+    /// Handles a failed dial.
     pub(super) fn on_dial_failed(&mut self, connection: ConnectionId, error: &DialError) {
         if self.on_own_key_dialled(connection, error) {
             return;
@@ -148,7 +149,7 @@ impl Driver {
         }
     }
 
-    /// Dials a node that dials this one at the same moment.
+    /// Dials a node that dials this one at the same moment (hole punching).
     pub(super) fn dial_together(&mut self, node: NodeId, addresses: &[String]) {
         let addresses = parse(addresses);
         let Some(peer) = peer_id(node).filter(|_| !addresses.is_empty()) else { return };
@@ -162,7 +163,7 @@ impl Driver {
 
 fn to_node(peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
     DialOpts::peer_id(peer)
-        // It may have connected by itself while its address was looked up.
+        // The peer may have connected while its address was being resolved.
         .condition(PeerCondition::Disconnected)
         .addresses(addresses)
         .build()
@@ -171,7 +172,7 @@ fn to_node(peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
 async fn resolve(target: Target, mut texts: Vec<String>) -> Resolved {
     let mut node = match &target {
         Target::Node(node) => {
-            // Others may say anything of where a node is reached.
+            // Addresses reported by other nodes are untrusted.
             texts.retain(|text| !parse(std::slice::from_ref(text)).is_empty());
             Some(*node)
         }
@@ -194,13 +195,13 @@ async fn resolve(target: Target, mut texts: Vec<String>) -> Resolved {
     Resolved { target, addresses, node }
 }
 
-/// Those of these addresses that can be dialled.
+/// Parses addresses, and keeps those that can be dialled.
 pub(super) fn parse(addresses: &[String]) -> Vec<Multiaddr> {
     let addresses = addresses.iter().filter_map(|text| text.parse::<Multiaddr>().ok());
     addresses.filter_map(|address| canonical(&address)).collect()
 }
 
-/// The same, the other way round.
+/// The inverse of [`parse`].
 pub(super) fn texts<'a>(addresses: impl IntoIterator<Item = &'a Multiaddr>) -> Vec<String> {
     addresses.into_iter().filter_map(canonical).map(|address| address.to_string()).collect()
 }

@@ -1,4 +1,4 @@
-//! Nodes that run with one key, and what their operators are told.
+//! Detects nodes that share a key, and warns their operators.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +11,18 @@ use wattle_mesh_core::time::Time;
 
 use super::Driver;
 
-/// What shows that there are such.
+/// The evidence of duplicate keys.
 #[derive(Debug, Default)]
 pub(super) struct Duplicates {
-    /// By gossip.
+    /// Duplicates detected by gossip.
     heard: BTreeSet<NodeId>,
     own_key: OwnKey,
-    /// Those of which an operator was told.
+    /// Duplicates that have been logged.
     told: BTreeSet<NodeId>,
 }
 
 impl Duplicates {
-    /// Whether another node runs with this one's key.
+    /// Whether `node`'s key is known to be used by two nodes.
     pub(super) fn contains(&self, node: NodeId) -> bool {
         self.told.contains(&node)
     }
@@ -35,13 +35,13 @@ impl Driver {
         self.tell_duplicates();
     }
 
-    /// A node on this machine says to be this one.
+    /// Handles another node on this machine that claims this node's id.
     pub(super) fn on_own_key_found(&mut self, now: Time) {
         self.duplicates.own_key.found(now);
         self.tell_duplicates();
     }
 
-    /// This node's own key was at the other end, if that is why an attempt failed.
+    /// Handles a dial that reached this node's own key. Returns whether that was the cause of `error`.
     pub(super) fn on_own_key_dialled(
         &mut self,
         connection: ConnectionId,
@@ -56,7 +56,7 @@ impl Driver {
         true
     }
 
-    /// The same for a connection from elsewhere.
+    /// Handles an inbound connection that presented this node's own key.
     pub(super) fn on_own_key_accepted(&mut self, error: &ListenError) {
         if matches!(error, ListenError::LocalPeerId { .. }) {
             let now = self.now();
@@ -68,13 +68,13 @@ impl Driver {
         for answered in self.duplicates.own_key.tick(now) {
             let (Answered::Itself(address) | Answered::Another(address)) = &answered;
             let target = Target::Address(address.clone());
-            // There may be several machines behind one name, and another one has answered as well.
+            // A name may resolve to several machines, and another of them has also responded.
             if !self.machine.addresses().is_dialling(&target) {
                 continue;
             }
             match &answered {
                 Answered::Itself(address) => self.machine.handle_own_address(now, address),
-                // It is tried again: that one is to get a key of its own.
+                // Keep retrying: the other node is expected to get its own key.
                 Answered::Another(_) => {
                     self.machine.handle_dial_failed(now, &target, &mut self.rng);
                 }
@@ -83,7 +83,7 @@ impl Driver {
         self.tell_duplicates();
     }
 
-    /// Says in the log whose key is used twice, where that is news.
+    /// Logs changes to the set of duplicate keys.
     fn tell_duplicates(&mut self) {
         let Duplicates { heard, own_key, told } = &mut self.duplicates;
         let own = own_key.is_used_twice().then_some(self.node);

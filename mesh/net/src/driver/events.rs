@@ -1,4 +1,4 @@
-//! What the swarm reports, and what follows from it.
+//! Handles swarm events.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use crate::control;
 use crate::discovery::for_others;
 use crate::streams::{self, Kind};
 
-/// Addresses that are taken from one message of a peer about itself.
+/// Maximum number of addresses accepted from one identify message.
 const MAX_IDENTIFIED: usize = 16;
 
-/// Streams on which a peer is told that it fetches too much, at once.
+/// Maximum number of concurrent streams on which a peer is told that it has too many fetches.
 const MAX_REFUSALS: usize = 32;
 
 impl Driver {
@@ -214,7 +214,7 @@ impl Driver {
                     StreamEnd::Artifact
                 });
             }
-            // One that is not even told so finds its stream reset.
+            // If there is no permit even for the rejection, the stream is reset.
             Err(_) => {
                 if let Ok(permit) = connection.refusals.clone().try_acquire_owned() {
                     self.streams.spawn(async move {
@@ -229,8 +229,8 @@ impl Driver {
 
     pub(super) fn on_stream_end(&mut self, end: Result<StreamEnd, tokio::task::JoinError>) {
         if let Ok(StreamEnd::Control(id, control::Ended::Closed)) = end {
-            // The peer leaves, or found this connection superfluous. What it has to say on the
-            // other stream may still be on its way.
+            // The peer is leaving, or considers this connection redundant. Data on the other stream
+            // may still be in flight.
             return self.on_closing(id);
         }
         let (id, kind, why, is_fault) = match end {
@@ -250,7 +250,7 @@ impl Driver {
         } else {
             tracing::debug!(%node, kind, why, "a stream ended");
         }
-        // One without the other is of no use. The redial loop makes a fresh start, with backoff.
+        // A connection needs both streams. The redial loop reconnects, with backoff.
         self.swarm.close_connection(id);
     }
 

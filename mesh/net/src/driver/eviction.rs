@@ -1,4 +1,4 @@
-//! Eviction: connections to nodes that are no members are closed; new members are recorded.
+//! Closes connections to nodes that are no longer members, and records new members.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::member_registry::MembershipEnded;
 use crate::records::Put;
 use crate::view::View;
 
-/// The nodes that are no members.
+/// The state of evictions.
 #[derive(Debug, Default)]
 pub(super) struct EvictionState {
     /// Peers that were evicted, and whose connections are about to be closed.
@@ -23,7 +23,7 @@ pub(super) struct EvictionState {
 }
 
 impl Driver {
-    /// Evicts nodes that are no members any more, and records new ones.
+    /// Evicts nodes that are no longer members, and records new members.
     pub(super) fn update_members(&mut self) {
         let wall = self.config.clock.now();
         if self.registry.take_news() {
@@ -47,7 +47,7 @@ impl Driver {
         self.eviction.evicted.retain(|node| connected.contains(node));
         self.registry.forget(|node| connected.contains(&node));
         let mut came = Vec::new();
-        // Also those who have left again at once are recorded.
+        // Also record nodes that left again immediately.
         let known: BTreeSet<NodeId> =
             connected.iter().copied().chain(self.registry.shown_here()).collect();
         for node in known {
@@ -57,7 +57,7 @@ impl Driver {
                 Err(_) => {}
             }
         }
-        // Everybody who is connected sees it: not all need write it at the same moment.
+        // Every connected node sees the new member, so they need not all write its record at once.
         let is_mine = came.is_empty() || self.rng.random_ratio(1, size(connected.len()));
         for admitted in came.into_iter().filter(|_| is_mine) {
             let (answer, _) = oneshot::channel();
@@ -79,7 +79,7 @@ impl Driver {
         }
     }
 
-    /// What was heard, without those who were revoked: they are ignored, whichever node relays it.
+    /// Removes revoked nodes from a gossip update, whichever node relayed it.
     pub(super) fn without_revoked(&self, mut heard: GossipUpdate) -> GossipUpdate {
         let stays = |node: &NodeId| !self.registry.is_revoked(*node);
         heard.live.retain(stays);
@@ -88,9 +88,9 @@ impl Driver {
         heard
     }
 
-    /// Takes those out of the view that are no members, as far as this node knows, and says of the others
-    /// what their invitations say, whatever they say themselves. Whom this node has not met is there
-    /// once it is recorded how it came.
+    /// Removes non-members from the view, and overrides the members' own labels with those of their
+    /// invitations. A node that never connected to this one appears once its membership record
+    /// arrives.
     pub(super) fn bind(&self, view: &mut View) {
         let wall = self.config.clock.now();
         view.nodes.retain(|node, _| self.registry.is_member(*node, wall));

@@ -1,4 +1,4 @@
-//! What the machine wants done, done.
+//! Executes the state machine's outputs.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use crate::records::Put;
 use crate::statement::Topic;
 
 impl Driver {
-    /// Does what the machine wants done since it was last handed anything.
+    /// Executes all pending outputs of the state machine.
     pub(super) fn perform_outputs(&mut self) {
         while let Some(output) = self.machine.poll_output() {
             self.perform(output);
@@ -72,7 +72,7 @@ impl Driver {
                      cell before still counts. See what runs on that node"
                 );
             }
-            // With them something has changed, of which the machine tells at the end.
+            // The resulting changes are reported at the end, by `Output::Changed`.
             Output::RecordPeers => {}
             Output::Changed => {
                 self.peers.set_detours(self.machine.routes());
@@ -84,7 +84,7 @@ impl Driver {
     }
 
     fn write_summary(&mut self, summary: Summary) {
-        // What becomes of it is seen in the records.
+        // The result shows up in the records.
         let (answer, _) = oneshot::channel();
         let key = RecordKey::Cell(self.cell_directory.own().clone());
         if self.put(Put::Sign { key, body: RecordBody::Cell(summary), answer }) {
@@ -93,7 +93,7 @@ impl Driver {
         }
     }
 
-    /// Asks something of the record replicator, whose answer nobody waits for. False if it is too busy.
+    /// Sends a request to the record replicator without waiting for the result. Returns false if it is busy.
     pub(super) fn put(&self, put: Put) -> bool {
         self.puts.as_ref().is_some_and(|puts| puts.try_send(put).is_ok())
     }
@@ -143,7 +143,7 @@ impl Driver {
     }
 }
 
-/// Peers on other machines are not told of addresses that lead to themselves there.
+/// Removes loopback addresses from peer hints. On another machine they would lead to that machine.
 fn without_loopback(message: Control) -> Control {
     let Control::Peers(hints) = message else { return message };
     let hints = hints.into_iter().map(|PeerHint { node, addresses }| {

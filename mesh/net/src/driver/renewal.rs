@@ -1,5 +1,4 @@
-//! Certificates that expire: those of others, which this node renews if that was delegated to
-//! it, and its own, of which it warns.
+//! Renews other nodes' certificates if this node is a renewer, and warns when its own is about to expire.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,13 +13,13 @@ use wattle_mesh_core::time::Time;
 use super::Driver;
 use crate::records::Put;
 
-/// Between two looks whose certificate is to be renewed.
+/// Interval between checks for certificates that are due for renewal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node whose certificate expires soon says so this often.
+/// Interval between warnings that this node's certificate expires soon.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// What this node has done about certificates that expire.
+/// The state of certificate renewal.
 #[derive(Debug)]
 pub(super) struct Renewing {
     renewals: Renewals,
@@ -35,8 +34,7 @@ impl Renewing {
 }
 
 impl Driver {
-    /// Renews the certificates whose turn it is, and warns if this node's own was not renewed in
-    /// time.
+    /// Renews the certificates that are due, and warns if this node's own was not renewed in time.
     pub(super) fn renew_certificates(&mut self, now: Time) {
         if now.since(self.renewing.looked) < CHECK_INTERVAL {
             return;
@@ -53,7 +51,7 @@ impl Driver {
         let alive = || view.alive().map(|node| node.id).chain([self.node]);
         renewers.retain(|renewer| alive().any(|node| node == *renewer));
         self.registry.set_reaches_renewer(!renewers.is_empty());
-        // By a clock that is ahead, certificates would be renewed early and for too long.
+        // With a clock that is ahead, certificates would be renewed too early and for too long.
         let delegation = rights.renewer(self.node).filter(|_| !self.is_clock_ahead());
         let Some(delegation) = delegation.cloned() else { return };
         let alive: BTreeSet<NodeId> = alive().collect();
@@ -76,14 +74,14 @@ impl Driver {
     fn give(&self, node: NodeId, certificate: NodeCertificate) {
         let (answer, _) = oneshot::channel();
         let (key, body) = (RecordKey::Renewed(node), RecordBody::Renewed(Box::new(certificate)));
-        // Where it can't be put now, its turn comes again.
+        // If the replicator is busy, the renewal is retried later.
         if self.put(Put::Sign { key, body, answer }) {
             self.metrics.papers_renewed.one();
             tracing::info!(%node, "renewed the certificate of a node");
         }
     }
 
-    /// Says in time that this node's certificate expires, and what to do.
+    /// Warns that this node's certificate is expiring, and explains how to renew it.
     fn remind(&mut self, now: Time) {
         let (certificate, wall) = (self.registry.own(), self.config.clock.now());
         let validity = self.registry.rights().validity(&certificate);

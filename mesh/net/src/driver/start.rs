@@ -1,4 +1,4 @@
-//! Puts a mesh node together.
+//! Assembles and starts a mesh node.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -47,26 +47,26 @@ use crate::statement::AboutStatement;
 use crate::transport;
 use crate::view::View;
 
-/// Messages of gossip that wait to be read.
+/// Capacity of the queue of incoming gossip messages.
 const GOSSIP_QUEUE: usize = 256;
 
-/// Messages of any other kind that wait to be taken in.
+/// Capacity of the other queues.
 const QUEUE: usize = 128;
 
-/// How long to wait until every listener has said where it listens.
+/// Maximum time to wait for every listener to report its address.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A connection without streams is closed after so long.
+/// Idle timeout of a connection without streams.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts everything.
+/// Starts the node's tasks.
 pub(crate) async fn start(
     config: MeshConfig,
     store: Arc<dyn RecordStore>,
     service: Arc<dyn Service>,
 ) -> Result<Inner, MeshError> {
     let (node, mesh) = (config.node(), config.mesh());
-    // Not its dates: with a wrong clock or an expired certificate, the node still serves what it has.
+    // Don't check the dates: a node with a wrong clock or an expired certificate still serves its apps.
     config.certificate.prove(mesh, node)?;
     if config.listen.is_empty() {
         return Err(MeshError::NoAddress);
@@ -218,14 +218,14 @@ pub(crate) async fn start(
         registry,
         refusals,
     };
-    // The sender stays alive in the driver: without discovery nobody else holds one.
+    // The driver keeps a sender alive, because without discovery nothing else holds one.
     let inputs = Inputs { commands, said, hints, heard, about: about_changes, _hints: hints_in };
     tokio::spawn(driver.run(inputs));
     Ok(inner)
 }
 
-/// The host-local directory. A machine where the usual place can't be used does without; a place
-/// that an operator named has to be good.
+/// Opens the host-local directory. A failure is only a warning for the default location, but an
+/// error for a location that the operator chose.
 fn host_files(config: &MeshConfig) -> Result<Option<HostFiles>, MeshError> {
     let place = &config.host_directory;
     match HostFiles::open(place, config.mesh(), config.node()) {
@@ -286,7 +286,7 @@ fn link_config(
 }
 
 impl Driver {
-    /// Listens everywhere it should, or says where it can't.
+    /// Listens on all configured addresses.
     async fn listen(&mut self) -> Result<(), MeshError> {
         let mut refusal = None;
         let mut waiting = Vec::new();
@@ -304,7 +304,7 @@ impl Driver {
                 }
             }
         }
-        // A machine without IPv6 is no reason to stay away.
+        // Start even if only some addresses work, e.g. on a machine without IPv6.
         if let (true, Some(refusal)) = (waiting.is_empty(), refusal) {
             return Err(refusal);
         }
@@ -330,7 +330,7 @@ impl Driver {
     }
 }
 
-/// The innermost reason, which is the one that helps.
+/// The root cause, which is the most useful part of the error.
 fn cause(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {

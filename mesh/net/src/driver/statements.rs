@@ -19,7 +19,7 @@ impl Driver {
         let now = self.now();
         self.machine.handle_statement(now, said.statement.clone());
         if self.says.try_send(GossipCommand::SignedStatement(said)).is_err() {
-            // It is said again with its next change.
+            // The statement is published again at its next change.
             tracing::warn!("gossip is busy; others hear later what this node says of itself");
         }
     }

@@ -1,4 +1,4 @@
-//! Leaving: last words first, then the connections are closed.
+//! Graceful shutdown: sends the leave message, then closes the connections.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,12 +14,11 @@ use wattle_mesh_core::time::Time;
 use super::Driver;
 use crate::statement::Topic;
 
-/// How long to wait for a connection that has just come up, or is about to, to be one on which
-/// goodbye can be said.
+/// Maximum time to wait for new or pending connections to become ready for the leave message.
 const OPENING_GRACE_TIME: Duration = Duration::from_millis(500);
 
 impl Driver {
-    /// Tells every peer that this node leaves, those too that have only just connected.
+    /// Tells every peer that this node is leaving, including peers that have only just connected.
     pub(super) async fn say_goodbye(&mut self) {
         let statement = match self.publisher.sign(Topic::Left, &()) {
             Ok(said) => said.statement,
@@ -53,7 +52,7 @@ impl Driver {
         }
     }
 
-    /// A node leaves, or a peer says that one did.
+    /// Handles a leave message, sent by the node itself or relayed by a peer.
     pub(super) fn on_goodbye(&mut self, now: Time, from: NodeId, statement: SignedStatement) {
         let node = statement.node;
         if !self.machine.handle_goodbye(now, from, statement) {
@@ -67,10 +66,10 @@ impl Driver {
         }
     }
 
-    /// Says the last words, and closes.
+    /// Flushes the control streams and closes the connections.
     pub(super) async fn stop(&mut self) {
-        // Without its queue, each control stream's writer sends what is left, and ends. The peers
-        // then close, when they have every answer.
+        // Once its queue is dropped, each control stream's writer flushes and exits. The peers
+        // close the connection when they have received every response.
         self.peers.clear();
         for connection in self.connections.values_mut() {
             connection.control = None;

@@ -1,4 +1,4 @@
-//! What is known of every node, put together for those above.
+//! Builds the view of all nodes for the layers above.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,25 +19,26 @@ use super::Driver;
 use super::dialling::parse;
 use crate::view::{FoundBy, NodeStatus, NodeView, View};
 
-/// A round trip that differs by less is the same one.
+/// Round-trip changes smaller than this are ignored.
 const ROUND_TRIP_NOISE: Duration = Duration::from_micros(500);
 
-/// What the last view shows, and changes without a word of the machine.
+/// The parts of the last view that can change without an output from the state machine.
 #[derive(Debug, Default)]
 pub(super) struct Shown {
     round_trips: BTreeMap<NodeId, Duration>,
-    /// Those behind a one-way cut, which is over when they are not heard any more.
+    /// Nodes behind a one-way partition. That state ends when their packets stop arriving.
     one_way: BTreeSet<NodeId>,
 }
 
 impl Shown {
-    /// Whether it shows something that is not so any more.
+    /// Whether the last view is outdated.
     pub(super) fn is_outdated(&self, now: Time, machine: &Node<ConnectionId>) -> bool {
         !self.one_way.iter().all(|node| machine.membership().is_one_way(now, *node))
     }
 
-    /// Whether a round trip was measured that is another one than it shows. They are measured all the time, and never twice
-    /// the same: each view is looked at by all who choose between nodes.
+    /// Whether a measured round trip differs significantly from the one in the view. Round trips
+    /// are measured constantly and always vary, and every new view is processed by everything that
+    /// selects nodes.
     pub(super) fn is_other_round_trip(&self, node: NodeId, measured: Option<Duration>) -> bool {
         let Some(measured) = measured else { return false };
         let is_like = |shown: &Duration| shown.abs_diff(measured) <= *shown / 4 + ROUND_TRIP_NOISE;
@@ -58,7 +59,7 @@ impl Shown {
 }
 
 impl Driver {
-    /// Shows those above what has changed.
+    /// Publishes a new view, if the current one is stale.
     pub(super) fn publish_view(&mut self) {
         if !std::mem::take(&mut self.is_view_stale) {
             return;
@@ -126,7 +127,7 @@ impl Driver {
         }
     }
 
-    /// Marks the bridges of this cell, by the plan, and those of others, by their rank.
+    /// Marks the bridge nodes: this cell's from the plan, other cells' by rank.
     fn mark_bridges(&self, view: &mut View) {
         let mut bridges = self.machine.cell_plan().bridges.clone();
         let mut others = BTreeMap::<_, Vec<NodeId>>::new();
@@ -143,7 +144,7 @@ impl Driver {
         }
     }
 
-    /// Takes out of the labels what each node says there that it is called and that it reads, and remembers the latter.
+    /// Extracts each node's name and protocol version from its labels, and saves the versions.
     fn read_labels(&self, wall: UnixMillis, view: &mut View) {
         let mut said = Vec::new();
         for node in view.nodes.values_mut() {
@@ -153,7 +154,7 @@ impl Driver {
             said.extend(reads.map(|reads| (node.id, reads)));
         }
         self.registry.hear_versions(said, wall);
-        // Of one that has not spoken since this node started, what it said last still counts.
+        // For a node that has not reported since this node started, use its last saved version.
         for node in view.nodes.values_mut() {
             node.reads = self.registry.reads(node.id);
         }

@@ -1,9 +1,10 @@
-//! The news in a message of gossip, before chitchat takes them in.
+//! Filters the delta of a gossip message before chitchat applies it.
 //!
-//! chitchat believes its peers. Versions near the end of their range end it with the next word that is said, a
-//! version that goes down does at once, and of what was collected or deleted by a peer's word nothing is
-//! told any more. None of that comes from an honest node of a mesh, which only ever sets some
-//! values of its own again: about other nodes nothing else is accepted, and about this node itself nothing at all.
+//! chitchat trusts its peers. A version near the end of its range crashes it at the next update, a
+//! decreasing version crashes it at once, and values that a peer reports as collected or deleted
+//! are no longer propagated. An honest node sends none of these, because it only ever overwrites
+//! some of its own values. So nothing else is accepted about other nodes, and nothing at all about
+//! this node.
 
 use chitchat::{ChitchatId, Deserializable as _, Serializable as _, Version};
 use wattle_contracts::id::NodeId;
@@ -12,36 +13,35 @@ use super::encoding::MAX_STATEMENT_BYTES;
 use super::error::GossipError;
 use crate::statement::Topic;
 
-/// How many blocks the news in a message may be cut into. chitchat cuts them every 16 KiB and
-/// compresses each (zstd); a block that says nothing is some twenty bytes long, and may become 64 KiB.
-/// So a message of this many is 4 MiB at the most, and an honest one has what fits into a datagram
-/// when compressed to a sixteenth.
+/// Maximum number of blocks in a delta. chitchat starts a new block every 16 KiB and compresses
+/// each with zstd, so a block of about twenty bytes can expand to 64 KiB. This limit caps a message
+/// at 4 MiB, and allows an honest datagram a compression ratio of 16.
 pub(super) const MAX_BLOCKS: usize = 64;
 
-/// The most that one block becomes (chitchat 0.11, `serialize.rs`).
+/// Maximum decompressed size of a block (chitchat 0.11, `serialize.rs`).
 const MAX_BLOCK: usize = u16::MAX as usize;
 
-/// As long as chitchat's own blocks are.
+/// The block size that chitchat itself uses.
 const BLOCK: usize = 16_384;
 
-/// More often than this nobody says anything: every millisecond for 34 years.
+/// The highest plausible version: one update per millisecond for 34 years.
 pub(super) const MAX_VERSION: Version = 1 << 40;
 
-/// How a block begins (chitchat 0.11, `serialize.rs`).
+/// Block tags (chitchat 0.11, `serialize.rs`).
 const NO_MORE_BLOCKS: u8 = 0;
 const COMPRESSED: u8 = 1;
 const UNCOMPRESSED: u8 = 2;
 
-/// What comes in the blocks (chitchat 0.11, `delta.rs`).
+/// Operation tags within blocks (chitchat 0.11, `delta.rs`).
 const NODE: u8 = 0;
 const KEY_VALUE: u8 = 1;
 const SET_MAX_VERSION: u8 = 2;
 
-/// A value that is there (chitchat 0.11, `types.rs`); others are about to be deleted.
+/// The status of a live value (chitchat 0.11, `types.rs`). Other statuses mark deletion.
 const SET: u8 = 0;
 
-/// The news without what no honest peer says, for the node `own`; `None` where nothing is to be left
-/// out. An error where they can't be read, or would become too large.
+/// Removes the parts of a delta that no honest peer would send to the node `own`. Returns `None` if
+/// there are none. Fails if the delta is malformed or expands too much.
 pub(super) fn believable(bytes: &[u8], own: NodeId) -> Result<Option<Vec<u8>>, GossipError> {
     let (news, rest) = inflated(bytes)?;
     let parts = parts(&news, &own.to_string())?;
@@ -61,7 +61,7 @@ pub(super) fn believable(bytes: &[u8], own: NodeId) -> Result<Option<Vec<u8>>, G
     Ok(Some(bytes))
 }
 
-/// The blocks, put together, and what stands after them.
+/// Returns the concatenated, decompressed blocks, and the bytes that follow them.
 fn inflated(mut bytes: &[u8]) -> Result<(Vec<u8>, &[u8]), GossipError> {
     let mut news = Vec::new();
     let mut buffer = Vec::new();
@@ -91,7 +91,7 @@ fn inflated(mut bytes: &[u8]) -> Result<(Vec<u8>, &[u8]), GossipError> {
     Err(GossipError::TooManyBlocks)
 }
 
-/// What is told of one id.
+/// The part of a delta that concerns one id.
 struct Part<'a> {
     bytes: &'a [u8],
     is_believable: bool,
@@ -114,7 +114,7 @@ fn parts<'a>(news: &'a [u8], own: &str) -> Result<Vec<Part<'a>>, GossipError> {
                 Ok(())
             }),
             SET_MAX_VERSION => Version::deserialize(&mut after).and_then(|_| {
-                // Said only where values are gone, and they never go.
+                // Only sent after values were deleted, which never happens here.
                 let part = parts.last_mut().ok_or_else(|| anyhow::anyhow!("news of nobody"))?;
                 part.is_believable = false;
                 Ok(())
@@ -122,7 +122,7 @@ fn parts<'a>(news: &'a [u8], own: &str) -> Result<Vec<Part<'a>>, GossipError> {
             _ => return Err(GossipError::Malformed("news of an unknown kind")),
         };
         read.map_err(GossipError::Decode)?;
-        // Each is as long as what belongs to it.
+        // Extend the current part to cover this operation.
         let length = rest.len() - after.len();
         if let Some(part) = parts.last_mut() {
             let begin = news.len() - rest.len() - part.bytes.len();
@@ -133,7 +133,7 @@ fn parts<'a>(news: &'a [u8], own: &str) -> Result<Vec<Part<'a>>, GossipError> {
     Ok(parts)
 }
 
-/// Whether news of this id, from this version on, may be believed.
+/// Reads a node header, and returns whether its id and starting version are plausible.
 fn node(bytes: &mut &[u8], own: &str) -> anyhow::Result<bool> {
     let id = ChitchatId::deserialize(bytes)?;
     let collected = Version::deserialize(bytes)?;
@@ -141,7 +141,7 @@ fn node(bytes: &mut &[u8], own: &str) -> anyhow::Result<bool> {
     Ok(&*id.node_id != own && collected == 0 && from <= MAX_VERSION)
 }
 
-/// The version of a value that may be believed, if it may.
+/// Reads a key-value pair, and returns its version if it is plausible.
 fn key_value(bytes: &mut &[u8]) -> anyhow::Result<Option<Version>> {
     let key = String::deserialize(bytes)?;
     let value = String::deserialize(bytes)?;
@@ -164,7 +164,7 @@ mod tests {
         NodeId::from_bytes([byte; 32])
     }
 
-    /// What is told of a node, the way in which chitchat writes it.
+    /// A delta operation, as chitchat encodes it.
     #[derive(Debug, Clone)]
     enum Told {
         Of(u8, Version, Version),
@@ -212,7 +212,7 @@ mod tests {
         [&bytes[..], &[NO_MORE_BLOCKS]].concat()
     }
 
-    /// What node 0 believes of it.
+    /// The part of the delta that node 0 accepts.
     fn believed(told: &[Told]) -> Vec<u8> {
         let bytes = plain(&write(told));
         let left = believable(&bytes, node(0)).unwrap().unwrap_or(bytes);
@@ -237,10 +237,10 @@ mod tests {
             ([Told::Of(1, 0, 0), value("about", 1)], [Told::Of(3, 0, 7), value("runs", 8)]);
         let long = Told::Value("load".into(), "A".repeat(MAX_STATEMENT_BYTES + 1), 5, SET);
         let lies: &[&[Told]] = &[
-            // Of this node itself.
+            // About this node itself.
             &[Told::Of(0, 0, 0), value("about", 1)],
             &[Told::Of(0, 0, 0), Told::Max(u64::MAX)],
-            // Versions: beyond any, set without a value, going down.
+            // Versions that are out of range, set without a value, or decreasing.
             &[Told::Of(2, 0, 0), Told::Max(u64::MAX)],
             &[Told::Of(2, 0, 0), value("about", u64::MAX)],
             &[Told::Of(2, 0, 0), value("about", 5), Told::Max(3)],
@@ -251,7 +251,7 @@ mod tests {
             &[Told::Of(2, 1, 0), value("about", 5)],
             &[Told::Of(2, 0, 0), Told::Value("load".into(), String::new(), 5, 1)],
             &[Told::Of(2, 0, 0), Told::Value("load".into(), "AAAA".into(), 5, 2)],
-            // Of what nobody says anything, and too much of it.
+            // An unknown key, and an oversized value.
             &[Told::Of(2, 0, 0), value("about", 4), value("fresh key", 5)],
             &[Told::Of(2, 0, 0), long],
         ];
@@ -284,7 +284,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is told, what is left is about others, in order, and only values that are set.
+        /// For any delta, the result concerns only other nodes, is in order, and has only live values.
         #[test]
         fn what_is_left_is_what_an_honest_peer_could_say(told in prop::collection::vec(told(), 0..30)) {
             let bytes = plain(&write(&told));

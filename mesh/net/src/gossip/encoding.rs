@@ -1,4 +1,4 @@
-//! How chitchat is set up, and how a statement becomes a value that it carries.
+//! chitchat's configuration, and the encoding of statements as chitchat values.
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -13,20 +13,20 @@ use wattle_contracts::wire;
 
 use crate::statement::Topic;
 
-/// The longest statement, as text. chitchat's own limit for a value is 64 KiB, for a message too.
+/// Maximum length of an encoded statement. chitchat limits both values and messages to 64 KiB.
 pub(super) const MAX_STATEMENT_BYTES: usize = 24 * 1024;
 
 /// Samples of the failure detector per node. Its default of 1,000 costs 8 KB each.
 const PHI_SAMPLES: usize = 50;
 
-/// Silence of so many times the usual interval is taken for death.
+/// The failure detector's threshold: a node that is silent for this many usual intervals is dead.
 const PHI: f64 = 8.0;
 
-/// A dead node is kept in the digest for half of this. Our own memory of it is longer.
+/// A dead node stays in the digest for half of this time. Our own state keeps it longer.
 const DEAD_NODE_GRACE_PERIOD: Duration = Duration::from_secs(4 * 60);
 
-/// How chitchat is set up for a node of a mesh that starts at `start` by its wall clock, and
-/// gossips once in every `round`.
+/// The chitchat configuration of a node that starts at the wall-clock time `start`, and gossips
+/// once per `round`.
 pub fn chitchat_config(
     node: NodeId,
     mesh: &str,
@@ -35,7 +35,7 @@ pub fn chitchat_config(
 ) -> ChitchatConfig {
     let address = synthetic(node);
     ChitchatConfig {
-        // A node that comes back is a new one for chitchat, and must say so.
+        // A restarted node must have a new generation in chitchat.
         chitchat_id: ChitchatId::new(node.to_string(), start.0, address),
         cluster_id: mesh.to_owned(),
         gossip_interval: round,
@@ -54,14 +54,13 @@ pub fn chitchat_config(
     }
 }
 
-/// Whether others are to know soon what is said on a topic, because calls and their ways depend on
-/// it.
+/// Whether statements on a topic must spread quickly, because calls and their routes depend on them.
 pub fn is_urgent(topic: &str) -> bool {
     [Topic::About, Topic::Runs, Topic::Reach].iter().any(|urgent| urgent.name() == topic)
 }
 
-/// The address under which chitchat knows a node: made from its id, in the range for local use
-/// (RFC 4193), and never seen by a network.
+/// A node's address in chitchat. It is derived from the node id, lies in the unique local range
+/// (RFC 4193), and never appears on a network.
 pub fn synthetic(node: NodeId) -> SocketAddr {
     let hash = Digest::of(node.as_bytes());
     let mut bytes = hash.as_bytes().iter().copied();
@@ -74,21 +73,21 @@ pub fn synthetic(node: NodeId) -> SocketAddr {
     SocketAddr::new(Ipv6Addr::from(octets).into(), port.max(1))
 }
 
-/// The node behind chitchat's id of it, if the id can be right.
+/// The node of a chitchat id, if the id is consistent.
 pub fn node_of(id: &ChitchatId) -> Option<NodeId> {
     let node = id.node_id.parse().ok()?;
     (id.gossip_advertise_addr == synthetic(node)).then_some(node)
 }
 
-/// A statement as the value that chitchat carries under its topic. An error is the length, in
-/// bytes, of one that is too long.
+/// Encodes a statement as the chitchat value of its topic. The error is its length in bytes, if it
+/// is too long.
 pub fn text_of(statement: &SignedStatement) -> Result<String, usize> {
     let text = BASE64.encode(wire::encode(statement).map_err(|_| usize::MAX)?);
     if text.len() > MAX_STATEMENT_BYTES { Err(text.len()) } else { Ok(text) }
 }
 
-/// The statement in a value, if it is one of this node on this topic. Its signature is checked by
-/// the state machine that keeps it.
+/// Decodes the statement in a value, if it matches this node and topic. The state machine that
+/// stores it verifies its signature.
 pub fn parse(node: NodeId, topic: &str, text: &str) -> Option<SignedStatement> {
     if text.len() > MAX_STATEMENT_BYTES {
         return None;

@@ -1,19 +1,20 @@
-//! Looks into a message of gossip before chitchat does, which was made for peers that mean well.
+//! Filters gossip messages before they reach chitchat, which assumes honest peers.
 //!
-//! Every id in a digest creates state there, for a long time: only ids that can be right are admitted, of
-//! members, and only so many. What is too much is left out, and the rest of the message counts: an honest
-//! peer passes on what another one made up, as far as it has room for it.
+//! Every id in a digest creates long-lived state in chitchat, so only a limited number of
+//! consistent ids of members are admitted. Excess ids are removed and the rest of the message is
+//! kept, because an honest peer relays ids that another one invented, as far as it has room for
+//! them.
 //!
-//! Of the news, what no honest peer says is left out too ([`news`](super::delta)). What can't be told from the
-//! truth here is a larger version or heartbeat of a node than it has had: chitchat takes
-//! nothing older any more. The one it is about sees it, as others name it in their digests, and goes on under another
-//! generation ([`GossipFilter::take_lie`]).
+//! Parts of the [delta](super::delta) that no honest peer sends are removed too. An inflated
+//! version or heartbeat of another node can't be detected here, and makes chitchat ignore lower
+//! ones. The affected node sees it in its peers' digests, and starts a new generation
+//! ([`GossipFilter::take_lie`]).
 //!
-//! And it spares what would be said in vain. chitchat stops naming a node that has been dead for
-//! some minutes, and answers a node that does not name one with all that it knows of it. Nodes find
-//! out at different times who is dead, a node that has just started last of all: until it stops
-//! too, it tells all of each dead node to everybody in every exchange, and nobody listens. In a
-//! cell whose nodes are restarted one after another, that was most of what gossip cost.
+//! The filter also avoids useless traffic. chitchat omits a node from its digest once it has been
+//! dead for some minutes, and answers a digest that omits a node with that node's full state. Nodes
+//! detect a death at different times, and a newly started node detects it last. Until it also omits
+//! the dead nodes, it would send their full state in every exchange, only to be ignored. During a
+//! rolling restart of a cell, that was most of the gossip traffic.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,7 @@ use super::delta;
 use super::encoding::synthetic;
 use super::error::GossipError;
 
-/// The longest message, in bytes: chitchat's own limit is that of a UDP datagram.
+/// Maximum size of a message, in bytes: chitchat's own limit, which is that of a UDP datagram.
 const MAX_MESSAGE: usize = 65_507;
 
 /// Magic number and version (chitchat 0.11, `message.rs`).
@@ -38,13 +39,13 @@ const SYN_ACK: u8 = 1;
 const ACK: u8 = 2;
 const BAD_CLUSTER: u8 = 3;
 
-/// Generations of one node that may be known at once: a node that crashes in a circle makes many
+/// Maximum number of known generations per node. A node in a crash loop creates many.
 const MAX_GENERATIONS_PER_NODE: usize = 64;
 
-/// How far the largest digest may grow: chitchat panics where none fits into a message.
+/// Maximum number of ids in a digest. chitchat panics if its digest does not fit in a message.
 const MAX_IDS: usize = 600;
 
-/// Decides which messages chitchat gets to see, and what of them.
+/// Decides which messages, and which parts of them, chitchat gets to see.
 #[derive(Debug)]
 pub struct GossipFilter {
     own: NodeId,
@@ -62,20 +63,20 @@ impl fmt::Debug for Belongs {
     }
 }
 
-/// What chitchat knows. Refreshed from chitchat itself.
+/// A copy of chitchat's state, refreshed from chitchat itself.
 #[derive(Debug, Default)]
 struct State {
     known: BTreeSet<ChitchatId>,
-    /// Who is dead, and up to which version it is known.
+    /// The dead nodes, each with its highest known version.
     dead: BTreeMap<ChitchatId, Version>,
     own: Option<ChitchatId>,
     /// The largest heartbeat and version that a peer has reported of this node.
     said: (u64, Version),
-    /// That was more than it has had.
+    /// Whether that exceeded this node's real heartbeat or version.
     is_lied_about: bool,
 }
 
-/// What a digest says of one id.
+/// One entry of a digest.
 struct Named {
     id: ChitchatId,
     heartbeat: u64,
@@ -100,19 +101,19 @@ impl Named {
 }
 
 impl GossipFilter {
-    /// A filter of the node `own`, which admits at most `limit` ids, of whatever nodes.
+    /// Creates a filter for the node `own`, which admits at most `limit` ids, of any nodes.
     pub fn new(own: NodeId, limit: usize) -> Self {
         let belongs = Belongs(Box::new(|_| true));
         Self { own, limit: limit.min(MAX_IDS), belongs, state: Mutex::default() }
     }
 
-    /// The same filter, for ids of members.
+    /// Restricts the filter to the ids of members.
     pub fn among(self, belongs: impl Fn(NodeId) -> bool + Send + Sync + 'static) -> Self {
         Self { belongs: Belongs(Box::new(belongs)), ..self }
     }
 
-    /// What chitchat knows by now, who of them is dead and known up to which version, and how far
-    /// the heartbeat and the versions of this node have come.
+    /// Updates the filter with the ids that chitchat knows, the dead ones with their versions, and
+    /// this node's current heartbeat and version.
     pub fn refresh(
         &self,
         known: impl Iterator<Item = ChitchatId>,
@@ -122,7 +123,7 @@ impl GossipFilter {
         let mut state = self.state();
         state.known = known.collect();
         state.dead = dead.collect();
-        // Nobody can know more than there has been: what was said came before this moment.
+        // The reports predate this moment, so honest ones can't exceed the current values.
         let (heartbeat, version) = state.said;
         state.is_lied_about |=
             own.is_some_and(|(_, beats, latest)| heartbeat > beats || version > latest);
@@ -130,13 +131,13 @@ impl GossipFilter {
         state.own = own.map(|(id, _, _)| id.clone());
     }
 
-    /// Whether others hold more of this node for true than it has said, so that they listen to nothing
-    /// that it says. Said once.
+    /// Whether peers hold an inflated heartbeat or version of this node, and so ignore its
+    /// statements. Resets the flag.
     pub fn take_lie(&self) -> bool {
         std::mem::take(&mut self.state().is_lied_about)
     }
 
-    /// The message as chitchat may see it; or why it may not.
+    /// Returns the filtered message, or the reason for rejecting it.
     pub fn pass<'a>(&self, message: &'a [u8]) -> Result<Cow<'a, [u8]>, GossipError> {
         if message.len() > MAX_MESSAGE {
             return Err(GossipError::TooLarge(message.len()));
@@ -167,9 +168,10 @@ impl GossipFilter {
         Ok(Cow::Owned(bytes))
     }
 
-    /// A digest without those for whom there is no place, and as if it named the dead whom it does
-    /// not name, so that the answer leaves them out: who wants to know of one names it, as it was
-    /// named to him. `None` where that is what it was. With what stands after it.
+    /// Filters a digest: removes the ids that there is no room for, and adds the dead nodes that it
+    /// omits, so that the response leaves those out. A peer that wants a dead node's state lists
+    /// it, as it was listed to that peer. Returns `None` if the digest is unchanged, and the bytes
+    /// that follow it.
     fn digest<'a>(&self, bytes: &'a [u8]) -> Result<(Option<Vec<u8>>, &'a [u8]), GossipError> {
         let mut rest = bytes;
         let count = u16::deserialize(&mut rest).map_err(GossipError::Decode)?;
@@ -203,14 +205,14 @@ impl GossipFilter {
         Ok((Some(bytes), rest))
     }
 
-    /// Whether chitchat may know of this one; an error where nobody honest names it.
+    /// Whether chitchat may learn of this id. Fails for an id that no honest peer sends.
     fn has_room(&self, state: &mut State, one: &Named) -> Result<bool, GossipError> {
         let id = &one.id;
         if state.own.as_ref() == Some(id) {
             let (heartbeat, version) = state.said;
             state.said = (heartbeat.max(one.heartbeat), version.max(one.version));
         }
-        // Nothing is ever deleted here, so that nothing was collected.
+        // Values are never deleted here, so nothing can have been garbage-collected.
         if one.collected > 0 || one.version > delta::MAX_VERSION {
             return Ok(false);
         }
@@ -228,7 +230,7 @@ impl GossipFilter {
             return Ok(false);
         }
         let same = state.known.iter().filter(|other| other.node_id == id.node_id).count();
-        // A node's first generation finds a place where others have many.
+        // Reserve room for a node's first generation, even if other nodes have many.
         let limit = if same == 0 { self.limit } else { self.limit.div_ceil(2) };
         if state.known.len() >= limit || (same >= MAX_GENERATIONS_PER_NODE && node != self.own) {
             return Ok(false);

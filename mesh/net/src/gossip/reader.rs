@@ -1,4 +1,4 @@
-//! Reads out of chitchat what has changed since the last time.
+//! Reads the changes in chitchat's state since the previous read.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,20 +11,20 @@ use super::encoding::{node_of, parse};
 use super::filter::GossipFilter;
 use crate::statement::Topic;
 
-/// What has changed.
+/// The changes since the previous read.
 #[derive(Debug, Default)]
 pub struct GossipChanges {
-    /// Nodes whose heartbeat moves.
+    /// Nodes whose heartbeat advances.
     pub live: BTreeSet<NodeId>,
     /// Nodes whose heartbeat has stopped.
     pub dead: BTreeSet<NodeId>,
     /// New statements of nodes. The signatures are not checked yet.
     pub statements: Vec<SignedStatement>,
-    /// Whose values can't be read, or are not its own; with the topic.
+    /// The nodes and topics whose values are unreadable or belong to another node.
     pub refused: Vec<(NodeId, &'static str)>,
 }
 
-/// What was read so far.
+/// Tracks the state that has already been read.
 #[derive(Debug, Default)]
 pub struct Reader {
     seen: HashMap<ChitchatId, Seen>,
@@ -32,22 +32,22 @@ pub struct Reader {
     dead: BTreeSet<NodeId>,
 }
 
-/// Of one id.
+/// The read position of one id.
 #[derive(Debug)]
 struct Seen {
-    /// How far it was read.
+    /// The last version read.
     version: Option<Version>,
-    /// The node behind it. Kept, as base58 takes longer to decode than to find.
+    /// The node id, cached because decoding base58 is slower than a lookup.
     node: Option<NodeId>,
 }
 
 impl Reader {
-    /// The node behind an id.
+    /// The node of a chitchat id.
     pub fn node(&self, id: &ChitchatId) -> Option<NodeId> {
         self.seen.get(id).map_or_else(|| node_of(id), |seen| seen.node)
     }
 
-    /// How far the heartbeats are counted of nodes that have started more than once.
+    /// The heartbeats of nodes that have more than one generation.
     pub(super) fn heartbeats(&self, chitchat: &Chitchat) -> Vec<Heartbeat> {
         let states: Vec<_> = chitchat.node_states().iter().collect();
         let of_one_node = states.chunk_by(|(one, _), (next, _)| one.node_id == next.node_id);
@@ -59,7 +59,7 @@ impl Reader {
         several.filter_map(heartbeat).collect()
     }
 
-    /// What is new; `None` where nothing is.
+    /// Returns the changes since the previous read, if there are any.
     pub fn read(&mut self, chitchat: &Chitchat, filter: &GossipFilter) -> Option<GossipChanges> {
         let own = chitchat.self_chitchat_id();
         let states = chitchat.node_states();
@@ -91,7 +91,7 @@ impl Reader {
         let version = |id: &ChitchatId| Some((id.clone(), states.get(id)?.max_version()));
         let reached = states.get(own).map(|me| (own, me.heartbeat().into(), me.max_version()));
         filter.refresh(states.keys().cloned(), chitchat.dead_nodes().filter_map(version), reached);
-        // A node that came back lives under a new id while its old one is dead.
+        // A restarted node is alive under a new id while its old id is dead.
         let live: BTreeSet<NodeId> =
             chitchat.live_nodes().filter(|id| *id != own).filter_map(|id| self.node(id)).collect();
         let dead = chitchat.dead_nodes().filter_map(|id| self.node(id));

@@ -1,4 +1,4 @@
-//! How far the numbers of this node's statements may have gone, in its data folder.
+//! Persists the upper bound of this node's statement numbers in its data folder.
 
 use std::fs;
 use std::io;
@@ -26,8 +26,8 @@ impl SequenceFile {
         Self { path: data.join("said") }
     }
 
-    /// What was written last. Without it, a node whose clock was set back is not believed about itself
-    /// until its clock is where it was: no reason not to start.
+    /// Reads the last saved number, or 0 on failure. Without it, peers ignore a node whose clock
+    /// was set back until the clock has caught up. That is no reason to refuse to start.
     pub(super) fn read(&self) -> u64 {
         let text = match fs::read_to_string(&self.path) {
             Ok(text) => text,

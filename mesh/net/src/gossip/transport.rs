@@ -21,10 +21,10 @@ use crate::cell_directory::CellDirectory;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 
-/// Messages from peers, each with who sent it.
+/// Messages from peers, each with its sender.
 type Inbox = mpsc::Receiver<(NodeId, Vec<u8>)>;
 
-/// Carries chitchat's messages. Outlives a chitchat that has to be started again.
+/// Carries chitchat's messages. Survives restarts of chitchat.
 #[derive(Clone)]
 pub(super) struct Carrier {
     peers: Arc<Peers>,
@@ -37,11 +37,11 @@ pub(super) struct Carrier {
     beginning: Arc<std::sync::Mutex<Beginning>>,
 }
 
-/// When this node begins an exchange itself.
+/// Limits the exchanges that this node initiates.
 struct Beginning {
     budget: GossipBudget,
-    /// Peers that are to be greeted in any case, because their connection has just come up.
-    /// chitchat greets each of them next, so there are at most as many as there are connections.
+    /// Newly connected peers, which are greeted regardless of the budget. chitchat greets each of
+    /// them next, so the set is bounded by the number of connections.
     greet: BTreeSet<SocketAddr>,
 }
 
@@ -70,12 +70,12 @@ impl Carrier {
         }
     }
 
-    /// This node has news to tell.
+    /// Notes that this node has an update to spread.
     pub(super) fn news(&self) {
         self.beginning().budget.news(self.now());
     }
 
-    /// The next exchange with this peer goes out, whatever it costs.
+    /// Exempts the next exchange with this peer from the budget.
     pub(super) fn greet(&self, peer: NodeId) {
         self.beginning().greet.insert(synthetic(peer));
     }
@@ -97,8 +97,8 @@ impl Carrier {
         self.peers.near()
     }
 
-    /// Who gets a message for `to`. chitchat also picks nodes that this one has no connection
-    /// to; a SYN, which says the same to everybody, then goes to one that it has.
+    /// The recipient of a message for `to`. chitchat also picks nodes that are not connected. A SYN
+    /// is the same for every recipient, so it then goes to a connected peer instead.
     fn receiver(&self, to: SocketAddr, message: &ChitchatMessage) -> Option<NodeId> {
         let exact = self.peers.by_gossip_address(to);
         match message {
@@ -129,7 +129,7 @@ impl Socket for Carrier {
             self.metrics.gossip_spared.one();
             return Ok(());
         }
-        // Dropping is part of chitchat's life: it was made for UDP.
+        // chitchat was designed for UDP, and tolerates dropped messages.
         let receiver = self.receiver(to, &message);
         let sent = receiver.is_some_and(|peer| self.peers.tell(peer, Control::Gossip(bytes)));
         match sent {
@@ -143,7 +143,7 @@ impl Socket for Carrier {
         let mut inbox = self.inbox.lock().await;
         loop {
             let Some((from, bytes)) = inbox.recv().await else {
-                // The mesh is going; chitchat is stopped by the task that started it.
+                // The mesh is shutting down. The task that started chitchat stops it.
                 return std::future::pending().await;
             };
             let near = self

@@ -1,4 +1,4 @@
-//! The clock by which messages age: what the machine says, and what is noted of it.
+//! The clock that measures the age of messages, and its checkpoints on disk.
 
 use std::fs;
 use std::time::Duration;
@@ -8,19 +8,19 @@ use wattle_mesh_core::outbox::{BootTime, OutboxTime};
 
 use super::Messenger;
 
-/// How often the clock is noted while anything waits. So much of an age is lost at the most when
-/// the machine crashes.
+/// Interval between checkpoints of the clock while messages are queued. A crash of the machine
+/// loses at most this much of their age.
 const CLOCK_NOTE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// It goes on while the machine sleeps.
+/// This clock keeps running while the machine is suspended.
 #[cfg(target_os = "linux")]
 const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// What the machine's clock says, and since which start of the machine.
+/// The time since boot, and the id of this boot.
 pub(super) fn machine_time() -> BootTime {
-    // proc_sys_kernel(5). In a time namespace (time_namespaces(7)) the clock begins elsewhere.
+    // See proc_sys_kernel(5). In a time namespace (time_namespaces(7)) the clock has a different origin.
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok();
     let space = fs::read_link("/proc/self/ns/time").unwrap_or_default();
     let boot = boot.map(|boot| format!("{} {}", boot.trim(), space.display()));
@@ -39,16 +39,16 @@ impl Messenger {
         self.inner.ages.time(since_boot())
     }
 
-    /// Whether the clock is to be noted again.
+    /// Whether a checkpoint of the clock is due.
     pub(super) fn note_is_due(&self) -> bool {
         let noted = *self.inner.noted.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         self.time().since(noted) >= CLOCK_NOTE_INTERVAL
     }
 
-    /// Writes down what the clock says.
+    /// Saves a checkpoint of the clock.
     pub(super) async fn note_clock(&self) {
         let note = self.inner.ages.note(since_boot());
-        // First: one that fails is not to be tried again on each step.
+        // Update this first, so that a failed write is not retried on every step.
         *self.inner.noted.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = note.time;
         if let Err(error) = self.inner.store.note_clock(note).await {
             tracing::warn!(%error, "can't store how old messages are; they are kept longer");

@@ -1,4 +1,4 @@
-//! What is counted of messages.
+//! Message counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,7 +11,7 @@ macro_rules! counters {
             $(pub(super) $name: AtomicU64,)*
         }
 
-        /// What was counted of messages since the node started.
+        /// The message counters since the node started.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
         #[non_exhaustive]
         pub struct MessageCounts {
@@ -27,7 +27,7 @@ macro_rules! counters {
         }
 
         impl MessageCounts {
-            /// Each with its name, and what it counts.
+            /// The name, description and value of each counter.
             pub fn named(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> + use<> {
                 [$((stringify!($name), concat!($($doc),*), self.$name)),*].into_iter()
             }

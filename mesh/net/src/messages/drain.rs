@@ -1,10 +1,10 @@
-//! The clean end: no handler begins any more, and what is under way is waited for.
+//! Graceful shutdown: starts no new handlers, and waits for the running ones.
 
 use tokio::sync::watch;
 
 use super::Messenger;
 
-/// What goes in and out of the components of this node.
+/// Tracks the active deliveries to this node's components.
 #[derive(Debug)]
 pub(super) struct DeliveryTracker {
     state: watch::Sender<State>,
@@ -17,7 +17,7 @@ struct State {
     active: usize,
 }
 
-/// A delivery that is being worked on; until this is dropped.
+/// Counts a delivery as active until it is dropped.
 pub(super) struct ActiveDelivery<'a>(&'a DeliveryTracker);
 
 impl Default for DeliveryTracker {
@@ -27,14 +27,13 @@ impl Default for DeliveryTracker {
 }
 
 impl DeliveryTracker {
-    /// Counts a delivery. One that comes when the node is stopping still learns what was handled
-    /// before.
+    /// Counts a delivery. One that arrives during shutdown is still told which messages were already handled.
     pub(super) fn enter(&self) -> ActiveDelivery<'_> {
         self.state.send_modify(|state| state.active += 1);
         ActiveDelivery(self)
     }
 
-    /// Whether no handler may begin.
+    /// Whether new handlers are no longer started.
     pub(super) fn is_stopping(&self) -> bool {
         self.state.borrow().is_stopping
     }
@@ -47,17 +46,17 @@ impl Drop for ActiveDelivery<'_> {
 }
 
 impl Messenger {
-    /// From now on no handler begins, and nothing more is sent. What waits stays on disk, here or
-    /// with its publisher, and is delivered after a restart.
+    /// Stops starting handlers and sending messages. Queued messages stay on disk, here or on their
+    /// publisher's node, and are delivered after a restart.
     pub fn stop(&self) {
         self.inner.deliveries.state.send_modify(|state| state.is_stopping = true);
     }
 
-    /// After [`Messenger::stop`]: returns when the handlers that were under way have ended, and
-    /// what they handled is on disk.
+    /// After [`Messenger::stop`], waits until the running handlers have finished and their results
+    /// are on disk.
     pub async fn stopped(&self) {
         let mut state = self.inner.deliveries.state.subscribe();
-        // The sender lives as long as this.
+        // Can't fail, because `self` owns the sender.
         let _ = state.wait_for(|state| state.active == 0).await;
         self.note_clock().await;
     }

@@ -1,5 +1,5 @@
-//! Live messages: to the subscribers that can be reached now, at most once, with nobody waiting for
-//! it.
+//! Live messages: delivered at most once to the subscribers that are currently reachable, without
+//! waiting for the result.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,9 +15,9 @@ use wattle_mesh_core::outbox::{MessageOrigin, Reach as _, is_within_share};
 use super::counts::one_more;
 use super::{MAX_LIVE_MESSAGES, Message, Messenger, PublishError, check_size};
 
-/// The function under which live messages travel.
+/// The function name of calls that carry live messages.
 pub(super) const FUNCTION: &str = "handle-live";
-/// How long a live message may be under way, with its handling.
+/// Timeout for delivering and handling a live message.
 const LIVE_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// No handler was given a live message, so it may be offered again.
@@ -63,14 +63,14 @@ impl Drop for LiveSlot {
 }
 
 impl Messenger {
-    /// Passes a message on to one node of each group that subscribes to its subject. Returns when
-    /// it is on its way; what becomes of it, nobody is told.
+    /// Sends a message to one node of each group that subscribes to its subject. Returns once it is
+    /// in flight. The outcome is not reported.
     pub fn publish_live(&self, subject: &Subject, body: Vec<u8>) -> Result<(), PublishError> {
         self.pass_live(&MessageOrigin::Mesh, subject, body, TraceContext::default()).map(drop)
     }
 
-    /// The same with a message of `origin`, whose handling belongs to `trace`. Returns to how many groups it is on its
-    /// way.
+    /// Sends a live message from `origin`, whose handling belongs to `trace`. Returns the number of
+    /// groups that it was sent to.
     pub fn pass_live(
         &self,
         origin: &MessageOrigin,
@@ -169,8 +169,7 @@ impl Messenger {
     ) -> Result<Bytes, CallError> {
         let message: LiveMessage = wire::decode(payload).map_err(internal)?;
         let target = &header.route.target;
-        // Who sends it may be any member of the mesh: what a component is given it has
-        // asked for.
+        // Any member can send this, so check that the component has subscribed to the subject.
         if !self.subscriptions().handles(target, &message.subject) {
             let why = format!(
                 "`{target}` is not known on node {} to subscribe to `{}`",

@@ -1,4 +1,4 @@
-//! Who can be reached, for the outbox.
+//! Node reachability, for the outbox.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::{MessageHandler, Messenger};
 use crate::Mesh;
 use crate::view::View;
 
-/// Who can be reached, at one moment. Nodes are called as they were first: one that has another key
-/// now is the same for the outbox.
+/// A snapshot of reachability. Nodes are identified by their original id, so a key rotation does
+/// not affect the outbox.
 pub(super) struct ReachNow {
     me: NodeId,
     mesh: Mesh,

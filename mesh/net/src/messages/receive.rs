@@ -1,5 +1,5 @@
-//! The subscriber's side: each durable message to its component, one after the other, and what was
-//! handled to disk before it is acknowledged.
+//! The subscriber's side: passes durable messages to their component in order, and persists that
+//! they were handled before acknowledging them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -27,8 +27,8 @@ impl Drop for Abandoned {
     }
 }
 
-/// A delivery that is being handled. The next one of its subject may begin when this is dropped,
-/// which it also is where a handler panics.
+/// A delivery that is being handled. Dropping it, also on a panic of the handler, lets the next
+/// delivery of its subject start.
 struct ActiveHandling<'a> {
     messenger: &'a Messenger,
     handling: Handling,
@@ -63,7 +63,7 @@ impl Messenger {
 
     async fn reply_to(&self, header: &CallHeader, delivery: Delivery) -> DeliveryReply {
         let (mesh, publisher) = (&self.inner.mesh, delivery.publisher);
-        // The view has no node that was revoked.
+        // The view excludes revoked nodes.
         let first = mesh.view().node(publisher).map(|_| mesh.first(publisher));
         let target = &header.route.target;
         let checked = check_delivery(&delivery, target, first, &self.subscriptions());
@@ -73,10 +73,10 @@ impl Messenger {
         }
     }
 
-    /// Counts what is not from the node that it names, and tells of it.
+    /// Counts and logs a delivery or receipt that is not from the node that it names.
     pub(super) fn count_forged(&self, named: NodeId, what: &str) {
         let count = self.inner.counters.forged.fetch_add(1, Ordering::Relaxed) + 1;
-        // A flood of them must not be one of log lines.
+        // Don't let a flood of forgeries flood the log.
         if count.is_power_of_two() {
             tracing::warn!(node = %named, what, count, "refused what is not shown to be that node's");
         }
@@ -92,9 +92,8 @@ impl Messenger {
         CallError::new(ErrorKind::NotAllowed, message)
     }
 
-    /// Handles a delivery in a task of its own: a connection that breaks must not end a handler in
-    /// the middle, only keep it from beginning with the next message. `trace` is that of its first
-    /// message.
+    /// Handles a delivery in its own task, so that a lost connection does not interrupt a handler,
+    /// but only keeps the next message from starting. `trace` is that of the first message.
     pub(super) async fn receive(
         &self,
         component: ComponentId,
@@ -153,7 +152,7 @@ impl Messenger {
             one_more(&self.inner.counters.handled);
             let Some((id, floor)) = handling.handled(&mut self.inbox()) else { continue };
             let (store, group) = (Arc::clone(&self.inner.store), handling.group().clone());
-            // Begun now, awaited together: the next message need not wait for the disk.
+            // Start the write now and await it later, so that the next message does not wait for the disk.
             let write =
                 async move { store.handled(&group, id.publisher, id.sequence, floor).await };
             writes.spawn(write);

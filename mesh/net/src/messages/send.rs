@@ -17,7 +17,7 @@ use super::Messenger;
 use super::counts::one_more;
 
 impl Messenger {
-    /// Does what is to be done now. Returns how long there is nothing else to do.
+    /// Performs the actions that are due, and returns the time until the next one.
     pub(super) fn step(&self) -> Duration {
         if self.inner.deliveries.is_stopping() {
             return EXPIRY_CHECK_INTERVAL;
@@ -35,7 +35,7 @@ impl Messenger {
             let messenger = self.clone();
             tokio::spawn(async move { messenger.note_clock().await });
         }
-        // At least a moment: whatever went wrong, the thread is not taken by it.
+        // Always pause briefly, so that a fault can't monopolize the thread.
         pause.max(Duration::from_millis(1))
     }
 
@@ -85,7 +85,7 @@ impl Messenger {
         }
     }
 
-    /// Writes down what is settled, however long the disk refuses.
+    /// Persists settled messages, retrying until the disk accepts the write.
     pub(super) async fn settle(&self, settled: Vec<(Group, u64, Settled)>) {
         while let Err(error) = self.inner.store.settle(settled.clone()).await {
             tracing::warn!(%error, "can't store which messages are settled; trying again");
@@ -111,7 +111,7 @@ impl Messenger {
 
     async fn send(&self, sending: &Sending) -> Outcome {
         let Some(component) = self.subscriptions().component(&sending.group).cloned() else {
-            // Taken back while this was on its way; it is kept, and was not sent.
+            // The subscription was removed meanwhile. The messages were not sent, and stay queued.
             return Refused::Unsubscribed.into();
         };
         let (trace, sequences) = self.inner.traces.together(&sending.sequences);
@@ -139,7 +139,7 @@ impl Messenger {
     ) -> Outcome {
         let header = self.header(component, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, trace);
         let mesh = &self.inner.mesh;
-        // Over this node's own connection, that says from whom it is.
+        // A direct connection authenticates the sender, so only relayed deliveries are signed.
         let mut signed = None;
         let payload = |through_another: bool| {
             if through_another {
@@ -166,7 +166,7 @@ impl Messenger {
         }
     }
 
-    /// The messages with their bodies, as far as those can be read.
+    /// Loads the bodies of the messages, up to the first one that is missing.
     async fn bodies(&self, sequences: &[u64]) -> Result<Vec<(u64, Vec<u8>)>, String> {
         let bodies = self.inner.store.bodies(sequences).await;
         let bodies = bodies.map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! What the node above lends to the messenger: a disk, and the components.
+//! The traits through which the node gives the messenger its storage and its components.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,64 +13,64 @@ use crate::StoreError;
 /// A durable message as it is written to disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptMessage {
-    /// What it is about.
+    /// The subject.
     pub subject: Subject,
-    /// What it says.
+    /// The payload.
     pub body: Vec<u8>,
-    /// When it was taken from its publisher.
+    /// The time at which it was accepted from its publisher.
     pub taken: OutboxTime,
-    /// For whom it is.
+    /// The recipient groups.
     pub groups: BTreeSet<Group>,
 }
 
-/// Everything that is found on disk at the start.
+/// The state loaded from disk at startup.
 #[derive(Debug, Default)]
 pub struct StoredMessages {
-    /// Above every sequence that was given out.
+    /// Greater than every sequence number assigned so far.
     pub next: u64,
-    /// What is not settled.
+    /// The unsettled messages.
     pub messages: Vec<StoredMessage>,
-    /// What was noted last of the clock by which messages age.
+    /// The last checkpoint of the age clock.
     pub clock: Option<ClockNote>,
-    /// What is known of the groups.
+    /// The stored state of each group.
     pub groups: Vec<(Group, StoredGroup)>,
-    /// What components of this node have handled: for each group and publisher the floor, and the
-    /// sequences from there on.
+    /// The messages that local components have handled: for each group and publisher, the floor and
+    /// the sequence numbers from there on.
     pub handled: BTreeMap<(Group, NodeId), (u64, BTreeSet<u64>)>,
     /// The floors of publishers that were restored from a backup, one per epoch.
     pub epoch_floors: Vec<(Group, NodeId, u64)>,
 }
 
-/// A disk for messages. What a method has returned from survives a crash, and writes become
-/// durable in the order in which they were asked for.
+/// Persistent storage for messages. A completed write survives a crash, and writes become durable
+/// in the order in which they were requested.
 pub trait MessageStore: Send + Sync + 'static {
-    /// Everything there is, bodies aside.
+    /// Loads everything except the bodies.
     fn load(&self) -> Result<StoredMessages, StoreError>;
 
-    /// Keeps a message under a sequence that was never used.
+    /// Stores a message under a new sequence number.
     fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// The bodies of some messages; none for one that is not there. Must not hold up the thread
-    /// that asks while the disk is slow.
+    /// Loads the bodies of messages, with `None` for a missing one. Must not block the calling
+    /// thread on a slow disk.
     fn bodies<'a>(
         &'a self,
         sequences: &'a [u64],
     ) -> BoxFuture<'a, Result<Vec<Option<Vec<u8>>>, StoreError>>;
 
-    /// Notes what the clock says by which messages age.
+    /// Saves a checkpoint of the age clock.
     fn note_clock(&self, note: ClockNote) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Notes how messages ended for a group each. One that no group needs any more is gone.
+    /// Saves the outcome of each message for one group. A message that no group needs any more is deleted.
     fn settle(&self, settled: Vec<(Group, u64, Settled)>) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Notes to which node the messages of a group go.
+    /// Saves the node to which a group's messages are delivered.
     fn assign<'a>(
         &'a self,
         group: &'a Group,
         node: NodeId,
     ) -> BoxFuture<'a, Result<(), StoreError>>;
 
-    /// Gives messages that are parked for a group new sequences, and all the time of new ones.
+    /// Gives a group's parked messages new sequence numbers, and resets their age.
     fn unpark<'a>(
         &'a self,
         group: &'a Group,
@@ -85,8 +85,8 @@ pub trait MessageStore: Send + Sync + 'static {
         sequences: Vec<u64>,
     ) -> BoxFuture<'a, Result<(), StoreError>>;
 
-    /// Notes that a component of this node has handled a message, and that everything of its
-    /// publisher for this group below `floor`, within the epoch of `sequence`, is settled.
+    /// Records that a local component has handled a message, and that all messages from its
+    /// publisher for this group below `floor`, within the epoch of `sequence`, are settled.
     fn handled<'a>(
         &'a self,
         group: &'a Group,
@@ -96,16 +96,16 @@ pub trait MessageStore: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), StoreError>>;
 }
 
-/// A message as a component is given it.
+/// A message as it is delivered to a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// What it is about.
+    /// The subject.
     pub subject: Subject,
-    /// What it says.
+    /// The payload.
     pub body: Vec<u8>,
     /// None for a live message.
     pub id: Option<MessageId>,
-    /// The trace of the call that published it; the default where nobody records one.
+    /// The trace of the call that published it, or the default if none is recorded.
     pub trace: TraceContext,
 }
 
@@ -114,9 +114,9 @@ pub trait MessageHandler: Send + Sync + 'static {
     /// Whether `component` runs here.
     fn runs(&self, component: &ComponentId) -> bool;
 
-    /// Gives `message` to `component`. An error says whether it was begun:
-    /// [`wattle_contracts::call::ErrorKind::Unreachable`] where the component does not run here,
-    /// `Overloaded` where it has no time now, anything else where it failed.
+    /// Delivers `message` to `component`. The error kind shows whether the handler started:
+    /// [`wattle_contracts::call::ErrorKind::Unreachable`] if the component does not run here,
+    /// `Overloaded` if it is busy, and any other kind if it failed.
     fn handle<'a>(
         &'a self,
         component: &'a ComponentId,

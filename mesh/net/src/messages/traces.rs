@@ -1,22 +1,23 @@
-//! The traces that durable messages belong to, while they wait.
+//! The traces of queued durable messages.
 //!
-//! In memory alone: a message that waits longer than its node runs is delivered without its trace. A delivery has one
-//! call, and so one trace, which is that of its first message. So a message with a trace always begins one.
+//! They are kept only in memory, so a message that is still queued after a restart is delivered
+//! without its trace. A delivery is one call and has one trace, that of its first message. A traced
+//! message therefore always starts a new delivery.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use wattle_contracts::call::TraceContext;
 
-/// Of so many messages the traces are known, the newest ones.
+/// Maximum number of traces kept. The oldest are dropped first.
 const MAX_TRACES: usize = 4096;
 
-/// By the sequence of each message.
+/// Traces by message sequence number.
 #[derive(Debug, Default)]
 pub(super) struct MessageTraces(Mutex<BTreeMap<u64, TraceContext>>);
 
 impl MessageTraces {
-    /// Remembers the trace of a message, if anybody records it.
+    /// Remembers the trace of a message, if it is being recorded.
     pub(super) fn keep(&self, sequence: u64, trace: TraceContext) {
         if !trace.is_recorded() {
             return;
@@ -28,7 +29,7 @@ impl MessageTraces {
         traces.insert(sequence, trace);
     }
 
-    /// As many of these messages as go into one delivery, from the first, and its trace.
+    /// The trace of the next delivery, and the prefix of `sequences` that goes into it.
     pub(super) fn together<'a>(&self, sequences: &'a [u64]) -> (TraceContext, &'a [u64]) {
         let traces = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if traces.is_empty() {

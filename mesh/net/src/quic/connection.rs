@@ -1,4 +1,4 @@
-//! A connection of quinn and its streams, as libp2p wants to have them.
+//! Adapts quinn's connections and streams to libp2p's traits.
 
 use std::io;
 use std::pin::Pin;
@@ -15,10 +15,10 @@ use rustls::pki_types::CertificateDer;
 
 use super::certificate;
 
-/// A connection that is being made, and who is at its other end then.
+/// A pending handshake, which yields the peer and the connection.
 pub(super) type Handshake = BoxFuture<'static, io::Result<(PeerId, Connection)>>;
 
-/// Waits for the handshake, for so long at most.
+/// Waits for the handshake, with a timeout.
 pub(super) fn handshake(connecting: Connecting, limit: Duration) -> Handshake {
     Box::pin(async move {
         let Ok(connected) = tokio::time::timeout(limit, connecting).await else {
@@ -38,11 +38,11 @@ pub(super) fn handshake(connecting: Connecting, limit: Duration) -> Handshake {
 
 type Streams = BoxStream<'static, Result<(SendStream, RecvStream), ConnectionError>>;
 
-/// A connection whose other end is known.
+/// A connection to an authenticated peer.
 pub(crate) struct Connection {
     connection: quinn::Connection,
     inbound: Streams,
-    /// One is opened only when it is asked for.
+    /// Outbound streams are opened on demand.
     outbound: Streams,
 }
 
@@ -83,7 +83,7 @@ impl StreamMuxer for Connection {
     }
 
     fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
-        // Where it has ended before, that is the reason to give.
+        // If the connection has already ended, report that reason.
         let ended = self.connection.close_reason();
         self.connection.close(VarInt::from_u32(0), &[]);
         Poll::Ready(match ended {

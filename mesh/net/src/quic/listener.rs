@@ -1,4 +1,4 @@
-//! An endpoint at which other nodes arrive, and the addresses that it has.
+//! A listening endpoint and its addresses.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,7 +26,7 @@ pub(super) struct Listener {
     bound: SocketAddr,
     settings: Arc<Settings>,
     arrivals: BoxStream<'static, Incoming>,
-    /// Of the one address that it is bound to, or of all that the machine has.
+    /// Address changes: of the bound address, or of all local addresses for a wildcard.
     changes: BoxStream<'static, io::Result<IfEvent>>,
     addresses: BTreeSet<IpAddr>,
 }
@@ -54,12 +54,12 @@ impl Listener {
             && (!remote.ip().is_loopback() || self.addresses.iter().any(IpAddr::is_loopback))
     }
 
-    /// Whether `address` is one of its own.
+    /// Whether this listener has `address`.
     pub(super) fn has(&self, address: Option<IpAddr>) -> bool {
         address.is_some_and(|address| self.addresses.contains(&address))
     }
 
-    /// Ends its connections. The next event says that it is closed.
+    /// Closes the listener's connections. Its next event is `ListenerClosed`.
     pub(super) fn close(&self) {
         self.endpoint.close(VarInt::from_u32(0), &[]);
     }
@@ -110,7 +110,7 @@ impl Listener {
     }
 }
 
-/// How libp2p names QUIC at `address`.
+/// The QUIC multiaddress of `address`.
 pub(crate) fn multiaddr(address: SocketAddr) -> Multiaddr {
     Multiaddr::from(address.ip()).with(Protocol::Udp(address.port())).with(Protocol::QuicV1)
 }

@@ -17,8 +17,8 @@ use super::socket;
 use super::tls::{self, Cipher};
 use crate::config::Timing;
 
-/// Streams that a peer may have open on one connection: a control, a call stream, artifacts, and
-/// libp2p's own short ones.
+/// Maximum number of streams that a peer may open per connection: control, calls, artifacts, and
+/// libp2p's own short-lived streams.
 const MAX_STREAMS: u32 = 64;
 
 /// Bytes in flight on one stream. Also the most that a peer can make a node buffer before it is
@@ -28,20 +28,20 @@ const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 /// Bytes in flight on one connection.
 const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 
-/// The longest datagram on a route with jumbo frames, and between nodes of one machine. quinn gives the kernel ten at once,
-/// and that takes no more than 64 KiB together.
+/// Maximum datagram size on routes with jumbo frames, and between nodes of one machine. quinn
+/// passes ten datagrams to the kernel at once, which accepts at most 64 KiB in total.
 const LARGE_DATAGRAM_BYTES: u16 = 6_500;
 
-/// Those of one node.
+/// The QUIC settings of one node.
 pub(super) struct Settings {
     endpoint: EndpointConfig,
     usual: Sides,
-    /// Datagrams begin as small as always, and grow as far as probes get through.
+    /// Datagrams start at the usual size, and grow as far as MTU probes succeed.
     large_datagrams: Sides,
     pub(super) handshake_timeout: Duration,
 }
 
-/// For a connection that this node dials, and for one that it accepts.
+/// The configurations for outbound and inbound connections.
 pub(super) struct Sides {
     pub(super) client: ClientConfig,
     pub(super) server: Arc<ServerConfig>,
@@ -54,7 +54,7 @@ impl Settings {
         let server = QuicServerConfig::try_from(server).map_err(io::Error::other)?;
         let client = ClientConfig::new(Arc::new(client));
         let mut server = ServerConfig::with_crypto(Arc::new(server));
-        // libp2p knows a connection by one address.
+        // libp2p identifies a connection by a single address.
         server.migration(false);
         let sides = |discovery| {
             let (mut client, mut server) = (client.clone(), server.clone());
@@ -79,7 +79,7 @@ impl Settings {
         Endpoint::new(self.endpoint.clone(), server, socket::bind(address)?, Arc::new(TokioRuntime))
     }
 
-    /// For a connection with `remote`.
+    /// The configurations for a connection with `remote`.
     pub(super) fn with(&self, remote: SocketAddr) -> &Sides {
         match socket::route_mtu(remote) {
             Ok(mtu) if mtu > u32::from(LARGE_DATAGRAM_BYTES) => &self.large_datagrams,
@@ -105,7 +105,8 @@ fn transport(timing: &Timing, discovery: MtuDiscoveryConfig) -> TransportConfig 
 }
 
 fn endpoint(keypair: &Keypair) -> io::Result<EndpointConfig> {
-    // The same after a restart, and as libp2p derives it: so a node can end the connections of its last life.
+    // Derived as in libp2p and stable across restarts, so that a node can reset the connections of
+    // its previous run.
     let secret = keypair.derive_secret(b"libp2p quic stateless reset key");
     let secret = secret.ok_or_else(|| io::Error::other("no secret can be derived from the key"))?;
     let mut endpoint = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &secret)));

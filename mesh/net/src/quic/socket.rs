@@ -7,16 +7,18 @@ use std::sync::Once;
 use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// How large each of the kernel's buffers should be, in bytes: as much as arrives in 30 milliseconds of a gigabit link. What
-/// arrives while they are full is lost and sent again, and their usual size, 208 KiB, is full after two.
+/// Desired size of each kernel buffer, in bytes: 30 milliseconds of traffic on a gigabit link.
+/// Packets that arrive at a full buffer are dropped and retransmitted, and the usual 208 KiB fill
+/// in two milliseconds.
 const WANTED_BUFFER_BYTES: usize = 4 << 20;
 
-/// A socket at `address`, with buffers as large as the system lets them be. Logs what to set where that is not enough.
+/// Binds a socket to `address`, with buffers as large as the system allows. Logs the sysctl
+/// settings to change if they are too small.
 pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     static ADVICE: Once = Once::new();
     let socket = udp_socket(address)?;
     if address.is_ipv6() {
-        // Another one has the same port for IPv4.
+        // A separate socket uses the same port for IPv4.
         socket.set_only_v6(true)?;
     }
     match enlarge(&socket) {
@@ -34,7 +36,7 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// The longest packet that this machine would send to `remote`, in bytes.
+/// The MTU of the route to `remote`, in bytes.
 pub(super) fn route_mtu(remote: SocketAddr) -> io::Result<u32> {
     let socket = routed(remote)?;
     Ok(if remote.is_ipv6() { ipv6_mtu(&socket)? } else { ip_mtu(&socket)? })
@@ -45,7 +47,7 @@ pub(crate) fn route_source(remote: SocketAddr) -> io::Result<IpAddr> {
     Ok(routed(remote)?.local_addr()?.ip())
 }
 
-/// Connecting a UDP socket asks for a route, and sends nothing.
+/// Connecting a UDP socket looks up the route, and sends nothing.
 fn routed(remote: SocketAddr) -> io::Result<UdpSocket> {
     let socket = udp_socket(remote)?;
     socket.connect(&remote.into())?;
@@ -56,9 +58,9 @@ fn udp_socket(like: SocketAddr) -> io::Result<Socket> {
     Socket::new(Domain::for_address(like), Type::DGRAM, Some(Protocol::UDP))
 }
 
-/// Gives back the size of the smaller buffer.
+/// Enlarges both buffers, and returns the size of the smaller one.
 fn enlarge(socket: &Socket) -> io::Result<usize> {
-    // What is more than the system allows is made as much as it does. It says twice what was set (socket(7)).
+    // The kernel caps the size at its limit, and reports twice the value that was set (socket(7)).
     if socket.recv_buffer_size()? / 2 < WANTED_BUFFER_BYTES {
         socket.set_recv_buffer_size(WANTED_BUFFER_BYTES)?;
     }

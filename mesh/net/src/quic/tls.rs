@@ -1,6 +1,7 @@
-//! TLS as libp2p specifies it: both sides show one certificate, in which their key vouches for that of the handshake.
+//! TLS as libp2p specifies it: each side presents one certificate, in which its host key signs the
+//! handshake key.
 //!
-//! libp2p generates the certificates. Whether their owner may stay is for admission to say.
+//! libp2p generates the certificates. Admission decides whether their owner is a member.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use super::certificate::{SCHEMES, check_signature, owner};
 
 const ALPN: &[u8] = b"libp2p";
 
-/// The cipher that a machine is faster with.
+/// The cipher that is faster on a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cipher {
     Aes,
@@ -31,7 +32,7 @@ pub(super) enum Cipher {
 }
 
 impl Cipher {
-    /// Without instructions for it, AES is slow, and it is hard to keep its time from telling of the key.
+    /// Without hardware support, AES is slow and hard to protect against timing attacks.
     pub(super) fn of_this_machine() -> Self {
         #[cfg(target_arch = "x86_64")]
         let has_aes = is_x86_feature_detected!("aes") && is_x86_feature_detected!("pclmulqdq");
@@ -49,13 +50,13 @@ impl Cipher {
             Self::Aes => vec![aes, chacha],
             Self::ChaCha => vec![chacha, aes],
         };
-        // QUIC begins each handshake with it (RFC 9001, section 5.2).
+        // QUIC uses this suite for the initial packets of every handshake (RFC 9001, section 5.2).
         cipher_suites.push(cipher_suite::TLS13_AES_128_GCM_SHA256);
         Arc::new(CryptoProvider { cipher_suites, ..default_provider() })
     }
 }
 
-/// For the node with this key, where it dials and where it listens. AES is taken if both ends prefer it.
+/// The client and server configurations for the node with this key. AES is used if both ends prefer it.
 pub(super) fn configs(
     keypair: &Keypair,
     preferred: Cipher,
@@ -83,7 +84,7 @@ pub(super) fn configs(
     Ok((client, server))
 }
 
-/// Asks the same of both sides.
+/// Applies the same checks to clients and servers.
 #[derive(Debug)]
 struct Verifier;
 

@@ -25,9 +25,9 @@ const SERVER_NAME: &str = "l";
 pub(crate) struct QuicTransport {
     settings: Arc<Settings>,
     listeners: Vec<Listener>,
-    /// For the addresses that no listener reaches: of IPv4, and of IPv6.
+    /// IPv4 and IPv6 endpoints for addresses that no listener can reach.
     diallers: (Option<Endpoint>, Option<Endpoint>),
-    /// Who has to hear of a new listener.
+    /// The task to wake when a listener is added.
     polling: Option<Waker>,
 }
 
@@ -37,10 +37,12 @@ impl QuicTransport {
         Ok(Self { settings, listeners: Vec::new(), diallers: (None, None), polling: None })
     }
 
-    /// From where `remote` is dialled: from a port at which this node listens, since that is how it gets through a NAT.
+    /// The endpoint from which to dial `remote`. A listening port is preferred, because NAT
+    /// traversal needs it.
     fn endpoint_for(&mut self, remote: SocketAddr) -> io::Result<Endpoint> {
         let reaching = self.listeners.iter().filter(|listener| listener.reaches(remote));
-        // One that is bound to the address that the route begins at, or to all, gets an answer for sure.
+        // Prefer a listener that is bound to the route's source address, or to all: it is sure to
+        // get replies.
         let source = socket::route_source(remote).ok();
         if let Some(listener) = reaching.min_by_key(|listener| !listener.has(source)) {
             return Ok(listener.endpoint.clone());
@@ -80,13 +82,13 @@ impl Transport for QuicTransport {
         self.listeners.iter().find(|listener| listener.id == id).map(Listener::close).is_some()
     }
 
-    /// Always as the client: to get through two NATs, both nodes dial (docs/decisions/0013).
+    /// Always dials as the client. For hole punching, both nodes dial (docs/decisions/0013).
     fn dial(&mut self, to: Multiaddr, _: DialOpts) -> Result<Handshake, TransportError<io::Error>> {
         let remote = socket_address(&to).filter(|to| to.port() != 0 && !to.ip().is_unspecified());
         let remote = remote.ok_or(TransportError::MultiaddrNotSupported(to))?;
         let endpoint = self.endpoint_for(remote).map_err(TransportError::Other)?;
         let settings = self.settings.clone();
-        // Nothing is sent until the swarm begins with this address.
+        // Nothing is sent until the swarm polls this future.
         Ok(Box::pin(async move {
             let client = settings.with(remote).client.clone();
             let connecting = endpoint.connect_with(client, remote, SERVER_NAME);
@@ -103,7 +105,7 @@ impl Transport for QuicTransport {
             self.polling = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        // To the end of the line: a flood at one listener does not keep the others waiting.
+        // Move the listener to the back, so that a flood on one does not starve the others.
         let listener = self.listeners.remove(place);
         if !matches!(event, TransportEvent::ListenerClosed { .. }) {
             self.listeners.push(listener);
@@ -112,7 +114,7 @@ impl Transport for QuicTransport {
     }
 }
 
-/// Of `/ip4/…/udp/…/quic-v1` and its like, with or without the id of a peer behind it.
+/// Parses `/ip4/…/udp/…/quic-v1` or its IPv6 form, with an optional peer id at the end.
 fn socket_address(address: &Multiaddr) -> Option<SocketAddr> {
     let mut parts = address.iter();
     let ip = match parts.next()? {

@@ -1,4 +1,4 @@
-//! The records as the rest of the node sees them: a copy that is replaced, never waited for.
+//! The snapshot of the records that the rest of the node reads. It is replaced, so readers never wait.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use wattle_contracts::id::AppName;
 use wattle_contracts::record::{Record, RecordKey};
 use wattle_mesh_core::app_versions::Versions;
 
-/// Of so many changes the keys are remembered.
+/// Length of the log of changed keys.
 const REMEMBERED_CHANGES: usize = 256;
 
 /// Every record that a node holds, the newest of each key.
@@ -17,12 +17,12 @@ pub struct Records {
     pub(super) lost: BTreeMap<RecordKey, Vec<Arc<Record>>>,
     pub(super) held_back: Vec<Arc<Record>>,
     changes: u64,
-    /// The keys of the last of them, the oldest first.
+    /// The keys of the most recent changes, oldest first.
     changed: VecDeque<RecordKey>,
 }
 
 impl Records {
-    /// A full snapshot in the place of this one. Its change log is empty, so readers read all records again.
+    /// A full snapshot that replaces this one. Its change log is empty, so readers read all records again.
     pub(super) fn replaced(
         &self,
         by_key: BTreeMap<RecordKey, Arc<Record>>,
@@ -40,12 +40,12 @@ impl Records {
         self.changes += 1;
     }
 
-    /// How often they have changed.
+    /// The number of changes so far.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// The keys that have changed since [`Records::changes`] said `then`; `None` where that is too long ago.
+    /// The keys that have changed since [`Records::changes`] returned `then`. `None` if that is too long ago.
     pub fn changed_since(&self, then: u64) -> Option<impl Iterator<Item = &RecordKey>> {
         let since = usize::try_from(self.changes.checked_sub(then)?).ok()?;
         Some(self.changed.range(self.changed.len().checked_sub(since)?..))
@@ -61,12 +61,12 @@ impl Records {
         self.by_key.values().map(Arc::as_ref)
     }
 
-    /// The same, to be kept.
+    /// Like [`Records::iter`], but yields shared pointers.
     pub(crate) fn shared(&self) -> impl Iterator<Item = &Arc<Record>> {
         self.by_key.values()
     }
 
-    /// The changes of a key that lost against others made at the same time, the oldest first.
+    /// The superseded writes of a key, which lost to concurrent ones, oldest first.
     pub fn lost(&self, key: &RecordKey) -> impl Iterator<Item = &Record> {
         self.lost.get(key).into_iter().flatten().map(Arc::as_ref)
     }
@@ -76,17 +76,17 @@ impl Records {
         Versions::read(app, |key| self.get(key), self.lost(&RecordKey::App(app.clone())))
     }
 
-    /// Records from the future, which are not applied before this node's clock is there.
+    /// Records with a future timestamp, which are not applied until this node's clock reaches it.
     pub fn held_back(&self) -> impl Iterator<Item = &Record> {
         self.held_back.iter().map(Arc::as_ref)
     }
 
-    /// How many there are, tombstones included.
+    /// The number of records, including tombstones.
     pub fn len(&self) -> usize {
         self.by_key.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no records.
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty()
     }

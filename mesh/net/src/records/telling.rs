@@ -1,4 +1,4 @@
-//! What becomes of records, for the log, the counters and the audit log.
+//! Reports record events to the log, the metrics and the audit log.
 
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::NodeId;
@@ -8,8 +8,7 @@ use wattle_mesh_core::records::Refusal;
 use super::{Driver, MAX_WARNINGS, WARNING_PERIOD};
 
 impl Driver {
-    /// Writes down what is declared now. Not summaries of cells and what nodes say of themselves, which nobody
-    /// declares.
+    /// Audits a changed record. Skips cell summaries and nodes' own reports, which no operator declares.
     pub(super) fn note_change(&self, key: &RecordKey) {
         let Some(record) = self.replicator.records().and_then(|set| set.get(key)) else { return };
         let is_report = match key {
@@ -28,7 +27,7 @@ impl Driver {
         });
     }
 
-    /// Tells of a record that was dropped, because its writer turned out not to be entitled to it.
+    /// Reports a record that was dropped because its writer turned out not to be authorized.
     pub(super) fn note_void(&self, key: &RecordKey, previous: Option<&Record>) {
         let current = self.replicator.records().and_then(|set| set.version(key));
         if let Some(previous) = previous
@@ -40,7 +39,7 @@ impl Driver {
         }
     }
 
-    /// What was refused is counted, and told in the log: as much as an operator can read.
+    /// Counts a refused record, and logs it subject to a rate limit.
     pub(super) fn report(&mut self, from: Option<NodeId>, reason: &Refusal) {
         self.metrics.records_refused.one();
         if matches!(reason, Refusal::TooFarAhead { .. }) {

@@ -1,4 +1,4 @@
-//! What the driver does while the disk fails.
+//! The driver's behaviour when the disk fails.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -74,7 +74,7 @@ impl Driver {
         self.replicator.handle_message(from, RecordMessage::Root([0; 32]));
     }
 
-    /// Does what is due when the node has run for so long, however slow the machine is that runs this.
+    /// Advances the driver as if the node had run for `time`, regardless of the test machine's speed.
     async fn advance_at(&mut self, time: Time) {
         self.started = Instant::now() - time.elapsed();
         self.advance().await;
@@ -100,7 +100,7 @@ async fn a_disk_that_refuses_writes_is_not_read_again_for_each_message() {
     }
     assert_eq!(disk.loads.load(Ordering::Relaxed), 1);
     assert!(matches!(told.try_recv(), Err(TryRecvError::Empty)));
-    // What was declared meanwhile is taken once the disk is well.
+    // Writes requested meanwhile are accepted once the disk recovers.
     disk.is_full.store(false, Ordering::Relaxed);
     driver.advance_at(retry_at).await;
     assert_eq!((disk.loads.load(Ordering::Relaxed), driver.nap()), (2, Duration::ZERO));
@@ -121,7 +121,7 @@ async fn a_disk_that_can_not_be_read_is_left_alone_for_a_while_too() {
     driver.advance().await;
     assert!(matches!(told.await.unwrap(), Err(PutError::Store(_))));
     assert!(driver.replicator.next_deadline() >= failed.plus(DISK_RETRY_DELAY));
-    // As many declarations wait as have a place; the others are refused.
+    // Writes are queued up to the limit, and the rest are refused.
     let mut told: Vec<_> = (0..=MAX_POSTPONED_PUTS).map(|_| driver.put()).collect();
     driver.advance_at(Time::ZERO).await;
     assert_eq!(disk.loads.load(Ordering::Relaxed), 1);

@@ -1,4 +1,4 @@
-//! One connection's share: asks for the streams and passes them on.
+//! The per-connection handler, which requests streams and hands them to the behaviour.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -17,21 +17,21 @@ use wattle_contracts::wire::VERSION;
 
 use super::{Kind, Opened, StreamError};
 
-/// Streams that are asked for at once. More artifacts than that wait in the caller.
+/// Maximum number of queued stream requests per connection. Further requests fail.
 const MAX_ORDERS: usize = 32;
 
-/// Open a stream for an artifact, and send it there.
+/// A request to open an artifact stream, with the channel for the result.
 #[derive(Debug)]
 pub(crate) struct Order(pub(super) oneshot::Sender<Opened>);
 
-/// What the handler tells the behaviour.
+/// An event from the handler to the behaviour.
 #[derive(Debug)]
 pub(crate) enum Out {
     Opened(Kind, u16, Stream),
     Failed(Kind, String),
 }
 
-/// What an outbound stream is for.
+/// The purpose of an outbound stream.
 #[derive(Debug)]
 pub(crate) enum Wanted {
     Permanent(Kind),
@@ -47,7 +47,7 @@ impl Wanted {
     }
 }
 
-/// Accepts any stream of ours, or asks for one.
+/// The upgrade that accepts any of our stream protocols, or requests one.
 #[derive(Debug, Clone)]
 pub(crate) struct Protocols(Vec<Kind>);
 

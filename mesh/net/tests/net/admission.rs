@@ -1,4 +1,4 @@
-//! Who has no good certificates gets nothing.
+//! A peer without a valid certificate gets nothing.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ fn now() -> u64 {
     WallClock::default().now().0
 }
 
-/// What nobody outside is told.
+/// Data that must not be revealed to non-members.
 struct Secrets(Vec<Vec<u8>>);
 
 impl Secrets {
-    /// Gives a node something to say of itself, which is not said.
+    /// Gives a node a description that must stay secret.
     fn of(config: &mut MeshConfig) -> Self {
         let labels = [("cell", "vault"), ("role", "treasury")];
         config.about.labels = labels.map(|(name, is)| (name.to_string(), is.to_string())).into();
@@ -50,8 +50,8 @@ fn elsewhere() -> MeshId {
     MeshId::from_bytes(Raw::key(50).public())
 }
 
-/// Shows this to `mesh`, as one who knows its id, and expects to be refused, for this reason, with
-/// nothing else said.
+/// Presents `shown` to `mesh` as a peer that knows the mesh id, and expects a refusal for this
+/// reason that reveals nothing else.
 async fn is_refused(mesh: &Mesh, secrets: &Secrets, shown: Hello, reason: &str) {
     let refused = mesh.metrics().papers_refused;
     let mut raw = Raw::connect(9, mesh).await;
@@ -200,7 +200,7 @@ async fn who_knows_the_mesh_is_told_of_another_version() {
 async fn another_stream_before_the_certificate_ends_the_connection() {
     let world = World::new();
     let mut config = world.config(1);
-    // It is not for being slow that it is closed.
+    // Make sure that the connection is not closed by the timeout.
     config.timing.admission = 4 * PATIENCE;
     let mesh = start(config).await;
     let mut raw = Raw::connect(9, &mesh).await;
@@ -268,7 +268,7 @@ async fn a_dialler_is_as_strict_as_a_listener() {
     let mut config = world.config(1);
     config.certificate = certificate(&world.authority, config.node(), now(), Some(now() + DAY));
     let one = start(config).await;
-    // By this one's clock, the other's certificate has run out.
+    // By this node's clock, the other's certificate has expired.
     let mut config = world.joining(2, &one);
     config.clock = WallClock { ahead_millis: 2 * DAY as i64 };
     let two = start(config).await;

@@ -1,4 +1,4 @@
-//! Artifacts go from node to node.
+//! Artifact transfer between nodes.
 
 use std::sync::Arc;
 
@@ -70,7 +70,7 @@ async fn who_fetches_too_much_at_once_is_told() {
     all_connected(&[&one, &two]).await;
     let (digest, bytes) = artifact(20 * 1024 * 1024);
     service.artifacts.lock().unwrap().insert(digest, bytes);
-    // Not read, so it stays under way.
+    // Not read, so it stays in flight.
     let first = one.fetch_artifact(two.node_id(), digest, LIMIT).await.unwrap();
     let second = one.fetch_artifact(two.node_id(), digest, LIMIT).await;
     assert!(matches!(second, Err(FetchError::Overloaded(_))), "{second:?}");

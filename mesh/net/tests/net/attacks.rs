@@ -1,4 +1,4 @@
-//! Frames made by hand against a real node, by somebody who was a member, or would like to be.
+//! Crafted frames sent to a real node by former or would-be members.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ async fn push(control: &mut libp2p::quic::Stream, current: Vec<Record>) {
     raw::say(control, &Control::Records(message)).await.unwrap();
 }
 
-/// Shows a greeting, and expects to be refused for this reason.
+/// Presents a hello, and expects a refusal for this reason.
 async fn is_refused(number: u8, mesh: &Mesh, shown: &Hello, why: &str) {
     let raw = Raw::connect(number, mesh).await;
     raw.expect_refused(mesh.mesh_id(), mesh.node_id(), shown.clone(), why).await;
@@ -59,7 +59,7 @@ async fn is_closed(mut stream: libp2p::quic::Stream) {
 async fn a_handshake_that_was_listened_to_is_worth_nothing_to_anybody_else() {
     let world = World::new();
     let mesh = start(world.config(1)).await;
-    // What an honest member says, and what the node itself answers.
+    // An honest member's hello, and the node's own response.
     let honest = hello(certificate(&world.authority, Raw::id(8), now(), None));
     let mut raw = Raw::connect(8, &mesh).await;
     let (mut stream, answer) = raw.show(world.mesh(), mesh.node_id(), honest.clone()).await;
@@ -92,7 +92,7 @@ async fn a_member_that_is_revoked_is_cut_off_and_whatever_it_had_signed_is_void(
     is_refused(9, &two, &hello(shown), "was revoked").await;
     until(&two, "it is gone", |view| view.node(Raw::id(9)).is_none()).await;
 
-    // Another member brings what the revoked one signed: before, now, and for later.
+    // Another member relays records that the revoked node signed, dated in the past, present and future.
     let shown = certificate(&world.authority, Raw::id(8), now(), None);
     let mut friend = Raw::admitted(8, &two, shown).await;
     let mut control = friend.open_for(CONTROL).await;
@@ -132,7 +132,7 @@ async fn a_stolen_node_key_declares_nothing_where_there_are_operators() {
     let mut control = raw.open_for(CONTROL).await;
     let node = Raw::key(9);
     let mut beyond = vec![
-        // The node declares by itself; makes itself admin; revokes; opens the mesh again.
+        // The node declares an app, makes itself admin, revokes a node, and reopens the mesh.
         app(&node, now(), "shop"),
         write(&node, now(), RecordKey::Admin(id(&node)), named),
         write(
@@ -206,7 +206,7 @@ async fn who_comes_by_an_invitation_is_written_down_and_is_what_that_says() {
         UnixMillis(now()),
     )
     .unwrap();
-    // It says another thing of itself.
+    // It claims a different label.
     config.about.labels = Labels::from([("role".into(), "compute".into())]);
     let two = start(config).await;
     all_connected(&[&one, &two]).await;
@@ -217,9 +217,9 @@ async fn who_comes_by_an_invitation_is_written_down_and_is_what_that_says() {
         said.is_some_and(|labels| labels.get("role").map(String::as_str) == Some("store"))
     })
     .await;
-    // One who has the token and another key comes too late.
+    // A second node with the same token and another key is too late.
     is_refused(9, &one, &hello(invited(9)), "used up").await;
-    // Nor does it help to have it recorded by a member.
+    // Having a member write its membership record does not help either.
     let forged = MembershipRecord { first_certificate: invited(8) };
     let body = RecordBody::Membership(Box::new(forged));
     let refused = one.put_record(RecordKey::Membership(Raw::id(8)), body).await.unwrap_err();
@@ -232,7 +232,7 @@ async fn who_comes_by_an_invitation_is_written_down_and_is_what_that_says() {
 async fn a_certificate_that_runs_out_ends_the_connection_and_a_new_one_in_time_keeps_it() {
     let world = World::new();
     let one = start(world.config(1)).await;
-    // It runs out in ten seconds, with what clocks may be apart.
+    // It expires in ten seconds, including the clock tolerance.
     let until_then = now() + 10_000;
     let over = UnixMillis(until_then - NodeCertificate::CLOCK_TOLERANCE.as_millis() as u64);
     let short = |number| {
@@ -253,7 +253,7 @@ async fn a_certificate_that_runs_out_ends_the_connection_and_a_new_one_in_time_k
         (RecordKey::Renewed(three.node_id()), RecordBody::Renewed(new.clone().into()));
     one.put_record(key, body).await.unwrap();
     let mut own = three.watch_certificate();
-    // What is borrowed of a channel keeps the node from writing to it: not for longer than this.
+    // A borrow of the channel blocks the node's writes to it, so release it at once.
     let received = tokio::time::timeout(PATIENCE, own.wait_for(|certificate| *certificate == new))
         .await
         .is_ok();

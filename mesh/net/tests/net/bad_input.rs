@@ -1,5 +1,4 @@
-//! A peer with good certificates that sends what nobody should: the stream is closed, the node
-//! lives.
+//! A peer with a valid certificate sends malformed input: the stream is closed, and the node keeps running.
 
 use chitchat::{ChitchatId, Deserializable as _, Serializable as _};
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -15,8 +14,7 @@ use crate::common::*;
 const CALLS: &str = "/wattle/call/1";
 const CONTROL: &str = "/wattle/control/1";
 
-/// Sends `bytes` on a stream, and expects that stream to be closed and counted, and the node to
-/// go on.
+/// Sends `bytes` on a stream. Expects the stream to be closed and counted, and the node to keep working.
 async fn is_closed(world: &World, protocol: &str, bytes: &[u8], then_close: bool) {
     let (one, two, _) = pair(world).await;
     let certificate = certificate(&world.authority, Raw::id(9), WallClock::default().now().0, None);
@@ -104,8 +102,8 @@ fn news(id: &ChitchatId, value: Option<u64>, latest: Option<u64>) -> Vec<u8> {
     as_told_to_peer(id, "load", "x", value, latest)
 }
 
-/// News (chitchat 0.11, `delta.rs`) of one node: a value with this version, if there is one, and then what is
-/// said to be its latest version.
+/// A delta (chitchat 0.11, `delta.rs`) for one node: an optional value with this version, then its
+/// claimed latest version.
 fn as_told_to_peer(
     id: &ChitchatId,
     topic: &str,
@@ -134,7 +132,7 @@ fn as_told_to_peer(
     message
 }
 
-/// A question that names one node, with this heartbeat and this version.
+/// A SYN that lists one node, with this heartbeat and version.
 fn question(world: &World, id: &ChitchatId, heartbeat: u64, version: u64) -> Vec<u8> {
     let mut message = vec![0x53, 0xb0, 0, 0, 1, 0];
     id.serialize(&mut message);
@@ -161,7 +159,7 @@ async fn greeted(control: &mut libp2p::quic::Stream) -> Vec<ChitchatId> {
     }
 }
 
-/// A member with good certificates that gossips what it likes.
+/// A member with a valid certificate that sends arbitrary gossip.
 struct Liar {
     control: libp2p::quic::Stream,
     _calls: libp2p::quic::Stream,
@@ -182,7 +180,7 @@ impl Liar {
     }
 }
 
-/// Both say something, and the other hears it.
+/// Checks that each node receives a statement of the other.
 async fn hear_each_other(one: &Mesh, two: &Mesh, version: &str) {
     for (says, hears) in [(two, one), (one, two)] {
         let about = wattle_mesh_net::About { version: version.into(), ..Default::default() };
@@ -211,14 +209,14 @@ async fn news_that_would_end_gossip_are_left_out_of_what_a_member_says() {
             liar.says(lie).await;
         }
     }
-    // What the member says after that was read after it.
+    // Messages are read in order, so this one is read last.
     liar.says(vec![1]).await;
     eventually("all is read", || two.metrics().gossip_refused == 1).await;
     hear_each_other(&one, &two, "2").await;
     assert_eq!((one.metrics().gossip_restarts, two.metrics().gossip_restarts), (0, 0));
 }
 
-/// By a heartbeat that it never reaches a node would be taken for dead, and by a version not be listened to.
+/// An inflated heartbeat would make a node look dead, and an inflated version would get it ignored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_of_which_a_member_says_too_much_goes_on_under_another_generation() {
     let world = World::new();

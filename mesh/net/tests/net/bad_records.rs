@@ -1,5 +1,5 @@
-//! A peer with good certificates that sends bad records, or never reads: it is refused and counted,
-//! and the others do not notice.
+//! A peer with a valid certificate sends bad records, or never reads. It is refused and counted,
+//! and other peers are unaffected.
 
 use std::sync::{Arc, Mutex};
 
@@ -14,7 +14,7 @@ use crate::common::*;
 
 const CONTROL: &str = "/wattle/control/1";
 
-/// What a node wants recorded.
+/// Collects a node's audit events.
 #[derive(Debug, Default)]
 struct Written(Mutex<Vec<AuditEvent>>);
 
@@ -56,7 +56,7 @@ async fn push(control: &mut libp2p::quic::Stream, records: Vec<Record>) {
     raw::say(control, &Control::Records(message)).await.unwrap();
 }
 
-/// The name of the current record of a key, as a peer works it out.
+/// The element id of a key's current record, as a peer computes it.
 fn element(key: &RecordKey) -> ElementId {
     let digest = Digest::of(&wattle_contracts::wire::encode(&(0u8, key)).unwrap());
     ElementId(digest.as_bytes()[..16].try_into().unwrap())
@@ -78,7 +78,7 @@ async fn bad_records_are_refused_and_counted_and_what_is_good_goes_on() {
     let one = start(world.joining(1, &two)).await;
     all_connected(&[&one, &two]).await;
     let (_raw, mut control) = unknown_mesh(&world, &two).await;
-    // Not signed by whom it names; from the year 2100.
+    // One with a forged writer, and one dated in the year 2100.
     let mut forged = signed(9, "forged", now());
     forged.version.writer = Raw::id(8);
     let future = signed(9, "future", 4_102_444_800_000);
@@ -103,7 +103,7 @@ async fn bad_records_are_refused_and_counted_and_what_is_good_goes_on() {
     let put = one.put_record(key("mine"), app("mine", 10)).await.unwrap();
     assert!(put.version.at.millis <= now());
 
-    // A flood of forgeries: after a hundred, nothing of this peer is looked at.
+    // A flood of forgeries: after a hundred, this peer's records are ignored.
     let mut forged = signed(9, "forged", now());
     forged.version.at.counter = 1;
     push(&mut control, vec![forged; 200]).await;
@@ -119,7 +119,7 @@ async fn a_key_that_is_too_long_or_a_message_that_is_too_large_closes_the_stream
     let world = World::new();
     let (one, two, _) = pair(&world).await;
     let (_raw, mut control) = unknown_mesh(&world, &two).await;
-    // A name is checked where it is read, so the message as a whole is malformed.
+    // Names are validated during decoding, so the whole message is malformed.
     let message = RecordMessage::Push { current: vec![signed(9, "short", now())], lost: vec![] };
     let honest = Control::Records(message);
     let bytes = wattle_contracts::wire::encode(&honest).unwrap();
@@ -144,7 +144,7 @@ async fn a_peer_that_never_reads_holds_up_nobody() {
     for name in &names {
         two.put_record(key(name), app(name, 200_000)).await.unwrap();
     }
-    // It asks for far more than the stream and the queue take.
+    // It requests far more than the stream and the queue can hold.
     let ids: Vec<ElementId> = names.iter().map(|name| element(&key(name))).collect();
     for _ in 0..40 {
         let want = Control::Records(RecordMessage::Want(ids.clone()));

@@ -106,7 +106,7 @@ async fn when_a_node_dies_its_calls_end_at_once() {
     let error = ended.unwrap().unwrap_err();
     assert_eq!(error.kind, ErrorKind::Unreachable);
     assert!(error.message.contains("may have run"), "{error}");
-    // And one to a node that is gone is not begun.
+    // A call to a node that is gone is not started.
     until(&one, "it is gone", |view| view.connected() == 0).await;
     let begun = Instant::now();
     let error = one.call(to, header("echo"), Bytes::new(), None).await.unwrap_err();
@@ -128,7 +128,7 @@ const BIG: usize = 8 * 1024 * 1024;
 async fn bodies_stream_both_ways_and_small_calls_pass_them() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
-    // The body comes back as it goes; the reader is slow.
+    // The body is echoed while it is being sent, to a slow reader.
     let echoed = one.call(two.node_id(), header("echo"), "p".into(), Some(body(BIG))).await;
     let mut echoed = echoed.unwrap();
     assert_eq!(echoed.payload, "p");
@@ -179,7 +179,7 @@ async fn a_body_that_fails_midway_fails_for_its_reader() {
 async fn a_body_that_nobody_wants_is_not_sent_on() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
-    // Endless; only being told to stop ends it.
+    // An endless body, which ends only when the sender is told to stop.
     let (mut sender, endless) = BodyStream::channel(1);
     let writer =
         tokio::spawn(async move { while sender.send(Bytes::from(vec![0; 10_000])).await {} });
@@ -214,10 +214,10 @@ async fn leaving_waits_for_the_calls_under_way() {
         let two: Mesh = two.clone();
         tokio::spawn(async move { two.leave(PATIENCE).await })
     };
-    // No new ones, while this one goes on.
+    // New calls are refused while this one continues.
     let refused = async { while one.call(to, header("echo"), Bytes::new(), None).await.is_ok() {} };
     tokio::time::timeout(PATIENCE, refused).await.expect("it takes new calls");
-    // What is under way may ask other nodes for what it needs.
+    // In-flight calls may still call other nodes.
     let asked = two.call(one.node_id(), header("who"), Bytes::new(), None).await.unwrap();
     assert_eq!(asked.payload, to.to_string());
     assert!(!two.is_leaving());

@@ -36,8 +36,8 @@ fn by_rank(cell: &str, numbers: [u8; 3]) -> Vec<u8> {
 }
 
 impl Cells {
-    /// Each cell's nodes join at its first bridge; that of the south at that of the north.
-    /// `hidden`: the nodes that are no bridges can't be dialled.
+    /// Each cell's nodes join at its first bridge, and the south's bridge joins at the north's.
+    /// With `hidden`, only bridges can be dialled.
     async fn start(world: &World, hidden: bool) -> Self {
         let service = Arc::<Echo>::default();
         let nowhere = |port: u16| format!("/ip4/127.0.0.1/udp/{port}/quic-v1").parse().unwrap();
@@ -74,7 +74,7 @@ impl Cells {
             })
             .await;
         }
-        // Who has just joined may take itself for a bridge, until it has heard of all others and looks again.
+        // A new node may consider itself a bridge until it has learned of all the others and checks again.
         tokio::time::sleep(Duration::from_secs(1)).await;
         cells
     }
@@ -91,7 +91,7 @@ fn remote_cells(view: &View) -> Vec<NodeId> {
     far.map(|node| node.id).collect()
 }
 
-/// How often a node has become a bridge.
+/// The number of times that a node has become a bridge.
 fn terms(mesh: &Mesh) -> u64 {
     mesh.metrics().ambassador_terms
 }
@@ -111,7 +111,7 @@ async fn gossip_stays_in_its_cell_and_records_cross() {
         let links = if place < 2 { 1 } else { 0 };
         until(mesh, "bridges alone are connected", |view| remote_cells(view).len() == links).await;
     }
-    // What is gossiped is known in the cell only, but for what a summary holds.
+    // Gossip stays within the cell, except for the contents of the summary.
     let runs = Runs {
         components: BTreeMap::from([("shop/basket".parse().unwrap(), Default::default())]),
         ..Runs::default()
@@ -192,7 +192,7 @@ async fn a_bridge_that_dies_is_replaced() {
     until(&cells.north[0], "they are joined", |view| remote_cells(view).len() == 1).await;
     until(&cells.north[1], "they are joined", |view| remote_cells(view).len() == 1).await;
     let before: Vec<u64> = cells.north[1..].iter().chain(&cells.south[1..]).map(terms).collect();
-    // The first of both cells: the one that writes the summary, and its opposite.
+    // The first node of each cell: the writer of the summary, and its counterpart.
     let dead = [cells.north.remove(0), cells.south.remove(0)].map(|mesh| mesh.node_id());
     let key = declare(&cells.north[1], "after").await;
     for mesh in cells.all() {
@@ -200,8 +200,9 @@ async fn a_bridge_that_dies_is_replaced() {
         let here = records.wait_for(|records| records.get(&key).is_some());
         tokio::time::timeout(PATIENCE, here).await.expect("the record crosses").unwrap();
     }
-    // The second of each cell has been one, and stays one. For a moment after a death, gossip may still tell of the dead:
-    // then who has come after them steps back once more, but does not go on like that. `sim/tests` has the exact count.
+    // The second node of each cell was a bridge and stays one. Gossip may briefly still report a
+    // dead node as alive, so its successor may step down once more, but not repeatedly. `sim/tests`
+    // checks the exact count.
     let new_terms = [0, 1, 0, 1];
     for ((mesh, before), new) in cells.all().zip(before).zip(new_terms) {
         until(mesh, "all are bridges now", |view| remote_cells(view).len() == 1).await;

@@ -1,4 +1,4 @@
-//! A network that is cut, and whole again.
+//! A network partition, and recovery from it.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -14,7 +14,7 @@ use wattle_mesh_net::{Mesh, MeshConfig, NodeStatus};
 
 use crate::common::*;
 
-/// Stands in front of a node, passes datagrams on in both directions, or none.
+/// A UDP proxy in front of a node, which forwards datagrams in both directions or drops them all.
 struct Shim {
     address: SocketAddr,
     cut: Arc<AtomicBool>,

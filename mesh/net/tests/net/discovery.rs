@@ -14,7 +14,7 @@ async fn nodes_on_one_machine_find_each_other_without_being_told() {
     let two = start(world.on_machine(2)).await;
     let three = start(world.on_machine(3)).await;
     all_connected(&[&one, &two, &three]).await;
-    // Whoever dialled first has been found, the other has been knocked at.
+    // One node of each pair discovered the other, which learned of it by the inbound handshake.
     for (mesh, other) in [(&one, &two), (&two, &three), (&three, &one)] {
         let found_by = |at: &Mesh, node: &Mesh| at.view().node(node.node_id()).unwrap().found_by;
         let both = [found_by(mesh, other), found_by(other, mesh)];
@@ -65,7 +65,7 @@ async fn a_restarted_node_finds_its_mesh_by_itself() {
         text.contains(&two.node_id().to_string()) && text.contains("/ip4/")
     };
     eventually("it is written down", remembered).await;
-    // Without a goodbye.
+    // Without a leave message.
     drop(one);
     until_standing(&two, world.config(1).node(), NodeStatus::Unreachable).await;
 
@@ -89,7 +89,7 @@ async fn what_is_advertised_is_all_that_others_hear() {
     config.advertise = vec![elsewhere.clone()];
     let one = start(config).await;
     all_connected(&[&one, &two]).await;
-    // Also by way of a third.
+    // Also through a third node.
     let via = start(world.joining(4, &two)).await;
     for mesh in [&two, &via] {
         until(mesh, "the advertised address is known", |view| {
@@ -111,8 +111,8 @@ async fn what_is_advertised_is_all_that_others_hear() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_that_dial_each_other_at_once_keep_one_connection() {
     let world = World::new();
-    // Each is given the other's address, so neither waits for the other to dial. The first dials
-    // into the void until the second is there, and dials too.
+    // Each is given the other's address, so neither waits for the other to dial. The first keeps
+    // dialling until the second starts, and dials too.
     let free = || std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let sockets = [free(), free()];
     let config = |number: u8, at: usize| {
@@ -127,7 +127,7 @@ async fn two_that_dial_each_other_at_once_keep_one_connection() {
     let two = start(config(2, 1)).await;
     let opened = |mesh: &Mesh| mesh.metrics().connections_opened;
     eventually("both dials succeed", || opened(&one) == 2 && opened(&two) == 2).await;
-    // Calls go on, while it is decided which one stays, and after.
+    // Calls keep working during and after the choice of the connection to keep.
     let is_single = |mesh: &Mesh| mesh.metrics().connections_closed == 1;
     let calls = async {
         while !(is_single(&one) && is_single(&two)) {

@@ -1,4 +1,4 @@
-//! What a node says of itself is known everywhere.
+//! A node's statements reach every other node.
 
 use wattle_contracts::id::Digest;
 use wattle_contracts::record::Hlc;

@@ -1,5 +1,5 @@
-//! Mesh nodes in this process that talk over real sockets on 127.0.0.1. One program, since each would have to be
-//! compiled with all of the network in it.
+//! In-process mesh nodes that talk over real sockets on 127.0.0.1. This is one test binary, because
+//! each binary would have to link the whole network stack.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test ends so")]
 #![allow(clippy::indexing_slicing, reason = "a test ends so")]

@@ -1,4 +1,4 @@
-//! Durable messages between real nodes: the clean end, and who may deliver what.
+//! Durable messages between real nodes: graceful shutdown, and authorization of deliveries.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,8 +46,8 @@ async fn after_the_stop_no_handler_begins_and_the_rest_is_handled_once_after_a_r
     publish(&before, "a", "a4").await;
     assert_eq!(*clerk.begun.borrow(), 2);
 
-    // A process that ends takes no message from the disk that the next one has read there already;
-    // of this one two messengers share it.
+    // A real process can't delete a message after its successor has loaded it, but here two
+    // messengers share one store.
     eventually("the two are settled", || shelf.waiting() == 6).await;
     let _after = messenger(&mesh, &shelf, &clerk);
     let texts = clerk.written(8).await;
@@ -70,7 +70,7 @@ fn delivery(publisher: NodeId, sequence: u64) -> Delivery {
     }
 }
 
-/// Sends a delivery as any member can, whatever it says.
+/// Sends a delivery with arbitrary content, as any member can.
 async fn deliver(
     from: &Mesh,
     to: &Mesh,
@@ -116,7 +116,7 @@ async fn nobody_delivers_in_the_name_of_another() {
     let genuine = changed.clone();
     changed.messages[0].1.push(b'!');
     let unsigned = delivery(publisher_id, 2);
-    // As its own, and as one that it says it has had from the publisher.
+    // Sent directly, and as if relayed from the publisher.
     let mut refused = 0;
     for forged in [&unsigned, &for_another, &by_another, &changed] {
         for path in [None, Some(publisher_id)] {
@@ -152,7 +152,7 @@ async fn messages_that_go_through_a_common_neighbour_are_signed_and_taken() {
     })
     .await;
 
-    // Whoever passes them on can keep them and say that they were handled: it is not believed.
+    // A relay could drop the messages and claim that they were handled. Its receipt is rejected.
     desk.lies.store(true, Ordering::Relaxed);
     let sender = messenger(&publisher, &Arc::default(), &Clerk::new(false));
     publish(&sender, "a", "1").await;
@@ -172,7 +172,7 @@ async fn messages_that_go_through_a_common_neighbour_are_signed_and_taken() {
     assert!(middle.metrics().calls_relayed > 0);
 }
 
-/// A member brings what nobody has subscribed to: durable, and live.
+/// A member delivers durable and live messages that nobody has subscribed to.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_component_is_given_no_message_that_it_has_not_subscribed_to() {
     let world = World::new();

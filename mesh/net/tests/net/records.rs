@@ -1,4 +1,4 @@
-//! What is declared on one node is known on all.
+//! Records written on one node reach all others.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -67,7 +67,7 @@ async fn what_older_nodes_can_not_read_is_taken_once_every_member_has_said_that_
     let about: RecordKey = "other/rollout/mesh/history/x".parse().unwrap();
     let open = Open { kind: "rollout".parse().unwrap(), also: Vec::new(), bytes: b"{}".into() };
     let begun = Instant::now();
-    // A node counts as an old one until it has spoken.
+    // A node counts as old until it has reported its version.
     while let Err(error) =
         one.put_record(about.clone(), RecordBody::Open(Box::new(open.clone()))).await
     {
@@ -75,7 +75,7 @@ async fn what_older_nodes_can_not_read_is_taken_once_every_member_has_said_that_
         assert!(begun.elapsed() < PATIENCE, "{error}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // One that comes later does not know yet that the mesh needs more than version 0.1 reads.
+    // A node that joins later does not know yet that the mesh needs a newer protocol than that of 0.1.
     let three = start(world.joining(3, &two)).await;
     for mesh in [&two, &three] {
         let mut records = mesh.watch_records();
@@ -139,7 +139,7 @@ async fn of_two_edits_that_knew_nothing_of_each_other_one_is_in_the_history_on_b
     }
     let lost = || one.metrics().records_lost + two.metrics().records_lost;
     eventually("both are counted", || lost() == 2).await;
-    // It outlives a restart, and a change that knew the winner.
+    // It survives a restart, and a change that is based on the winning write.
     drop(two);
     let two = start().await.unwrap();
     assert!(two.records().lost(&key("a")).eq([&loser]));

@@ -22,13 +22,13 @@ async fn a_call_goes_through_a_common_neighbour_who_vouches_for_its_caller() {
     assert!(!one.view().node(to).unwrap().connected);
     let reply = one.call(to, header("echo"), "hello".into(), None).await.unwrap();
     assert_eq!(reply.payload, "hello");
-    // The callee knows by itself who handed the call over, and by its signature who made it.
+    // The connection identifies the relay to the callee, and the signature identifies the caller.
     let who = one.call(to, header("who"), Bytes::new(), None).await.unwrap();
     assert_eq!(who.payload, middle.node_id().to_string());
     assert_eq!(service.path.lock().unwrap().as_slice(), [one.node_id()]);
     assert_eq!(one.metrics().calls_detoured, 2);
     assert_eq!(middle.metrics().calls_relayed, 2);
-    // It was not the callee of either.
+    // The relay was not the callee of either call.
     eventually("both are counted", || two.metrics().calls_in.succeeded == 2).await;
 
     let error = one.call(to, header("trap"), Bytes::new(), None).await.unwrap_err();
@@ -80,7 +80,7 @@ async fn when_the_neighbour_goes_the_call_is_told_so() {
     assert_eq!(error.kind, ErrorKind::Unreachable, "{error}");
 }
 
-/// A peer hands over calls with ways that no honest node makes.
+/// A peer sends calls with relay paths that no honest node creates.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_goes_round_or_too_far_is_not_passed_on() {
     let world = World::new();
@@ -104,7 +104,7 @@ async fn a_call_that_goes_round_or_too_far_is_not_passed_on() {
     assert_eq!(two.metrics().relays_refused, 4);
 }
 
-/// How it came is recorded by who let it in, and may arrive after its first call.
+/// The node that admitted it writes its membership record, which may arrive after its first call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_call_of_a_newcomer_waits_a_moment_until_it_is_known_here() {
     let world = World::new();
@@ -159,7 +159,7 @@ async fn nobody_calls_in_the_name_of_another() {
         (sign(&victim_key, 1, b"a"), "b"),
         (Relay { call: 2, ..sign(&victim_key, 1, b"a") }, "a"),
     ];
-    // Nobody ever let that one in, so that it has no name to call in, whatever it signs.
+    // That node was never admitted, so its calls are refused whatever it signs.
     let error = bring(sign(&victim_key, 1, b"a"), "a").await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::NotAllowed, "{error}");
     assert!(error.message.contains("no member of this mesh"), "{error}");
@@ -170,7 +170,7 @@ async fn nobody_calls_in_the_name_of_another() {
         assert_eq!(error.kind, ErrorKind::NotAllowed, "{error}");
         assert!(error.message.contains("rule: speaker"), "{error}");
     }
-    // What the other did sign is its call, wherever it comes through; but once.
+    // A call that the other node did sign is accepted through any relay, but only once.
     let own = sign(&victim_key, 1, b"a");
     bring(own.clone(), "a").await.unwrap();
     assert_eq!(service.path.lock().unwrap().as_slice(), [victim]);
@@ -184,12 +184,12 @@ async fn nobody_calls_in_the_name_of_another() {
 async fn who_leaves_right_after_it_came_is_known_to_have_left_by_all() {
     let world = World::new();
     let [one, two, middle] = chain(&world, Arc::<Echo>::default()).await;
-    // Its peer hears it, and tells the one that can't.
+    // Its peer receives the leave message, and relays it to the unconnected node.
     two.leave(Duration::from_secs(1)).await;
     for mesh in [&middle, &one] {
         until_standing(mesh, two.node_id(), NodeStatus::Left).await;
     }
-    // Again and again, as soon as the connection stands, or before.
+    // Repeatedly, as soon as the connection is established or even earlier.
     let brief = start(world.joining(7, &middle)).await;
     let id = brief.node_id();
     until(&middle, "it came", |view| view.node(id).is_some()).await;

@@ -1,4 +1,4 @@
-//! Certificates that are renewed without the authority, and who tries more than that.
+//! Certificate renewal without the authority, and attempts to abuse it.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn delegation(world: &World, renewer: NodeId, certificate_lifetime: Duration) ->
     Delegation::sign(&world.authority, body).unwrap()
 }
 
-/// What the authority says.
+/// Writes a record signed by the authority.
 async fn say_so(world: &World, mesh: &Mesh, about: RecordKey, body: RecordBody) {
     let at = Hlc { millis: now(), counter: 0 };
     mesh.take_record(Record::sign(&world.authority, about, at, body).unwrap()).await.unwrap();
@@ -38,7 +38,7 @@ async fn make_renewer(world: &World, mesh: &Mesh, renewer: NodeId, certificate_l
     say_so(world, mesh, RecordKey::Renewer(renewer), body).await;
 }
 
-/// With a certificate that ends, with what clocks may be apart, `left` from now.
+/// Gives `config` a certificate that expires `left` from now, including the clock tolerance.
 fn ending(world: &World, mut config: MeshConfig, left: u64) -> MeshConfig {
     let end = now() + left - TOLERANCE;
     config.certificate = certificate(&world.authority, config.node(), end - 60_000, Some(end));
@@ -55,7 +55,7 @@ async fn who_is_renewed_stays_when_the_old_certificate_has_run_out_and_who_is_re
  {
     let world = World::new();
     let one = start(world.config(1)).await;
-    // Both certificates are over, but for what clocks may be apart.
+    // Both certificates have expired, but are within the clock tolerance.
     let two = start(ending(&world, world.joining(2, &one), LEFT)).await;
     let end = now() + LEFT;
     let thief =
@@ -101,12 +101,12 @@ async fn a_renewer_admits_nobody_and_brings_no_revoked_node_back() {
     let mut renamed = certificate(&world.authority, Raw::id(7), now(), None);
     renamed.body.node = Raw::id(9);
     is_refused(9, &one, renew(&renamed), "not signed by the authority").await;
-    // Whom a member is said to know is not known by that.
+    // A renewal does not make an unknown node a member.
     let body = RecordBody::Renewed(Box::new(renew(&forged)));
     let refused = one.put_record(RecordKey::Renewed(Raw::id(9)), body).await.unwrap_err();
     assert!(refused.to_string().contains("not signed by the authority"), "{refused}");
 
-    // A member that is revoked, its old certificate over, with a renewal of it.
+    // A revoked member whose old certificate has expired presents a renewal of it.
     let old = certificate(
         &world.authority,
         Raw::id(8),
@@ -122,7 +122,7 @@ async fn a_renewer_admits_nobody_and_brings_no_revoked_node_back() {
     let refused = one.put_record(RecordKey::Renewed(Raw::id(8)), body).await.unwrap_err();
     assert!(refused.to_string().contains("was revoked"), "{refused}");
 
-    // From the moment on that the renewer itself is revoked, nothing that it renewed counts.
+    // Once the renewer itself is revoked, its renewals are invalid.
     let old = certificate(
         &world.authority,
         Raw::id(6),

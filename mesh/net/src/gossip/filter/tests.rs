@@ -22,12 +22,12 @@ fn filter() -> GossipFilter {
     GossipFilter::new(NodeId::from_bytes([0; 32]), 100)
 }
 
-/// An answer with these news.
+/// An ACK with this delta.
 fn ack(blocks: &[u8]) -> Vec<u8> {
     [PROLOGUE.as_slice(), &[ACK], blocks].concat()
 }
 
-/// 64 KiB of zeros, as zstd writes them: chitchat takes blocks for more than they are long.
+/// 64 KiB of zeros, compressed with zstd: a block that expands far beyond its length.
 fn blown_up() -> Vec<u8> {
     let block = zstd::bulk::compress(&[0; u16::MAX as usize], 0).unwrap();
     let length = u16::try_from(block.len()).unwrap().to_le_bytes();
@@ -37,7 +37,7 @@ fn blown_up() -> Vec<u8> {
 #[test]
 fn a_decompression_bomb_does_not_reach_chitchat() {
     let bomb = |count: usize| [blown_up().repeat(count), vec![0]].concat();
-    // What 64 blocks may become is looked at, and makes no sense.
+    // 64 blocks are decompressed, and rejected for their content.
     let why = filter().pass(&ack(&bomb(64))).unwrap_err().to_string();
     assert!(!why.contains("blocks"), "{why}");
     let many = bomb(1_500);
@@ -72,7 +72,7 @@ fn ids_that_can_not_be_right_are_refused() {
     assert!(filter().pass(&syn(&[nobody])).is_err());
 }
 
-/// What chitchat gets to see of a question.
+/// The ids of a SYN that reach chitchat.
 fn seen(filter: &GossipFilter, ids: &[ChitchatId]) -> Vec<ChitchatId> {
     named(&filter.pass(&syn(ids)).unwrap()).into_keys().collect()
 }
@@ -84,7 +84,7 @@ fn the_table_is_bounded_and_what_has_no_place_is_left_out() {
         assert_eq!(seen(&filter, &[id(node, 1)]), [id(node, 1)]);
     }
     assert_eq!(seen(&filter, &[id(100, 1)]), []);
-    // Who names one too many is heard about the others.
+    // A digest with one id too many keeps its other ids.
     assert_eq!(seen(&filter, &[id(100, 1), id(99, 1)]), [id(99, 1)]);
 }
 
@@ -108,7 +108,7 @@ fn who_does_not_belong_is_nobody() {
     assert_eq!(seen(&filter, &[id(1, 1), id(2, 1), id(3, 1)]), [id(1, 1), id(3, 1)]);
 }
 
-/// A digest with these numbers of an id: its heartbeat, what was collected, its version.
+/// A digest with these numbers for an id: heartbeat, last collected version, and version.
 fn says(of: &ChitchatId, numbers: [u64; 3]) -> Vec<u8> {
     let mut bytes = [PROLOGUE.as_slice(), &[SYN]].concat();
     1u16.serialize(&mut bytes);
@@ -135,10 +135,10 @@ fn a_node_sees_that_more_is_said_of_it_than_it_has_said() {
     };
     refresh(10, 4);
     filter.pass(&says(&own, [11, 0, 5])).unwrap();
-    // It has come so far by now itself.
+    // The node has really reached these values by now.
     refresh(11, 5);
     assert!(!filter.take_lie());
-    // Of an earlier run, anything may be said.
+    // Any values are allowed for an earlier generation.
     filter.pass(&says(&id(0, 6), [99, 0, 99])).unwrap();
     refresh(11, 5);
     assert!(!filter.take_lie());
@@ -152,7 +152,7 @@ fn a_node_sees_that_more_is_said_of_it_than_it_has_said() {
     }
 }
 
-/// The ids that a question names, each with its version.
+/// The ids in a SYN, each with its version.
 fn named(message: &[u8]) -> BTreeMap<ChitchatId, u64> {
     let mut bytes = &message[PROLOGUE.len() + 1..];
     let count = u16::deserialize(&mut bytes).unwrap();
@@ -174,7 +174,7 @@ fn who_does_not_name_the_dead_is_not_told_of_them() {
     let known = [id(1, 1), id(2, 1), id(3, 1), id(4, 1)];
     filter.refresh(known.into_iter(), [(id(2, 1), 8), (id(3, 1), 9)].into_iter(), None);
     let seen = filter.pass(&question).unwrap();
-    // Two is dead as well, and asked for: of its version, all that is newer is told.
+    // Node 2 is dead too, but the digest lists it, so it keeps its version and gets everything newer.
     assert_eq!(named(&seen), [(id(1, 1), 0), (id(2, 1), 0), (id(3, 1), 9)].into());
     let all = syn(&[id(2, 1), id(3, 1)]);
     assert!(matches!(filter.pass(&all).unwrap(), Cow::Borrowed(_)), "both are named");

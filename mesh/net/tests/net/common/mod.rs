@@ -27,7 +27,7 @@ use wattle_mesh_net::{
     Reply, Service, StoreError, Timing, View, WallClock,
 };
 
-/// Long enough for a busy machine; nothing here waits for it unless it fails.
+/// Long enough for a busy machine. Only failing tests wait this long.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// One mesh, and the machine on which its nodes run.
@@ -46,7 +46,7 @@ impl World {
         MeshId::from_bytes(self.authority.public())
     }
 
-    /// The configuration of node `number`, which knows no way to find others.
+    /// The configuration of node `number`, with all discovery disabled.
     pub fn config(&self, number: u8) -> MeshConfig {
         let key = SigningKey::from_seed([number; 32]).unwrap();
         let node = NodeId::from_bytes(key.public());
@@ -68,14 +68,14 @@ impl World {
         config
     }
 
-    /// The same, with the directory of the machine.
+    /// A configuration that uses the host-local directory.
     pub fn on_machine(&self, number: u8) -> MeshConfig {
         let mut config = self.config(number);
         config.host_directory = HostDirectory::At(self.machine.path().to_owned());
         config
     }
 
-    /// The same, with another node to join at.
+    /// A configuration that joins at `other`.
     pub fn joining(&self, number: u8, other: &Mesh) -> MeshConfig {
         let mut config = self.config(number);
         config.join = vec![other.listen_addresses()[0].to_string().parse().unwrap()];
@@ -87,7 +87,7 @@ fn tempfile_seed() -> [u8; 32] {
     *SigningKey::generate().unwrap().seed()
 }
 
-/// Certificates of an authority of one's own choice.
+/// Issues a certificate from any authority.
 pub fn certificate(
     authority: &SigningKey,
     node: NodeId,
@@ -101,7 +101,7 @@ pub async fn start(config: MeshConfig) -> Mesh {
     Mesh::start(config, Arc::<Disk>::default(), Arc::<Echo>::default()).await.unwrap()
 }
 
-/// Waits until the view of `mesh` is as it should be.
+/// Waits until the view of `mesh` satisfies the condition.
 pub async fn until(mesh: &Mesh, what: &str, is_so: impl Fn(&View) -> bool) -> Arc<View> {
     let mut view = mesh.watch_view();
     let waited = tokio::time::timeout(PATIENCE, view.wait_for(|view| is_so(view))).await;
@@ -123,7 +123,7 @@ pub async fn until_standing(mesh: &Mesh, node: NodeId, status: NodeStatus) {
     until(mesh, status.name(), is_so).await;
 }
 
-/// Waits until a counter, or anything else that can't be watched, is as it should be.
+/// Polls until the condition holds, for counters and other state that can't be watched.
 pub async fn eventually(what: &str, is_so: impl Fn() -> bool) {
     let waited = tokio::time::timeout(PATIENCE, async {
         let mut tick = tokio::time::interval(Duration::from_millis(10));
@@ -189,15 +189,15 @@ impl RecordStore for Disk {
     }
 }
 
-/// Answers calls by the name of their function.
+/// Handles calls according to their function name.
 pub struct Echo {
-    /// How many `hang` calls are under way.
+    /// The number of `hang` calls in flight.
     pub hanging: watch::Sender<usize>,
     pub artifacts: Mutex<BTreeMap<Digest, Bytes>>,
-    /// What is really there, where it is not what was asked for.
+    /// Content that is served instead of the requested artifact.
     pub forged: Mutex<BTreeMap<Digest, Bytes>>,
     pub calls: AtomicUsize,
-    /// The nodes that the last call has come from, as far as it says so.
+    /// The relay path that the last call claimed.
     pub path: Mutex<Vec<NodeId>>,
 }
 
@@ -282,8 +282,8 @@ pub async fn pair(world: &World) -> (Mesh, Mesh, Arc<Echo>) {
     (one, two, service)
 }
 
-/// Three nodes of which the first and the second, which has the service, have never been told how
-/// to reach each other: where they say that they listen, nobody does.
+/// Three nodes. The first and the second, which has the service, can't reach each other directly:
+/// they advertise addresses where nothing listens.
 pub async fn chain(world: &World, service: Arc<dyn Service>) -> [Mesh; 3] {
     let nowhere = |port: u16| format!("/ip4/127.0.0.1/udp/{port}/quic-v1").parse().unwrap();
     let middle = start(world.config(3)).await;
@@ -303,7 +303,7 @@ pub async fn chain(world: &World, service: Arc<dyn Service>) -> [Mesh; 3] {
     [one, two, middle]
 }
 
-/// A body of so many bytes, in parts of any size.
+/// A body of the given size, in parts of varying sizes.
 pub fn body(bytes: usize) -> BodyStream {
     let sizes = [1usize, 100, 5_000, 70_000, 300_000].into_iter().cycle();
     let parts = sizes.scan(bytes, |left, size| {

@@ -1,4 +1,4 @@
-//! Messengers for tests: a disk in memory, and a component that stores what it is told.
+//! Messengers for tests: an in-memory store, and a component that records its messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,7 +38,7 @@ struct Kept {
 }
 
 impl Shelf {
-    /// How many messages are on it that a group has not settled.
+    /// The number of stored messages that some group has not settled.
     pub fn waiting(&self) -> usize {
         self.kept.lock().unwrap().messages.len()
     }
@@ -153,7 +153,7 @@ impl MessageStore for Shelf {
     }
 }
 
-/// A component that stores the texts of its messages, if it is let.
+/// A component that records the texts of its messages, when it is allowed to proceed.
 pub struct Clerk {
     pub begun: watch::Sender<usize>,
     pub may_end: watch::Sender<bool>,
@@ -167,7 +167,7 @@ impl Clerk {
         Arc::new(Self { begun, may_end, texts: watch::channel(Vec::new()).0, runs })
     }
 
-    /// Waits until it has recorded so many.
+    /// Waits until it has recorded `count` messages.
     pub async fn written(&self, count: usize) -> Vec<String> {
         let mut texts = self.texts.subscribe();
         let waited = texts.wait_for(|texts| texts.len() >= count);
@@ -200,7 +200,7 @@ impl MessageHandler for Clerk {
 #[derive(Default)]
 pub struct Desk {
     pub messenger: OnceLock<Messenger>,
-    /// Says that everything was handled, as whoever passes a delivery on could.
+    /// Falsely reports that everything was handled, as a relay could.
     pub lies: AtomicBool,
 }
 
@@ -245,7 +245,7 @@ pub async fn subscribe(mesh: &Mesh) {
     subscribe_to(mesh, ">").await;
 }
 
-/// The same, to the subjects of a pattern only.
+/// Subscribes the component to the subjects that match `pattern`.
 pub async fn subscribe_to(mesh: &Mesh, pattern: &str) {
     let id: ComponentId = COMPONENT.parse().unwrap();
     let mut app = App::new(id.app.clone());
@@ -259,7 +259,7 @@ pub async fn subscribe_to(mesh: &Mesh, pattern: &str) {
     mesh.put_record(RecordKey::App(id.app), body).await.unwrap();
 }
 
-/// Says that `mesh` runs it.
+/// Publishes that `mesh` runs the component.
 pub fn say_runs(mesh: &Mesh) {
     let mut runs = Runs::default();
     runs.components.insert(COMPONENT.parse().unwrap(), Default::default());

@@ -1,4 +1,4 @@
-//! A peer made by hand: QUIC and libp2p's negotiation, and whatever a test wants to say.
+//! A mock peer: QUIC and libp2p's negotiation, followed by whatever a test sends.
 
 use std::future::poll_fn;
 use std::io;
@@ -30,7 +30,7 @@ impl Raw {
         NodeId::from_bytes(Self::key(number).public())
     }
 
-    /// Connects, and has said nothing yet.
+    /// Connects without sending anything.
     pub async fn connect(number: u8, to: &Mesh) -> Self {
         Self::connect_at(number, to.listen_addresses()[0].clone()).await
     }
@@ -54,8 +54,8 @@ impl Raw {
         raw
     }
 
-    /// Knocks at the node `to` as one who knows `mesh`, and if that is answered in kind, shows
-    /// `hello`. What was said last, and the stream.
+    /// Starts admission with the node `to`, proving knowledge of `mesh`, and presents `hello` if
+    /// the node proves it too. Returns the stream and the last message.
     pub async fn show(
         &mut self,
         mesh: MeshId,
@@ -75,7 +75,7 @@ impl Raw {
         (stream, answer)
     }
 
-    /// The same, and expects to be refused, for this reason.
+    /// Runs admission, and expects a refusal for this reason.
     pub async fn expect_refused(mut self, mesh: MeshId, to: NodeId, hello: Hello, why: &str) {
         match self.show(mesh, to, hello).await.1 {
             AdmissionMessage::Refused { reason } => assert!(reason.contains(why), "{reason}"),
@@ -83,7 +83,7 @@ impl Raw {
         }
     }
 
-    /// A substream of which nothing is negotiated.
+    /// Opens a substream without negotiating a protocol.
     pub async fn open(&mut self) -> quic::Stream {
         poll_fn(|cx| self.connection.poll_outbound_unpin(cx)).await.unwrap()
     }
@@ -107,11 +107,11 @@ impl Raw {
     }
 }
 
-/// Somebody who is dialled.
+/// A mock peer that accepts connections.
 pub struct Host {
     pub node: NodeId,
     pub address: Multiaddr,
-    /// Who has connected.
+    /// The accepted connections.
     received: mpsc::Receiver<(PeerId, quic::Connection)>,
 }
 
@@ -145,7 +145,7 @@ impl Host {
         Self { node: Raw::id(number), address: listens.await.unwrap(), received }
     }
 
-    /// The next one who connects, and the first stream that it opens.
+    /// The next peer that connects, and the first stream that it opens.
     pub async fn next(&mut self) -> (NodeId, quic::Connection, quic::Stream) {
         let (peer, mut connection) = self.received.recv().await.unwrap();
         let node = NodeId::from_peer_id_bytes(&peer.to_bytes()).unwrap();
@@ -158,7 +158,7 @@ pub fn hello(certificate: NodeCertificate) -> Hello {
     Hello { certificate, cell: CellName::default() }
 }
 
-/// All that comes on a stream until it ends, however it ends.
+/// Reads a stream until it ends or fails.
 pub async fn rest(stream: &mut quic::Stream) -> Vec<u8> {
     let (mut received, mut part) = (Vec::new(), [0; 1024]);
     while let Ok(bytes @ 1..) = stream.read(&mut part).await {
@@ -167,7 +167,7 @@ pub async fn rest(stream: &mut quic::Stream) -> Vec<u8> {
     received
 }
 
-/// The bytes of a message, with its length before it.
+/// Encodes a message with its length prefix.
 pub fn framed<T: serde::Serialize>(message: &T) -> Vec<u8> {
     let body = wire::encode(message).unwrap();
     [(body.len() as u32).to_le_bytes().as_slice(), &body].concat()
