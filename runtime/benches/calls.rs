@@ -1,5 +1,5 @@
-//! What it costs to cross each boundary: into a component, between two of a node, through the
-//! encoding, and with an HTTP request; each beside what wasmtime alone needs for the same.
+//! Measures the cost of each boundary: a call into a component, between two local components,
+//! through the encoding, and as an HTTP request. Each is compared with plain wasmtime.
 
 #![allow(missing_docs, reason = "criterion's macros make public items without any")]
 #![allow(clippy::unwrap_used, reason = "a measurement that can't begin has nothing to say")]
@@ -99,7 +99,7 @@ fn components(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// A hundred reads from a store, through an adapter and past it.
+/// A hundred reads from a store, with and without an adapter.
 fn adapters(criterion: &mut Criterion) {
     let runtime = Runtime::new().unwrap();
     let mut group = criterion.benchmark_group("adapter");

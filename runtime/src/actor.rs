@@ -42,31 +42,31 @@ use crate::limits::Limits;
 use crate::trap;
 use crate::value::PlainList;
 
-/// Who a component is, and what it may use.
+/// The identity, configuration and limits of a component.
 #[derive(Debug, Clone)]
 pub struct ActorConfig {
     /// Its name in the mesh.
     pub id: ComponentId,
-    /// What it reads through `wasi:config/store`.
+    /// The values that it reads through `wasi:config/store`.
     pub config: BTreeMap<String, String>,
-    /// What its calls may use.
+    /// The limits of its calls.
     pub limits: Limits,
 }
 
-/// A component that can be called. Each call gets an instance of its own, which is gone when the
-/// call ends or its future is dropped, unless the component's limits let it be used again.
+/// A callable component. Each call gets its own instance, which is dropped when the call ends or is
+/// cancelled, unless the component's limits allow reuse.
 pub struct Actor {
     shared: Arc<Shared>,
     component: Component,
     exports: Exports,
     instances: Arc<Instances>,
-    /// Where it takes HTTP requests.
+    /// Its HTTP handler, if it exports one.
     handler: Option<Handler>,
     spin_routes: Option<SpinRoutes>,
 }
 
 impl Actor {
-    /// Binds the imports of `component`; what they reach is asked of `host_services` on each call.
+    /// Binds the imports of `component`. Their targets are resolved through `host_services` on each call.
     pub fn new(
         component: &Component,
         config: ActorConfig,
@@ -96,17 +96,17 @@ impl Actor {
         &self.shared.id
     }
 
-    /// What it was made from.
+    /// The compiled component.
     pub fn component(&self) -> &Component {
         &self.component
     }
 
-    /// What its calls may use.
+    /// The limits of its calls.
     pub fn limits(&self) -> &Limits {
         &self.shared.limits
     }
 
-    /// How many calls run in it now.
+    /// The number of calls in flight.
     pub fn in_flight(&self) -> usize {
         self.shared.in_flight.load(Ordering::Relaxed)
     }
@@ -116,18 +116,18 @@ impl Actor {
         self.in_flight() >= self.shared.limits.concurrency
     }
 
-    /// How its calls went.
+    /// Its call statistics.
     pub fn stats(&self) -> CallStats {
         self.shared.calls.read()
     }
 
-    /// What is measured of it, for metrics.
+    /// Its metrics.
     pub fn measures(&self) -> Measures {
         self.shared.calls.measures(self.shared.memory())
     }
 
-    /// Calls `function` with arguments that [`crate::Remote::call`] on another node was given, and
-    /// returns the encoded results.
+    /// Calls `function` with the encoded arguments that were passed to [`crate::Remote::call`] on
+    /// another node, and returns the encoded results.
     pub async fn call(
         &self,
         context: CallContext,
@@ -145,7 +145,7 @@ impl Actor {
             .map_err(|error| export.undecodable(self.id(), error))?;
         let mut slots = [Val::Bool(false)];
         let results = slots.get_mut(..signature.results().len()).unwrap_or_default();
-        // In a box: a request that comes by HTTP is in the same future of the node, which is moved several times.
+        // Boxed, because the node handles HTTP requests in the same future, which is moved several times.
         Box::pin(self.run(context, export, &arguments, results)).await?;
         signature.encode_results(results).map_err(|error| {
             let message = format!("{} answered {contract}#{function} badly: {error}", self.id());
@@ -167,9 +167,9 @@ impl Actor {
         Ok(results)
     }
 
-    /// Calls `function` with arguments written as WAVE text, like `"apple", 3` or `("apple", 3)`,
-    /// and returns its result as such, empty where it returns nothing. Without a contract, a
-    /// function that stands outside any interface is meant.
+    /// Calls `function` with arguments in WAVE text, like `"apple", 3` or `("apple", 3)`. Returns
+    /// the result in WAVE text, which is empty if there is none. Without a contract, calls a
+    /// top-level function.
     pub async fn call_wave(
         &self,
         context: CallContext,
@@ -182,7 +182,7 @@ impl Actor {
         let mut slots = [Val::Bool(false)];
         let count = export.signature(self.id())?.results().len();
         let results = slots.get_mut(..count).unwrap_or_default();
-        // In a box, as above.
+        // Boxed, as above.
         Box::pin(self.run(context, export, &arguments, results)).await?;
         let texts: Result<Vec<String>, _> = results.iter().map(Val::to_wave).collect();
         texts.map(|texts| texts.join(", ")).map_err(|error| {
@@ -191,8 +191,8 @@ impl Actor {
         })
     }
 
-    /// Makes an instance, and lets it go: a component that fails as it starts, or needs more than its limits, is noticed
-    /// without a call.
+    /// Creates an instance and drops it. This detects a component that fails at startup or exceeds
+    /// its limits, without calling it.
     pub async fn instantiate(&self, context: CallContext) -> Result<(), CallError> {
         let mut seat = self.instances.seat_for_one(&self.shared, context)?;
         let deadline = seat.store.data().deadline();
@@ -205,8 +205,8 @@ impl Actor {
         }
     }
 
-    /// Counts a call whose time is over for the caller that polls it: on a deterministic engine, nobody else does. Gives
-    /// back what the call has failed with.
+    /// Counts a call that timed out for the caller that polls it, and returns its error. On a
+    /// deterministic engine, nothing else detects timeouts.
     pub fn give_up(&self) -> CallError {
         self.shared.failed(TraceContext::default(), "wattle", self.shared.too_late())
     }
@@ -225,7 +225,7 @@ impl Actor {
         ended(end, outcome)
     }
 
-    /// [`Actor::call_local`] for a signature of types that are known.
+    /// [`Actor::call_local`] for a statically known signature.
     pub(crate) async fn call_plain_local<P: PlainList, R: PlainList>(
         &self,
         caller: &Shared,
@@ -238,7 +238,7 @@ impl Actor {
         ended(end, outcome)
     }
 
-    /// [`Actor::call`] for a signature of types that are known.
+    /// [`Actor::call`] for a statically known signature.
     pub(crate) async fn call_plain_encoded<P: PlainList, R: PlainList>(
         &self,
         context: CallContext,
@@ -297,7 +297,7 @@ impl Actor {
         })
     }
 
-    /// One call, in an instance that it has for itself while it runs.
+    /// Runs one call, with exclusive use of an instance.
     async fn run(
         &self,
         context: CallContext,
@@ -321,7 +321,7 @@ impl Actor {
             && self.exports.command().is_some_and(|command| std::ptr::eq(command, export))
             && let [result] = results
         {
-            // A program that ends itself returns nothing, and its instance is of no more use.
+            // A program that exits returns no value, and its instance can't be reused.
             self.count_fuel(&seat);
             *result = Val::Result(Ok(None));
             return Ok(());
@@ -329,7 +329,7 @@ impl Actor {
         self.outcome(seat, export, called)
     }
 
-    /// [`Actor::run`] for a signature of types that are known.
+    /// [`Actor::run`] for a statically known signature.
     async fn run_plain<P: PlainList, R: PlainList>(
         &self,
         context: CallContext,
@@ -348,8 +348,8 @@ impl Actor {
         self.outcome(seat, export, called)
     }
 
-    /// What `call` gives, unless it is too late for that. Where time is not that of a clock, it is
-    /// the caller that polls who gives up.
+    /// Runs `call` until the deadline. On a deterministic engine, the polling caller enforces the
+    /// timeout instead.
     async fn in_time<T>(
         &self,
         deadline: Instant,
@@ -378,7 +378,8 @@ impl Actor {
         Ok(results)
     }
 
-    /// What `function` has given; or why it has failed, which is counted and logged. Its seat is of no more use then.
+    /// Returns the result of `function`, or counts and logs its failure. After a failure the seat
+    /// can't be reused.
     fn or_failure<T>(
         &self,
         seat: &Seat,
@@ -395,7 +396,7 @@ impl Actor {
         Err(self.shared.failed(state.trace(), "wattle", error))
     }
 
-    /// The call on a seat has ended well.
+    /// Releases a seat after a successful call.
     fn give_back(&self, seat: Seat) {
         self.count_fuel(&seat);
         self.instances.give_back(seat);

@@ -1,9 +1,11 @@
-//! Adapters: components that give another one what it imports, out of what a node serves.
+//! Adapters: components that implement another component's imports on top of the interfaces that a
+//! node serves.
 //!
-//! The host has one contract for each capability. What a component imports in another spelling of it comes from an adapter,
-//! with which it is composed before it is compiled. Those here are text, so that whoever builds Wattle has the same ones:
-//! each is known by the SHA-256 of that, and a file that was released is never changed. What must change gets a file of its
-//! own, before the older one in [`BUILT_IN`].
+//! The host has one contract per capability. A component that imports a different interface for it
+//! is composed with an adapter before compilation. The built-in adapters are WAT text, so that
+//! every build of Wattle has identical ones. Each is identified by the SHA-256 of its text, so a
+//! released file must never change. A new version gets its own file, listed before the older one in
+//! [`BUILT_IN`].
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -26,14 +28,14 @@ pub struct Adapter {
 struct BuiltIn {
     /// The SHA-256 of `text`, as apps name it.
     digest: &'static str,
-    /// The interfaces that it gives.
+    /// The interfaces that it exports.
     exports: &'static [&'static str],
-    /// The interfaces of a component that it calls, to be put around it.
+    /// The component's exports that it calls, if it wraps the component.
     calls: &'static [&'static str],
     text: &'static str,
 }
 
-/// The text of an adapter that has a memory, and these files after the one with that.
+/// The text of an adapter that has a memory: `heap.wat`, followed by these files.
 macro_rules! with_memory {
     ($($file:literal),*) => {
         concat!(
@@ -44,7 +46,7 @@ macro_rules! with_memory {
     };
 }
 
-/// All that were ever released, of those with the same exports the newest first.
+/// Every adapter ever released. Among those with the same exports, the newest comes first.
 const BUILT_IN: [BuiltIn; 10] = [
     BuiltIn {
         digest: "31d2afa4f90a11dafcc56c64960b3fb34ca77922f44b3a4b7b6b02eb00d073e3",
@@ -173,7 +175,7 @@ const BUILT_IN: [BuiltIn; 10] = [
     },
 ];
 
-/// What nodes have nothing like, or only in other versions, and what to do instead.
+/// Interfaces that nodes don't serve, or only in other versions, each with the suggested alternative.
 const WITHOUT_MATCH: [(&str, &str); 3] = [
     ("fermyon:spin/mysql", "use `fermyon:spin/postgres` or `fermyon:spin/sqlite`"),
     ("spin:postgres/postgres", "use its version 3.0.0 or 4.0.0"),
@@ -181,13 +183,13 @@ const WITHOUT_MATCH: [(&str, &str); 3] = [
 ];
 
 impl Adapter {
-    /// The adapter of this digest, where this version of Wattle has it built in.
+    /// The built-in adapter with this digest, if this version of Wattle has it.
     pub fn built_in(digest: &Digest) -> Option<Self> {
         let hex = digest.hex();
         BUILT_IN.iter().find(|one| one.digest == hex).map(|one| one.adapter(*digest))
     }
 
-    /// The built-in adapters that a component needs, beside the `given` ones that it has already.
+    /// The built-in adapters that a component needs in addition to the `given` ones.
     pub fn needed_by(component: &[u8], given: &[Self]) -> Vec<Self> {
         let given: Vec<_> = given.iter().map(|adapter| InterfaceNames::of(&adapter.file)).collect();
         let is_given = |import: &str| given.iter().any(|names| names.serving(import).is_some());
@@ -229,13 +231,13 @@ pub(crate) fn adapted() -> String {
     Vec::from_iter(all).join(", ")
 }
 
-/// What to do instead of using a contract that nodes have nothing like.
+/// The suggested alternative to a contract that nodes don't serve.
 pub fn instead_of(contract: &ContractId) -> Option<&'static str> {
     let name = contract.unversioned().to_string();
     WITHOUT_MATCH.iter().find(|(other, _)| *other == name).map(|(_, instead)| *instead)
 }
 
-/// Whether the host has an interface in this very spelling.
+/// Whether the host serves this interface in this version directly.
 fn is_served(name: &str) -> bool {
     let contract: Option<ContractId> = name.parse().ok();
     contract.is_some_and(|contract| {
@@ -251,7 +253,7 @@ mod tests {
         wat::parse_str(format!("(component (import \"{interface}\" (instance)))")).unwrap()
     }
 
-    /// Apps name adapters by these digests: who must change a file that was released adds another one instead.
+    /// Apps refer to adapters by these digests. To change a released file, add a new one instead.
     #[test]
     fn each_file_is_the_one_that_apps_mean() {
         for one in &BUILT_IN {

@@ -1,8 +1,8 @@
-//! Binds every import of a component, once, so that nothing is left to link when it is called.
+//! Binds all imports of a component once, so that no linking is needed at call time.
 //!
-//! The interfaces of the host are defined if the component imports them. Every other interface
-//! becomes functions that ask, on each call, where the call goes: no generated code, any WIT
-//! without resources.
+//! Host interfaces are defined if the component imports them. Every other interface becomes a set
+//! of functions that resolve their target on each call. This needs no generated code, and works for
+//! any WIT without resources.
 
 mod known;
 mod out;
@@ -25,7 +25,7 @@ pub(crate) use self::out::Import;
 /// Why a component can't be run with these settings.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// It imports something that has no place in a mesh.
+    /// It imports something that can't be linked in a mesh.
     #[error(
         "{id} imports `{name}`, which is not an interface of a package (`namespace:package/interface`): \
          nothing can be linked to it"
@@ -36,8 +36,7 @@ pub enum BindError {
         /// The name of the import.
         name: String,
     },
-    /// It imports an interface that passes what can't leave its process, and the host does not
-    /// implement it.
+    /// It imports an interface that passes process-local handles, and that the host does not implement.
     #[error(
         "{id} imports {contract}, and `{item}` can't be linked to another component: {why}. \
          Interfaces like that must come from the host, which implements {available}"
@@ -49,19 +48,19 @@ pub enum BindError {
         contract: Box<ContractId>,
         /// The function or resource.
         item: String,
-        /// What is wrong with it.
+        /// The reason why it can't be linked.
         why: String,
-        /// What the host implements instead.
+        /// The interfaces that the host implements.
         available: String,
     },
-    /// It imports what nodes have nothing like.
+    /// It imports an interface for which nodes have no equivalent.
     #[error("{id} imports {contract}, which no node serves: {instead}")]
     WithoutMatch {
         /// The component.
         id: ComponentId,
         /// The interface.
         contract: Box<ContractId>,
-        /// What to do instead.
+        /// The suggested alternative.
         instead: &'static str,
     },
     /// It imports another version of an interface that the host implements.
@@ -71,10 +70,10 @@ pub enum BindError {
         id: ComponentId,
         /// The interface.
         contract: Box<ContractId>,
-        /// The version that there is.
+        /// The version that the host implements.
         available: &'static str,
     },
-    /// It was given a limit that the engine can't keep.
+    /// Its memory limit exceeds what the engine supports.
     #[error(
         "{id} is allowed {wanted} MiB of memory, and WebAssembly addresses at most 4 GiB: lower `limits.memory`"
     )]
@@ -89,7 +88,7 @@ pub enum BindError {
     Engine {
         /// The component.
         id: ComponentId,
-        /// What the engine says.
+        /// The engine's error.
         error: wasmtime::Error,
     },
 }
@@ -103,13 +102,13 @@ pub(crate) fn bind(
     let failed = |error| BindError::Engine { id: id.clone(), error };
     let mut linker = Linker::<State>::new(engine);
     let mut defined: Vec<(&'static str, &'static str)> = Vec::new();
-    // A world or an interface that `use`s one of these only gives it another name.
+    // A world or interface that `use`s one of these only aliases it.
     let mut host_resources: Vec<ResourceType> = Vec::new();
     for (name, item) in component.wasmtime().component_type().imports(engine) {
         let (ComponentItem::ComponentInstance(instance), Ok(contract)) =
             (&item.ty, name.parse::<ContractId>())
         else {
-            // A type that stands alone is bound by nobody and needs nobody.
+            // A top-level type import needs no binding.
             match &item.ty {
                 ComponentItem::Type(_) => continue,
                 ComponentItem::Resource(resource) if host_resources.contains(resource) => continue,
@@ -119,7 +118,7 @@ pub(crate) fn bind(
         };
         match HostInterface::find(&contract) {
             Some(host) if host.serves(&contract) => {
-                // Two versions of one interface can be imported, and may be the same here.
+                // A component can import two versions of an interface that map to the same implementation.
                 if !defined.contains(&(host.name, host.version)) {
                     host.add(&mut linker).map_err(failed)?;
                     defined.push((host.name, host.version));
@@ -141,7 +140,7 @@ pub(crate) fn bind(
     linker.instantiate_pre(component.wasmtime()).map_err(failed)
 }
 
-/// Defines each function of `instance` as one that asks where its calls go.
+/// Defines each function of `instance` to resolve its target on each call.
 fn dynamic(
     id: &ComponentId,
     name: &str,
@@ -188,7 +187,7 @@ fn dynamic(
     Ok(())
 }
 
-/// The packages of the host, for users: `wasi:io, wasi:clocks, …`; and what comes through adapters.
+/// Lists the host's packages (`wasi:io, wasi:clocks, …`) and the adapted interfaces, for users.
 fn packages() -> String {
     let mut packages: Vec<&str> =
         INTERFACES.iter().filter_map(|interface| Some(interface.name.split_once('/')?.0)).collect();

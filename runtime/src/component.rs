@@ -1,4 +1,4 @@
-//! A component that is compiled, and what it imports and exports.
+//! A compiled component, with its imports and exports.
 
 use std::sync::Arc;
 
@@ -45,8 +45,8 @@ pub struct Interface {
 }
 
 impl Interface {
-    /// A hash of what it is made of: its functions by name, each with its type. Two components that
-    /// speak of one contract with different fingerprints don't mean the same.
+    /// A hash of the names and types of its functions. Two components with different fingerprints
+    /// for one contract disagree on its definition.
     pub fn fingerprint(&self) -> Digest {
         let mut lines: Vec<String> =
             self.functions.iter().map(|f| format!("{}: {}\n", f.name, f.signature)).collect();
@@ -73,26 +73,26 @@ pub enum LoadError {
          it with `wasm-tools component new`"
     )]
     Module,
-    /// It is not WebAssembly at all.
+    /// It is not WebAssembly.
     #[error("this is not a WebAssembly component: it does not start with the magic bytes of one")]
     NotWasm,
-    /// It is larger than anything that is compiled here.
+    /// It exceeds the size limit.
     #[error("the component has {size} bytes, more than the {MAX_SIZE} that are accepted")]
     TooLarge {
         /// Its size in bytes.
         size: usize,
     },
-    /// It is built for a later system interface, whose functions are asynchronous, and this program has no engine for it.
+    /// It targets WASI 0.3, whose functions are asynchronous, and this build has no engine for that.
     #[error(
         "the component is built for WASI 0.3 (it has `{interface}`), and this `wattle` runs WASI 0.2: build it for that, \
          with `spin-sdk` 5 in the place of a later one, or with a template of wasmCloud 1; or build `wattle` from source \
          with `--features wasi-0-3`, for each node that is to run it"
     )]
     Wasi3 {
-        /// What of it the component imports or exports.
+        /// A WASI 0.3 interface that the component imports or exports.
         interface: String,
     },
-    /// It has asynchronous functions, whose waiting no rehearsal drives.
+    /// It has asynchronous functions, which rehearsals can't drive.
     #[error(
         "the component has asynchronous functions, as those for WASI 0.3, and a rehearsal runs none of them: leave out \
          `--wasm`"
@@ -101,27 +101,27 @@ pub enum LoadError {
     /// The engine for its functions or its memory can't be started.
     #[error("the component needs an engine of its own: {0}")]
     Engine(EngineError),
-    /// What comes with it as its files is no folder.
+    /// Its bundled files are not a valid folder.
     #[error("the component's files can't be used: {0}")]
     Files(FilesError),
-    /// It is damaged, or uses what this engine does not have.
+    /// It is corrupt, or uses a feature that this engine lacks.
     #[error("the component can't be compiled: {0:#}")]
     Invalid(wasmtime::Error),
 }
 
 impl Component {
-    /// Compiles `bytes`, or takes the code from the cache. Takes seconds for a large component:
-    /// call it where blocking is allowed.
+    /// Compiles `bytes`, or loads the code from the cache. This takes seconds for a large
+    /// component, so call it where blocking is allowed.
     ///
-    /// The caller has verified that `digest` is the SHA-256 of `bytes`, and that a publisher who is
-    /// trusted has signed it. Nothing of that is checked again here.
+    /// The caller must have verified that `digest` is the SHA-256 of `bytes`, and that a trusted
+    /// publisher has signed it. Neither is checked here.
     pub fn load(engine: &Engine, digest: &Digest, bytes: &[u8]) -> Result<Self, LoadError> {
         Self::load_adapted(engine, digest, bytes, &[])
     }
 
-    /// The same of a component that is composed with adapters first: what it imports and exports is
-    /// what all of them together do. The caller has verified each adapter, too. One of them may be
-    /// the component's files, which are signed and passed on as adapters are.
+    /// Like [`Component::load`], but first composes the component with its adapters. The imports
+    /// and exports are those of the composition. The caller must have verified each adapter too.
+    /// One of them may be the component's files, which are signed and distributed like adapters.
     pub fn load_adapted(
         engine: &Engine,
         digest: &Digest,
@@ -182,13 +182,13 @@ impl Component {
         &self.inner.digest
     }
 
-    /// The interfaces that it imports. A component may import other things than interfaces of
-    /// packages; those can't be bound, and binding says so.
+    /// The interfaces that it imports. Imports that are not interfaces of a package are omitted
+    /// here, and fail at binding.
     pub fn imports(&self) -> &[Interface] {
         &self.inner.imports
     }
 
-    /// Whether it answers requests over HTTP.
+    /// Whether it handles HTTP requests.
     pub fn answers_http(&self) -> bool {
         self.exports().iter().any(|export| takes_requests(&export.contract))
     }
@@ -203,8 +203,8 @@ impl Component {
         &self.inner.functions
     }
 
-    /// How many instances of it share `instances` places of a pool, each of which is good for one memory and
-    /// two tables: a component may be made of several modules, and take several.
+    /// The number of its instances that fit in `instances` pool slots. A slot holds one memory and
+    /// two tables, so a component with several modules may need several slots.
     pub fn instances_within(&self, instances: u32) -> usize {
         let required = self.inner.component.resources_required();
         let (memories, tables) = required
@@ -238,7 +238,7 @@ impl Component {
     }
 }
 
-/// The files of a component, and its adapters without them: other files need no other code.
+/// Separates a component's files from its adapters, so that changing the files needs no recompilation.
 fn files_among(all: &[Adapter]) -> Result<(Option<Arc<Files>>, Vec<Adapter>), LoadError> {
     let (mut files, mut adapters) = (None, Vec::new());
     for one in all {
@@ -253,7 +253,7 @@ fn files_among(all: &[Adapter]) -> Result<(Option<Arc<Files>>, Vec<Adapter>), Lo
     Ok((files.map(Arc::new), adapters))
 }
 
-/// Tells the usual mistakes apart before the compiler sees them.
+/// Detects common mistakes before the bytes reach the compiler.
 fn check_kind(bytes: &[u8]) -> Result<(), LoadError> {
     if bytes.len() > MAX_SIZE {
         return Err(LoadError::TooLarge { size: bytes.len() });
@@ -355,7 +355,7 @@ mod tests {
             "func(sku: string) -> record { cents: u32, note: option<string> }"
         );
         assert!(!price.resources && poll.resources);
-        // Of its version a contract may have several; what counts is what it is made of.
+        // The fingerprint depends on the functions, not on the version.
         let contract = "shop:pricing/price@1.3.0".parse().unwrap();
         let newer = Interface { contract, ..price.clone() };
         assert_eq!(newer.fingerprint(), price.fingerprint());

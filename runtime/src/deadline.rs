@@ -1,4 +1,4 @@
-//! When a call is over. A request over HTTP is not while its bodies move.
+//! Call deadlines. The deadline of an HTTP request is extended while its bodies make progress.
 
 use std::future::Future;
 use std::pin::pin;
@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
-/// The end of a call.
+/// The deadline of a call.
 #[derive(Debug, Clone)]
 pub(crate) enum Deadline {
     Fixed(Instant),
-    /// Of a request over HTTP.
+    /// The deadline of an HTTP request.
     Moving(Arc<MovingDeadline>),
 }
 
@@ -24,7 +24,7 @@ impl Deadline {
         }
     }
 
-    /// What `work` gives, unless it is too late for that.
+    /// Runs `work` until the deadline.
     pub(crate) async fn limit<T>(&self, work: impl Future<Output = T>) -> Result<T, Elapsed> {
         match self {
             Self::Fixed(at) => timeout_at(*at, work).await,
@@ -33,34 +33,35 @@ impl Deadline {
     }
 }
 
-/// A deadline that is put off each time that a part of a body passes: by as long as the request had to begin with.
+/// An idle timeout: whenever part of a body is transferred, the deadline is reset to the request's
+/// initial time limit.
 #[derive(Debug)]
 pub struct MovingDeadline {
     at: Mutex<Instant>,
     patience: Duration,
-    /// It is never put off beyond this.
+    /// The deadline is never extended beyond this.
     latest: Option<Instant>,
 }
 
 impl MovingDeadline {
-    /// First it is `at`. A request may take no longer than `longest`, whatever moves.
+    /// Creates a deadline at `at`, which is never extended to more than `longest` from now.
     pub(crate) fn new(at: Instant, longest: Option<Duration>) -> Self {
         let now = Instant::now();
         let latest = longest.and_then(|longest| now.checked_add(longest));
         Self { at: Mutex::new(at), patience: at.saturating_duration_since(now), latest }
     }
 
-    /// What may stand still for so long, and take any time if it moves.
+    /// Creates an idle timeout of `patience`, with no limit on the total time.
     pub fn after(patience: Duration) -> Self {
         Self::new(Instant::now() + patience, None)
     }
 
-    /// When it is, if nothing moves any more.
+    /// The deadline if there is no further progress.
     pub fn at(&self) -> Instant {
         *self.at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A part of a body has passed.
+    /// Extends the deadline after part of a body was transferred.
     pub fn put_off(&self) {
         let Some(next) = Instant::now().checked_add(self.patience) else { return };
         let next = self.latest.map_or(next, |latest| next.min(latest));
@@ -68,7 +69,7 @@ impl MovingDeadline {
         *at = next.max(*at);
     }
 
-    /// What `work` gives, unless it is too late for that.
+    /// Runs `work` until the deadline, following its extensions.
     pub async fn limit<T>(&self, work: impl Future<Output = T>) -> Result<T, Elapsed> {
         let mut work = pin!(work);
         loop {
@@ -87,7 +88,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// How long something may go on of which a part passes every second, in seconds.
+    /// The time in seconds until a transfer that makes progress every second times out.
     async fn lasts(longest: Option<Duration>) -> u64 {
         let begun = Instant::now();
         let deadline = MovingDeadline::new(begun + 3 * SECOND, longest);

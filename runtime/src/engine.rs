@@ -1,4 +1,4 @@
-//! The one compiler and allocator of instances that all components of a process share.
+//! The compiler and instance allocator that all components of a process share.
 
 mod abi;
 mod apart;
@@ -38,28 +38,28 @@ pub(crate) use self::ticker::Ticking;
 use crate::adapters::Adapter;
 use crate::component::LoadError;
 
-/// How an engine is set up.
+/// The configuration of an engine.
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// How many component instances may live at the same time.
+    /// Maximum number of concurrent component instances.
     pub instances: u32,
     /// The linear memory of a slot in the pool, in bytes. Components that may use more run without
     /// the pool.
     pub memory: usize,
-    /// Where compiled code is kept between runs; `None` compiles again each time.
+    /// The on-disk cache of compiled code. `None` recompiles on every run.
     pub cache: Option<CacheConfig>,
-    /// Where components are compiled; `None` compiles in this process, for as long as it takes.
+    /// The process that compiles components. `None` compiles in this process, without a time limit.
     pub compiler: Option<CompilerProcess>,
-    /// Whether each function that is compiled in this process is remembered: of a component that was edited, only what
-    /// was edited is compiled then.
+    /// Whether to cache each function compiled in this process, so that only the changed parts of
+    /// an edited component are recompiled.
     pub incremental: bool,
-    /// The threads on which a component goes on after it has begun its HTTP response; `None`
-    /// takes those of its caller.
+    /// The runtime on which a component continues after it has started its HTTP response. `None`
+    /// uses the caller's.
     pub work: Option<Handle>,
-    /// For rehearsals: the same calls do the same on every machine. Time is what was computed,
-    /// counted as fuel, and not what a clock says: every [`Engine::FUEL_PER_STEP`] units a call
-    /// gives way to the caller that polls it, and how long it may take is up to them. Instances are
-    /// made one by one, each for one call, and every not-a-number has the same bits.
+    /// Deterministic execution for rehearsals: the same calls behave identically on every machine.
+    /// Time is measured in fuel instead of by a clock. A call yields every
+    /// [`Engine::FUEL_PER_STEP`] units, and the polling caller enforces its timeout. Each call gets
+    /// a new instance, allocated on demand, and NaNs are canonicalized.
     pub deterministic: bool,
 }
 
@@ -77,15 +77,15 @@ impl Default for EngineConfig {
     }
 }
 
-/// Where compiled code is kept, and how it is guarded.
+/// The location, size and key of the cache of compiled code.
 #[derive(Clone)]
 pub struct CacheConfig {
     /// A directory that only this user can write.
     pub directory: PathBuf,
-    /// What the files in it may take together, in bytes; the longest unused go first.
+    /// Maximum total size of the files, in bytes. The least recently used are evicted first.
     pub limit: u64,
-    /// Signs the files, so that who can only write the directory can't make this process run
-    /// their code. Derive it from something private, like the node's key.
+    /// The key that authenticates the files, so that write access to the directory is not enough to
+    /// make this process run foreign code. Derive it from a secret, such as the node's key.
     pub secret: [u8; 32],
 }
 
@@ -104,12 +104,12 @@ impl std::fmt::Debug for CacheConfig {
     }
 }
 
-/// How instances get their memory.
+/// The allocation strategy for instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Allocator {
     /// From a pool reserved at the start: fast.
     Pooling {
-        /// How many instances fit.
+        /// The capacity of the pool.
         instances: u32,
     },
     /// From the operating system, each time: slower, and needs no large address space.
@@ -128,24 +128,24 @@ enum Memory {
     Unpooled,
 }
 
-/// Why an engine could not be made.
+/// A failure to create an engine.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// The compiler does not work on this machine.
     #[error("the WebAssembly engine can't start on this machine: {0:#}")]
     Engine(wasmtime::Error),
-    /// The directory of the cache can't be made.
+    /// The cache directory can't be created.
     #[error("can't use {path} for compiled code: {error}; create it, or name another directory")]
     Cache {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         error: std::io::Error,
     },
-    /// The pipes of the process that compiles broke.
+    /// I/O on the pipes of the compiler process failed.
     #[error("the process that compiles can't read or answer: {0}")]
     Compiler(std::io::Error),
-    /// The thread that counts time can't be started.
+    /// The epoch ticker thread can't be started.
     #[error("can't start the thread that interrupts components: {0}")]
     Ticker(std::io::Error),
 }
@@ -160,7 +160,7 @@ struct Inner {
     engine: wasmtime::Engine,
     abi: Abi,
     allocator: Allocator,
-    /// Without what `cache` and `compiler` are made of.
+    /// The configuration, without its `cache` and `compiler` settings.
     config: EngineConfig,
     cache: Option<Cache>,
     compiler: Option<Arc<Compiler>>,
@@ -174,12 +174,12 @@ struct Inner {
 }
 
 impl Engine {
-    /// After so much fuel, which is about so many instructions of WebAssembly, a call on a
-    /// deterministic engine gives way.
+    /// The fuel after which a call on a deterministic engine yields. One unit is about one
+    /// WebAssembly instruction.
     pub const FUEL_PER_STEP: u64 = 1_000_000;
 
-    /// An engine as `config` says. Where no pool of that size can be reserved, instances are
-    /// allocated on demand, and [`Engine::allocator`] says why.
+    /// Creates an engine. If the pool can't be reserved, instances are allocated on demand, and
+    /// [`Engine::allocator`] gives the reason.
     pub fn new(mut config: EngineConfig) -> Result<Self, EngineError> {
         let (cache, compiler) = (config.cache.take(), config.compiler.take());
         let cache =
@@ -188,7 +188,7 @@ impl Engine {
         Self::start(config, Abi::Sync, Memory::Pooled, cache, compiler)
     }
 
-    /// An engine for functions of this kind, with the cache that `cache` has for it.
+    /// Creates an engine for this ABI, with the cache that `cache` returns for it.
     fn start(
         config: EngineConfig,
         abi: Abi,
@@ -240,12 +240,12 @@ impl Engine {
         self.inner.config.deterministic
     }
 
-    /// A call begins, and is under way as long as what this gives back is there.
+    /// Marks a call as running until the returned guard is dropped.
     pub(crate) fn tick_on(&self) -> Option<Ticking> {
         self.inner.ticker.as_ref().map(Ticker::tick_on)
     }
 
-    /// How instances get their memory.
+    /// The allocation strategy for instances.
     pub fn allocator(&self) -> &Allocator {
         &self.inner.allocator
     }
@@ -267,7 +267,7 @@ impl Engine {
         deserialize(&self.inner.engine, &component.serialize()?)
     }
 
-    /// How many component instances live now; `None` where there is no pool that counts them.
+    /// The number of live component instances. `None` without a pool, which does the counting.
     pub fn live_instances(&self) -> Option<u64> {
         let metrics = self.inner.engine.pooling_allocator_metrics()?;
         #[cfg(feature = "wasi-0-3")]
@@ -277,7 +277,7 @@ impl Engine {
         Some(metrics.component_instances() + beside)
     }
 
-    /// Runs what a component still does when its caller has been answered.
+    /// Spawns the work that a component still does after its caller has received the response.
     pub(crate) fn go_on(&self, rest: impl Future<Output = ()> + Send + 'static) {
         match &self.inner.config.work {
             Some(work) => work.spawn(rest),
@@ -314,7 +314,8 @@ impl Engine {
         &self.inner.engine
     }
 
-    /// The code of a component with its adapters: from the cache if it is there and sound, else compiled.
+    /// The code of a component with its adapters: loaded from the cache if it has a valid entry, or
+    /// else compiled.
     pub(crate) fn compile(
         &self,
         digest: &Digest,

@@ -1,4 +1,4 @@
-//! The files that come with a component: a tree in memory, which it may read.
+//! The files bundled with a component: a read-only tree in memory.
 
 mod folder;
 
@@ -9,22 +9,22 @@ use wattle_contracts::id::Digest;
 
 pub use self::folder::pack_folder;
 
-/// The most files of one component.
+/// Maximum number of files per component.
 const MAX_FILES: usize = 100_000;
 
-/// The most folders that a file is within.
+/// Maximum nesting depth of folders.
 const MAX_DEPTH: usize = 64;
 
 /// The files and folders of a component.
 #[derive(Debug)]
 pub(crate) struct Files {
-    /// Of the signed file that they came in.
+    /// The digest of the signed file that contained them.
     digest: Digest,
-    /// The first one is the folder that has all others.
+    /// The first entry is the root folder.
     entries: Vec<Entry>,
 }
 
-/// The place of a file or a folder in its [`Files`].
+/// The index of a file or folder in its [`Files`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EntryId(pub(crate) usize);
 
@@ -34,13 +34,13 @@ pub(crate) enum Entry {
     Folder(BTreeMap<String, EntryId>),
 }
 
-/// Why a path leads nowhere.
+/// A failure to resolve a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NotFound {
     Missing,
-    /// It goes on behind a file.
+    /// The path continues after a file.
     NoFolder,
-    /// It leaves the folder at which it begins.
+    /// The path escapes its starting folder.
     Outside,
 }
 
@@ -59,10 +59,10 @@ pub enum FilesError {
 }
 
 impl Files {
-    /// The folder that has all others.
+    /// The root folder.
     pub(crate) const ROOT: EntryId = EntryId(0);
 
-    /// The tree of these files, each by its path; or what is wrong with them.
+    /// Builds the tree from a map of paths to contents.
     pub(crate) fn new(digest: Digest, all: &BTreeMap<&str, &[u8]>) -> Result<Self, FilesError> {
         if all.len() > MAX_FILES {
             return Err(FilesError::TooMany(all.len()));
@@ -83,7 +83,7 @@ impl Files {
         self.entries.get(id.0).ok_or(NotFound::Missing)
     }
 
-    /// What is in the folder `id`.
+    /// The entries of the folder `id`.
     pub(crate) fn folder(&self, id: EntryId) -> Result<&BTreeMap<String, EntryId>, NotFound> {
         match self.entry(id)? {
             Entry::Folder(names) => Ok(names),
@@ -91,7 +91,7 @@ impl Files {
         }
     }
 
-    /// Where `path` leads from the folder `from`.
+    /// Resolves `path` relative to the folder `from`.
     pub(crate) fn find(&self, from: EntryId, path: &str) -> Result<EntryId, NotFound> {
         if path.starts_with('/') {
             return Err(NotFound::Outside);
@@ -127,7 +127,7 @@ impl Files {
         self.insert(at, file, Entry::File(Bytes::copy_from_slice(content))).map(drop)
     }
 
-    /// `None` where `folder` is a file, or has something of this name.
+    /// Adds an entry. `None` if `folder` is a file, or already has this name.
     fn insert(&mut self, folder: EntryId, name: &str, entry: Entry) -> Option<EntryId> {
         let id = EntryId(self.entries.len());
         let Entry::Folder(names) = self.entries.get_mut(folder.0)? else { return None };
@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    /// Files that have their paths in them.
+    /// Files whose content is their own path.
     fn files(paths: &[&str]) -> Result<Files, FilesError> {
         Files::new(Digest::of(b""), &paths.iter().map(|path| (*path, path.as_bytes())).collect())
     }

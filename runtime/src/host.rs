@@ -1,4 +1,4 @@
-//! The interfaces that this host implements itself, and how each gets into a linker.
+//! The interfaces that the host implements, and their registration in a linker.
 
 pub(crate) mod blobstore;
 mod clock;
@@ -34,7 +34,7 @@ pub(crate) use self::pipe::CommandOutput;
 pub(crate) use self::stdio::{CurrentTrace, LogStream};
 use crate::state::State;
 
-/// What a component exports that can be run as a program.
+/// The interface that a command-line component exports.
 pub(crate) const COMMAND: &str = "wasi:cli/run";
 
 /// One interface that the host has.
@@ -47,7 +47,7 @@ pub(crate) struct HostInterface {
 }
 
 impl HostInterface {
-    /// All that there are, those of older versions first.
+    /// All host interfaces, older versions first.
     fn all() -> impl Iterator<Item = &'static Self> {
         #[cfg(feature = "wasi-0-3")]
         let later = wasi_3::INTERFACES;
@@ -56,7 +56,7 @@ impl HostInterface {
         INTERFACES.iter().chain(later)
     }
 
-    /// The interface that implements `contract`; where there is none in that version, the one that is next to it.
+    /// The interface that implements `contract`, or the closest version if none does.
     pub(crate) fn find(contract: &ContractId) -> Option<&'static Self> {
         let name = contract.unversioned().to_string();
         let versions: Vec<_> = Self::all().filter(|interface| interface.name == name).collect();
@@ -73,7 +73,7 @@ impl HostInterface {
         own.is_some_and(|own| own.covers(contract))
     }
 
-    /// Defines it.
+    /// Adds the interface to `linker`.
     pub(crate) fn add(&self, linker: &mut Linker<State>) -> wasmtime::Result<()> {
         (self.add)(linker)
     }
@@ -106,7 +106,7 @@ macro_rules! interfaces {
 #[cfg(feature = "wasi-0-3")]
 use interfaces;
 
-/// Everything that the host implements, but for WASI 0.3.
+/// All host interfaces except those of WASI 0.3.
 pub(crate) const INTERFACES: &[HostInterface] = interfaces! {
     "wasi:io/error" WASI => |l| io::error::add_to_linker::<_, HasTable>(l, State::table);
     "wasi:io/poll" WASI => |l| io::poll::add_to_linker::<_, HasTable>(l, State::table);

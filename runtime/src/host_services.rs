@@ -1,4 +1,4 @@
-//! What the runtime asks of the node around it, as traits.
+//! The traits through which the runtime uses the node.
 
 mod blobs;
 mod http_out;
@@ -24,40 +24,39 @@ pub use blobs::{BlobAnswer, BlobData};
 pub use http_out::{HttpOutError, HttpTimeouts};
 pub use sql::{SqlDatabase, SqlTransaction};
 
-/// What travels with a call from its first caller to its last callee.
+/// The context that accompanies a call from its first caller to its last callee.
 #[derive(Debug, Clone)]
 pub struct CallContext {
-    /// Who calls.
+    /// The caller.
     pub source: Source,
-    /// When it is over, at the latest.
+    /// The deadline of the call.
     pub deadline: Instant,
     /// The trace it belongs to.
     pub trace: TraceContext,
-    /// How many nodes it has passed; the node counts.
+    /// The number of nodes that the call has passed through. The node maintains it.
     pub hops: u8,
-    /// How many components of this node call each other on this call's behalf right now; the
-    /// runtime counts. Zero for a call that comes to the node.
+    /// The nesting depth of calls between components of this node. The runtime maintains it. Zero
+    /// for a call that enters the node.
     pub depth: u8,
 }
 
 impl CallContext {
-    /// How deep components of one node may call each other before a call is refused as one that
-    /// goes round in circles.
+    /// Maximum nesting depth of calls between local components. Deeper calls are refused as a likely cycle.
     pub const MAX_DEPTH: u8 = 32;
 
-    /// A call by `source` that has not passed anybody yet.
+    /// The context of a new call by `source`.
     pub fn new(source: Source, deadline: Instant) -> Self {
         Self { source, deadline, trace: TraceContext::default(), hops: 0, depth: 0 }
     }
 
-    /// A call on a deterministic engine, where nobody looks at a clock: who polls it ends it.
+    /// The context of a call on a deterministic engine, where the polling caller enforces the timeout.
     pub fn untimed(source: Source) -> Self {
         const YEARS: std::time::Duration = std::time::Duration::from_secs(1_000_000_000);
         Self::new(source, Instant::now() + YEARS)
     }
 }
 
-/// Where a call goes.
+/// The target of a call.
 #[derive(Clone)]
 pub enum Destination {
     /// A component on this node: called with values, without encoding them.
@@ -66,9 +65,9 @@ pub enum Destination {
     Remote(Arc<dyn Remote>),
 }
 
-/// One imported function of a component, on its way to whatever it is linked to.
+/// Resolves one imported function of a component to the target of its link.
 pub trait ImportRoute: Send + Sync + 'static {
-    /// Where a call goes now. Asked for each single call: links change while components run.
+    /// The current target. Resolved for every call, because links change while components run.
     fn destination(&self) -> Result<Destination, CallError>;
 }
 
@@ -83,8 +82,8 @@ where
 
 /// Everything that a component can reach beyond itself. The node implements it.
 pub trait HostServices: Send + Sync + 'static {
-    /// The way of `source`'s calls to `function` of `contract`. Asked once, when the function is
-    /// first called; whether it leads anywhere shows with each call.
+    /// The route of `source`'s calls to `function` of `contract`. Requested once, at the first
+    /// call. Each call then checks whether the route has a target.
     fn import_route(
         &self,
         source: &ComponentId,
@@ -107,9 +106,9 @@ pub trait HostServices: Send + Sync + 'static {
         Err(SqlError::new(SqlErrorKind::Refused, "this host has no SQL databases"))
     }
 
-    /// Does what `request` says with containers of blobs, for `source`. `data` is what is written to an object: where
-    /// that breaks off with an error, the object stays as it was, and so it does where this is dropped. Refused where
-    /// the host has no containers (the default).
+    /// Executes a blob store `request` for `source`. `data` is the content to write. If `data`
+    /// fails or the future is dropped, the object is unchanged. The default implementation refuses
+    /// the request.
     fn blobs<'a>(
         &'a self,
         context: CallContext,
@@ -144,8 +143,8 @@ pub trait HostServices: Send + Sync + 'static {
         timeouts: HttpTimeouts,
     ) -> BoxFuture<'a, Result<http::Response<HttpBody>, HttpOutError>>;
 
-    /// Publishes a message for `source`, and returns its name where it is durable. Refused where
-    /// the host has no messaging (the default).
+    /// Publishes a message for `source`, and returns its id if it is durable. The default
+    /// implementation refuses it.
     fn publish<'a>(
         &'a self,
         context: CallContext,
@@ -160,9 +159,9 @@ pub trait HostServices: Send + Sync + 'static {
         })
     }
 
-    /// The secret that was put for `source` under `name`, as it is now; none if there is none. An
-    /// error, for a user, where there is one that can't be opened. There are none where the host
-    /// keeps none (the default).
+    /// The current value of `source`'s secret `name`, or `None` if it does not exist. Returns an
+    /// error message for users if it exists but can't be opened. The default implementation has no
+    /// secrets.
     fn secret<'a>(
         &'a self,
         context: CallContext,
@@ -182,18 +181,18 @@ pub trait HostServices: Send + Sync + 'static {
         None
     }
 
-    /// Clocks and randomness in the place of the machine's own (`None`, the default).
+    /// Virtual clocks and randomness to use instead of the machine's. The default is `None`.
     fn clock_and_random(&self) -> Option<Arc<dyn ClockAndRandom>> {
         None
     }
 
-    /// How much fuel a call has used that has ended on a deterministic engine; else never called.
+    /// Reports the fuel that a finished call has used. Only called on a deterministic engine.
     fn used(&self, fuel: u64) {
         let _ = fuel;
     }
 
-    /// Called when a component of this node calls another one of this node: the span that the
-    /// call gets in its trace. `None` (the default) where it is not recorded.
+    /// Starts the trace span of a call between two local components. `None`, the default, if it is
+    /// not recorded.
     fn local_span(
         &self,
         context: &CallContext,
@@ -206,7 +205,7 @@ pub trait HostServices: Send + Sync + 'static {
     }
 }
 
-/// What a component sees of time and chance, where that is not the machine's.
+/// Virtual time and randomness for a component.
 pub trait ClockAndRandom: Send + Sync + 'static {
     /// The monotonic clock, in nanoseconds.
     fn monotonic(&self) -> u64;
@@ -214,14 +213,14 @@ pub trait ClockAndRandom: Send + Sync + 'static {
     /// The time since the Unix epoch.
     fn wall(&self) -> std::time::Duration;
 
-    /// What the randomness of one more instance is made from.
+    /// The random seed for the next instance.
     fn seed(&self) -> u64;
 
-    /// Ends once the monotonic clock shows `when`.
+    /// Completes when the monotonic clock reaches `when`.
     fn sleep_until(&self, when: u64) -> BoxFuture<'_, ()>;
 }
 
-/// The recording of one call between two components of this node.
+/// The trace span of a call between two local components.
 pub struct LocalSpan {
     /// The trace with the new span as the parent of what the callee does.
     pub trace: TraceContext,
@@ -230,7 +229,7 @@ pub struct LocalSpan {
     pub end: Box<dyn FnOnce(Option<ErrorKind>) + Send>,
 }
 
-/// Something that answers calls of a contract and is not a component of this node.
+/// A call target that is not a component of this node.
 pub trait Remote: Send + Sync + 'static {
     /// Calls `function` of `contract` with encoded `arguments`, and returns the encoded results,
     /// both as [`crate::Actor::call`] on the other side takes and gives them. Dropping the future
@@ -245,9 +244,9 @@ pub trait Remote: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Vec<u8>, CallError>>;
 }
 
-/// A store of keys and values, as `wasi:keyvalue` means it.
+/// A key-value store with the semantics of `wasi:keyvalue`.
 pub trait KeyValue: Send + Sync + 'static {
-    /// Does what `operation` says with the bucket that the component opened under the name `bucket`.
+    /// Executes `operation` on the bucket that the component opened as `bucket`.
     fn handle<'a>(
         &'a self,
         context: &'a CallContext,
@@ -259,13 +258,13 @@ pub trait KeyValue: Send + Sync + 'static {
 /// Why a key-value operation failed; the component sees it as `wasi:keyvalue/store.error`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyValueError {
-    /// Nothing is known under the bucket's name.
+    /// No store has the bucket's name.
     #[error("there is no such store")]
     NoSuchStore,
-    /// It may exist, and this component may not use it.
+    /// The component may not use the store, which may or may not exist.
     #[error("access is denied")]
     AccessDenied,
-    /// Anything else, in words.
+    /// Any other error, with its message.
     #[error("{0}")]
     Other(String),
 }
@@ -275,35 +274,35 @@ impl From<CallError> for KeyValueError {
         match error.kind {
             ErrorKind::NotLinked => Self::NoSuchStore,
             ErrorKind::NotAllowed => Self::AccessDenied,
-            // The kind stands in front, so that a component can tell `unreachable: …` apart.
+            // The message starts with the kind, so that a component can recognize `unreachable: …`.
             _ => Self::Other(error.to_string()),
         }
     }
 }
 
-/// A message as a component is given it.
+/// A message as it is delivered to a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IncomingMessage {
-    /// What it is about.
+    /// The subject.
     pub subject: String,
-    /// What it says.
+    /// The payload.
     pub body: Vec<u8>,
     /// None for a live message.
     pub id: Option<MessageId>,
 }
 
-/// One of the times at which a timer is due, as a component is given it.
+/// One firing of a timer, as it is passed to a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimerFiring {
     /// The timer's name in its app.
     pub timer: String,
     /// The time for which it was planned, in milliseconds since the Unix epoch.
     pub planned: u64,
-    /// How often this node has called the component for it, this time included.
+    /// The number of times that this node has called the component for this firing, including this call.
     pub attempt: u32,
 }
 
-/// How loud a log line is: the levels of `wasi:logging`.
+/// The severity of a log line: the levels of `wasi:logging`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LogLevel {
     /// Values of variables, and the flow of control.
@@ -316,6 +315,6 @@ pub enum LogLevel {
     Warn,
     /// Something is wrong.
     Error,
-    /// Nothing goes any more.
+    /// A fatal error.
     Critical,
 }

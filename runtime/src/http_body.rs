@@ -1,4 +1,4 @@
-//! A body that is still arriving.
+//! Streaming HTTP bodies.
 
 use std::error::Error;
 use std::fmt;
@@ -31,13 +31,13 @@ impl HttpBody {
         Self::new(Empty::new())
     }
 
-    /// Everything that it streams, if that is not more than `most` bytes.
+    /// Collects the whole body. Fails if it exceeds `most` bytes.
     pub async fn whole(self, most: usize) -> Result<Bytes, BodyError> {
         let whole = Limited::new(self, most).collect().await;
         whole.map(Collected::to_bytes).map_err(BodyError::of)
     }
 
-    /// A body that is here already.
+    /// Creates a body from bytes in memory.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         Self::new(Full::new(bytes.into()))
     }
@@ -75,12 +75,12 @@ impl fmt::Debug for HttpBody {
 pub struct BodyError(pub HttpOutError);
 
 impl BodyError {
-    /// A body that broke off for the reason `why`.
+    /// The error of a body that was interrupted for the reason `why`.
     pub fn new(why: impl Into<String>) -> Self {
         Self(HttpOutError::Internal(why.into()))
     }
 
-    /// A body passes several hands, and its error is the first one's.
+    /// Keeps the original error when a body is wrapped several times.
     fn of(error: Box<dyn Error + Send + Sync>) -> Self {
         match error.downcast::<Self>() {
             Ok(known) => *known,

@@ -34,7 +34,7 @@ pub fn response_from<B>(head: HttpResponseHead, body: B) -> Result<Response<B>, 
     Ok(response)
 }
 
-/// Headers or trailers, as they travel.
+/// Converts headers or trailers to their wire form.
 pub fn headers_out(headers: &HeaderMap) -> HttpFields {
     let pair = |(name, value): (&HeaderName, &HeaderValue)| {
         (name.as_str().to_string(), value.as_bytes().to_vec())
@@ -42,8 +42,8 @@ pub fn headers_out(headers: &HeaderMap) -> HttpFields {
     headers.iter().map(pair).collect()
 }
 
-/// The headers or trailers that have come. A map has room for 24,576, and panics where it is not asked first. Another
-/// node may send more.
+/// Converts received headers or trailers. A map holds at most 24,576, and panics beyond that unless
+/// the fallible methods are used. Another node may send more.
 pub fn headers_in(headers: HttpFields) -> Result<HeaderMap, http::Error> {
     let mut map = HeaderMap::try_with_capacity(headers.len())?;
     for (name, value) in headers {

@@ -1,11 +1,11 @@
-//! The names of what a component imports and exports, read without compiling it.
+//! Reads the names of a component's imports and exports without compiling it.
 
 use std::collections::BTreeSet;
 
 use wasmparser::{Parser, Payload};
 use wattle_contracts::id::ContractId;
 
-/// What stands in the first level of a component. Of bytes that are none, or damaged, what could be read.
+/// The top-level imports and exports of a component. For invalid input, the names that could be parsed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct InterfaceNames {
     pub(crate) imports: BTreeSet<String>,
@@ -35,7 +35,7 @@ impl InterfaceNames {
         names
     }
 
-    /// The export that serves an import: the same interface, or another version of it that goes with this one.
+    /// The export that satisfies an import: the same interface, in the same or a compatible version.
     pub(crate) fn serving(&self, import: &str) -> Option<&String> {
         let contract = |name: &str| name.parse::<ContractId>().ok();
         let wanted = contract(import);
@@ -46,7 +46,7 @@ impl InterfaceNames {
         self.exports.get(import).or_else(|| self.exports.iter().find(fits))
     }
 
-    /// An interface of WASI 0.3, which is another system than 0.2: its functions are asynchronous.
+    /// The name of a WASI 0.3 interface, if there is one. Unlike in 0.2, its functions are asynchronous.
     pub(crate) fn of_wasi_3(&self) -> Option<&str> {
         let is_wasi_3 = |name: &&String| {
             name.starts_with("wasi:")

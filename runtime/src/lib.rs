@@ -1,10 +1,10 @@
-//! Runs WebAssembly components: compiles them once, binds each of their imports while they run,
-//! and gives every call a fresh instance within limits.
+//! Runs WebAssembly components: compiles them once, resolves their imports at run time, and gives
+//! every call a fresh instance within limits.
 //!
-//! Called by the node (which implements [`HostServices`]) and, when real components are wanted, by
-//! the simulator. It never opens a socket, never chooses who is called, and never checks a
-//! signature: where an import goes is asked of [`HostServices`] on each call, and the caller that
-//! loads a component has verified it before.
+//! It is used by the node, which implements [`HostServices`], and by the simulator when it runs
+//! real components. It never opens a socket, chooses a callee or checks a signature.
+//! [`HostServices`] resolves the target of each call, and the caller must verify a component before
+//! loading it.
 
 mod actor;
 mod adapters;

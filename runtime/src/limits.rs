@@ -1,8 +1,8 @@
-//! What one call may use.
+//! The resource limits of calls.
 
 use std::time::Duration;
 
-/// What an actor's calls may use. Every limit has a default that suits a short request.
+/// The resource limits of an actor's calls. The defaults suit a short request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// Linear memory of one instance, in bytes, all its memories together.
@@ -14,27 +14,26 @@ pub struct Limits {
     /// The longest that one call may take, whatever deadline it came with; at most
     /// [`LimitSpec::MAX_TIME`](wattle_contracts::record::LimitSpec::MAX_TIME).
     pub time: Duration,
-    /// The longest that a request over HTTP may take whose bodies move. Without it, only how long nothing of them moves
-    /// is limited, by `time`.
+    /// Maximum total duration of a streaming HTTP request. Without it, only the idle time is
+    /// limited, by `time`.
     pub streaming: Option<Duration>,
     /// Calls that may run at the same time; one more is refused as overloaded.
     pub concurrency: usize,
-    /// Calls out of the component that one call into it may make.
+    /// Maximum number of outbound calls per inbound call.
     pub outbound: u32,
-    /// HTTP requests out of the component, and objects that it reads or writes, that may be under way at once for one
-    /// call into it.
-    /// Other calls it makes one at a time.
+    /// Maximum number of concurrent outgoing HTTP requests and object transfers per inbound call.
+    /// Other calls are made one at a time.
     pub outstanding: u32,
-    /// Functions of the host that one call may call in a second, WASI's included.
+    /// Maximum number of host function calls per second in one call, including WASI's.
     pub host_calls: u32,
-    /// Lines that the component may log in a second; what is more is left out.
+    /// Maximum number of log lines per second. Further lines are dropped.
     pub log_lines: u32,
-    /// What the component may hand out at once, as arguments or as a result, in bytes as the host
-    /// holds it: a value that is no number, text or list of bytes takes several times what it has
+    /// Maximum size of the arguments or the result that the component passes at once, in bytes of
+    /// host memory. A value other than a number, string or byte list takes several times its size
     /// in the component's memory.
     pub output: usize,
-    /// Calls that one instance may serve, one after the other. With 1 each call has an instance
-    /// of its own, and finds nothing that another has left in its memory.
+    /// Maximum number of sequential calls per instance. With 1, each call has its own instance and
+    /// sees no state of other calls.
     pub reuse: u32,
 }
 

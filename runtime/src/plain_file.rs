@@ -1,11 +1,11 @@
-//! Files in folders that hold what is run: read only if they are what they are called.
+//! Safely opens regular files in folders that hold executable code.
 
 use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Opens a file of at most `limit` bytes for reading that is what it is called: no link that leads
-/// elsewhere, and no pipe that is waited for. With its size, in bytes.
+/// Opens a regular file of at most `limit` bytes for reading, and returns it with its size in
+/// bytes. Does not follow a symbolic link, and does not block on a pipe.
 pub fn open_plain(path: &Path, limit: u64) -> io::Result<(u64, File)> {
     let mut options = File::options();
     options.read(true);

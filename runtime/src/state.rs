@@ -1,4 +1,4 @@
-//! What one instance carries while its one call runs.
+//! The state of an instance during a call.
 
 mod context;
 
@@ -19,15 +19,15 @@ use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES
 use crate::host::{Clock, CommandOutput, CurrentTrace};
 use crate::host_services::CallContext;
 
-/// Resources of the host (streams, pollables, headers, buckets …) that one instance may hold at a
-/// time: they live in the memory of the host, which no limit of the component counts.
+/// Maximum number of host resources (streams, pollables, headers, buckets …) per instance. They are
+/// held in host memory, which the component's limits don't cover.
 pub(crate) const MAX_RESOURCES: usize = 1_000;
 
-/// How large one set of HTTP fields may be that a component makes, in bytes, as the host holds it:
-/// some hundreds of fields of usual length. Of all its resources, that makes at most 64 MiB.
+/// Maximum size of one set of HTTP fields that a component creates, in bytes of host memory: some
+/// hundreds of typical fields. Across all its resources, that is at most 64 MiB.
 const MAX_FIELDS: usize = 64 << 10;
 
-/// The call, and what it may still do.
+/// The current call and its remaining budgets.
 pub(crate) struct Call {
     pub(crate) actor: Arc<Shared>,
     pub(crate) deadline: Deadline,
@@ -36,9 +36,9 @@ pub(crate) struct Call {
     depth: u8,
     outbound_left: u32,
     begun: Instant,
-    /// Calls of functions of the host.
+    /// The number of host function calls.
     host_calls: u64,
-    /// Held by each HTTP request that is under way, and by the data of each object that is read or written.
+    /// Cloned by each outstanding HTTP request and object transfer.
     outstanding: Arc<()>,
     /// HTTP bodies that the component has begun to write.
     pub(crate) bodies: u32,
@@ -61,15 +61,15 @@ impl Call {
         }
     }
 
-    /// A place among the HTTP requests and objects that are under way, as long as the answer is kept; `None`
-    /// where there are as many as there may be.
+    /// Reserves a slot for an HTTP request or object transfer until the result is dropped. `None`
+    /// if the limit is reached.
     pub(crate) fn under_way(&self) -> Option<Arc<()>> {
         let under_way = Arc::strong_count(&self.outstanding) - 1;
         let most = self.actor.limits.outstanding as usize;
         (under_way < most).then(|| Arc::clone(&self.outstanding))
     }
 
-    /// The context of one more call that the component makes.
+    /// Counts an outbound call, and returns its context.
     pub(crate) fn outbound(&mut self) -> Result<CallContext, CallError> {
         let Some(left) = self.outbound_left.checked_sub(1) else {
             let message = format!(
@@ -89,18 +89,18 @@ impl Call {
     }
 }
 
-/// The data of a store. Made for each call, so it makes little: a WASI context only for a
-/// component that uses one.
+/// The data of a store. It is created for each call, so it is kept cheap: the WASI context is
+/// created on first use.
 pub(crate) struct State {
     call: Call,
     table: ResourceTable,
     wasi: Option<Box<WasiCtx>>,
-    /// For the streams of that.
+    /// The trace for the WASI context's log streams.
     current_trace: Option<CurrentTrace>,
     http: WasiHttpCtx,
     memory_left: usize,
     elements_left: usize,
-    /// Whether the component was refused memory: it may explain why it gave up.
+    /// Whether a memory allocation was denied, which may explain a later trap.
     memory_refused: bool,
 }
 
@@ -123,7 +123,7 @@ impl State {
         }
     }
 
-    /// Another call begins, with what the instance has kept: its resources and its memory.
+    /// Starts another call. The instance keeps its resources and its memory.
     pub(crate) fn begin(&mut self, call: Call) {
         if let Some(current) = &self.current_trace {
             *current.lock().unwrap_or_else(PoisonError::into_inner) = call.trace;
@@ -132,7 +132,8 @@ impl State {
         self.memory_refused = false;
     }
 
-    /// Lets the instance run as a command. Before it is made: it may ask for its arguments at once.
+    /// Sets the instance up as a command. Call this before instantiation, which may already read
+    /// the arguments.
     pub(crate) fn run_as(&mut self, command: Command, output: &CommandOutput) {
         self.wasi = Some(context::for_command(&self.call.actor, command, output));
     }
@@ -146,25 +147,24 @@ impl State {
         self.call.trace
     }
 
-    /// When the call is over.
+    /// The deadline of the call.
     pub(crate) fn deadline(&self) -> Instant {
         self.call.deadline.at()
     }
 
-    /// Lets the call end by this deadline.
+    /// Replaces the call's deadline with a moving one.
     pub(crate) fn end_by(&mut self, deadline: Arc<MovingDeadline>) {
         self.call.deadline = Deadline::Moving(deadline);
     }
 
-    /// What the host's functions work with; asked for by each of them once.
+    /// The resource table. Each host function gets it once, so this also counts host calls.
     pub(crate) fn table(&mut self) -> &mut ResourceTable {
         self.call.host_calls += 1;
         &mut self.table
     }
 
-    /// Why the call must end, if it has called more functions of the host than it may: those of a
-    /// second at once, and from then on as many as go by. Asked on each tick, so that none of them
-    /// pays for it.
+    /// The error if the call exceeds its rate of host calls, allowing a burst of one second's
+    /// worth. Checked on each tick, so that the host calls themselves stay cheap.
     pub(crate) fn flood(&self) -> Option<CallError> {
         let Call { actor, begun, host_calls, .. } = &self.call;
         let rate = actor.limits.host_calls;
@@ -183,7 +183,7 @@ impl State {
         self.memory_refused
     }
 
-    /// Counts a function of the host that needs none of the above.
+    /// Counts a call of a host function that uses none of the accessors above.
     pub(crate) fn count_host_call(&mut self) {
         self.call.host_calls += 1;
     }

@@ -1,4 +1,4 @@
-//! Why a call into a component failed, in words for users.
+//! Turns the failure of a call into an error message for users.
 
 use std::fmt::Write as _;
 
@@ -8,16 +8,16 @@ use wattle_contracts::call::{CallError, ErrorKind};
 
 use crate::state::{MAX_RESOURCES, State};
 
-/// How many of the innermost functions are named.
+/// Maximum number of stack frames in the message, innermost first.
 const MAX_FRAMES: usize = 4;
 
-/// What wasmtime says of an instance that may have no more resources.
+/// wasmtime's error message when an instance's resource table is full.
 const TABLE_FULL: &str = "resource table has no free keys";
 
 /// The failure of `function` of the component that `state` belongs to.
 pub(crate) fn failure(state: &State, function: &str, error: &wasmtime::Error) -> CallError {
-    // What a call out of the component failed with goes back to the first caller as it is: that
-    // a target is unreachable must not look like a bug of the component in between.
+    // Propagate the error of an outbound call to the original caller. An unreachable target must
+    // not look like a bug in the intermediate component.
     if let Some(error) = error.downcast_ref::<CallError>() {
         return error.of_caller();
     }
@@ -59,7 +59,7 @@ pub(crate) fn failure(state: &State, function: &str, error: &wasmtime::Error) ->
     CallError::new(ErrorKind::Trapped, message)
 }
 
-/// Whether a component has ended itself, and says that all is well.
+/// Whether the component exited with status 0.
 pub(crate) fn is_good_end(error: &wasmtime::Error) -> bool {
     matches!(error.downcast_ref(), Some(I32Exit(0)))
 }

@@ -1,9 +1,10 @@
-//! Component values to bytes and back, driven by types.
+//! Type-driven encoding and decoding of component values.
 //!
-//! Both sides of a call know its types, so the bytes carry none: a number is its digits, a record
-//! its fields one after the other. What is derived from a function's type once ([`Signature`]) is
-//! used for each call. The bytes of a call begin with the fingerprint of the signature, so that two
-//! sides that were built against different definitions notice instead of misreading each other.
+//! Both sides of a call know its types, so the bytes carry no type information: a number is just
+//! its value, and a record is its fields in order. A [`Signature`] is derived once from a
+//! function's type, and used for each call. The encoded arguments start with the signature's
+//! fingerprint, so that two sides built against different definitions get an error instead of
+//! misreading each other.
 
 mod decode;
 mod encode;

@@ -1,7 +1,7 @@
-//! A component in the place of a blob store: it exports `wasi:blobstore`.
+//! A component that serves as a blob store by exporting `wasi:blobstore`.
 //!
-//! A container is opened for each request, as a bucket is. An object that is read or written, and a listing, keep their
-//! instance until all of it has passed.
+//! The container is opened for each request, like a bucket. A read, a write or a listing keeps its
+//! instance until all data has been transferred.
 
 mod flow;
 mod streams;
@@ -30,12 +30,12 @@ static CONTAINER: LazyLock<ContractId> =
 static TYPES: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "blobstore", "types"));
 
-/// Up to so many bytes of an object are asked for at once, and need no stream.
+/// Reads up to this size, in bytes, are done in one call without a stream.
 const MAX_WHOLE_BYTES: u64 = 256 << 10;
 
-/// Why a request has come to nothing.
+/// The reason why a request failed.
 enum Failure {
-    /// The component says so, or the data that it was to write does.
+    /// An error from the component, or from the data that it was to write.
     Said(String),
     Call(CallError),
 }
@@ -46,17 +46,17 @@ impl From<CallError> for Failure {
     }
 }
 
-/// An instance, with the handles that are dropped at the end of the request: the last one first.
+/// An instance, and the handles to drop in reverse order when the request ends.
 struct Guest {
     session: Session,
     handles: Vec<ResourceAny>,
 }
 
-/// What a request gives, and what goes on after that.
+/// The reply to a request, and the data that follows it.
 type Begun = (BlobReply, Option<Flow>);
 
 impl Actor {
-    /// Does what `request` says with the containers that the component exports. `data` is what came with it.
+    /// Executes `request` on the component's containers. `data` is the request's body.
     pub async fn blobs(
         self: &Arc<Self>,
         context: CallContext,
@@ -145,7 +145,7 @@ impl Guest {
                 self.ask::<_, ()>(method, (container, name, value)).await?;
                 self.write(value, data).await.map(done)?
             }
-            // A listing of a component has no pages: the link has led elsewhere when it began.
+            // A component's listing has no pages, so this one began when the link had another target.
             _ => return Err(Failure::Said("the provider has changed meanwhile: ask again".into())),
         };
         Ok((reply, None))
@@ -164,7 +164,7 @@ impl Guest {
         Ok((BlobReply::Data(size), Some(Flow::Bytes(Input::take(self, stream).await?, size))))
     }
 
-    /// Where `data` breaks off, the value is dropped without having been finished.
+    /// If `data` fails midway, the value is dropped without being finished.
     async fn write(&mut self, value: ResourceAny, mut data: BlobData) -> Result<(), Failure> {
         let body = (&*TYPES, "[method]outgoing-value.outgoing-value-write-body");
         let stream: Result<ResourceAny, ()> = self.session.call(body, (value,)).await?;
@@ -183,7 +183,7 @@ impl Guest {
         self.ask((&TYPES, "[static]outgoing-value.finish"), (value,)).await
     }
 
-    /// Calls a function that may answer with an error.
+    /// Calls a function that may return an error.
     async fn ask<P, R>(&mut self, function: (&ContractId, &str), arguments: P) -> Result<R, Failure>
     where
         P: ComponentNamedList + Lower + Send + Sync + 'static,
@@ -193,7 +193,7 @@ impl Guest {
         answer.map_err(Failure::Said)
     }
 
-    /// The same for one that gives a handle, which is kept until the request ends.
+    /// Calls a function that returns a handle, and keeps the handle until the request ends.
     async fn open<P>(
         &mut self,
         function: (&ContractId, &str),
@@ -207,12 +207,13 @@ impl Guest {
         Ok(handle)
     }
 
-    /// The component has done what its contract does not let it.
+    /// The error for a component that violates its contract.
     fn says(&self, what: &str) -> Failure {
         Failure::Said(format!("{} {what}", self.session.actor().id()))
     }
 
-    /// What was done stays so where this fails: the component's log has that, and the caller its answer.
+    /// Releases the handles. A failure goes to the component's log, and changes neither the
+    /// operation nor its reply.
     async fn close(mut self) {
         while let Some(handle) = self.handles.pop() {
             if self.session.release(handle).await.is_err() {

@@ -15,31 +15,31 @@ use crate::host::{CommandEvents, CommandOutput};
 use crate::host_services::CallContext;
 use crate::trap;
 
-/// What a command is given.
+/// The input of a command.
 #[derive(Debug, Clone, Default)]
 pub struct Command {
     /// Its arguments, without the name of the program.
     pub arguments: Vec<String>,
-    /// Its environment, beside the component's configuration.
+    /// Its environment, in addition to the component's configuration.
     pub environment: BTreeMap<String, String>,
     /// Its whole standard input.
     pub stdin: Bytes,
 }
 
-/// What happens in a command that runs.
+/// An event from a running command.
 #[derive(Debug)]
 pub enum CommandEvent {
     /// It has written to standard output.
     Stdout(Bytes),
     /// It has written to standard error.
     Stderr(Bytes),
-    /// It has ended, with this exit status or because it failed.
+    /// It exited with this status, or failed.
     Ended(Result<u8, CallError>),
 }
 
 impl Actor {
-    /// Starts the component as a command, in an instance of its own. It ends early when nobody
-    /// reads what it writes.
+    /// Starts the component as a command, in its own instance. It is stopped if the reader of its
+    /// output is dropped.
     pub fn run_command(
         &self,
         context: CallContext,
@@ -63,7 +63,7 @@ impl Actor {
         seat.store.data_mut().run_as(command, &output);
         let (shared, instances) = (Arc::clone(&self.shared), Arc::clone(&self.instances));
         self.component.engine().go_on(async move {
-            // The instance goes first: a place that is free has one that is free.
+            // Drop the instance first, so that a free concurrency slot implies a free instance.
             let (_in_flight, mut seat) = (in_flight, seat);
             let called = async {
                 let instance = seat.instance(instances.pre()).await?;

@@ -1,4 +1,4 @@
-//! What can be called in a component, found once and looked up on each call.
+//! A component's callable exports, indexed once and looked up on each call.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,10 +21,10 @@ pub(super) struct Exports {
 
 /// One function.
 pub(crate) struct Export {
-    /// With its contract, for messages.
+    /// The qualified name, for error messages.
     pub(super) name: String,
     pub(super) index: ComponentExportIndex,
-    /// How it is called with bulk data.
+    /// The fast path for bulk data, if the signature has one.
     pub(super) known: Option<Known>,
     ty: ComponentFunc,
     signature: Result<Signature, ShapeError>,
@@ -56,8 +56,8 @@ impl Exports {
         exports
     }
 
-    /// The function that serves calls to `contract`: of the interface in just this version, or in
-    /// one that goes with it.
+    /// Finds the function that serves calls to `contract`, in the exact version of the interface or
+    /// a compatible one.
     pub(super) fn find(&self, contract: Option<&ContractId>, function: &str) -> Option<&Export> {
         let Some(contract) = contract else { return self.functions.get(function) };
         if let Some(functions) = self.interfaces.get(contract) {
@@ -77,13 +77,13 @@ impl Exports {
         found.and_then(|(_, functions)| functions.get("run"))
     }
 
-    /// Whether it has this interface, in whatever version.
+    /// Whether the component exports this interface, in any version.
     pub(super) fn has(&self, interface: &str) -> bool {
         self.interfaces.keys().any(|contract| contract.unversioned().to_string() == interface)
     }
 }
 
-/// The names, for a user who looked for another one.
+/// Lists the names, for the error about a missing export.
 impl fmt::Display for Exports {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let interfaces = self.interfaces.values().flat_map(BTreeMap::values);
@@ -105,7 +105,7 @@ impl Export {
         Some(Self { name, index, known, ty: ty.clone(), signature })
     }
 
-    /// How its values are written.
+    /// The signature with which its values are encoded.
     pub(super) fn signature(&self, id: &ComponentId) -> Result<&Signature, CallError> {
         self.signature.as_ref().map_err(|why| {
             let message = format!("{} of {id} can't be called from outside: {why}", self.name);
@@ -127,7 +127,7 @@ impl Export {
         wave::arguments::<Val>(text, &types).map_err(|why| error(&why))
     }
 
-    /// The bytes of a call are not arguments of this function.
+    /// The error for arguments that can't be decoded for this function.
     pub(super) fn undecodable(&self, id: &ComponentId, error: DecodeError) -> CallError {
         if error == DecodeError::OtherSignature {
             return self.other_definition(id);

@@ -30,14 +30,14 @@ use crate::host_services::CallContext;
 use crate::http_body::{BodyError, HttpBody};
 use crate::trap;
 
-/// The head of a response, whose body streams, as the component gave it.
+/// The response that a component has set, with a streaming body.
 type Head = Result<Response<HyperOutgoingBody>, ErrorCode>;
 
 impl Actor {
-    /// Gives a request to the component. Returns when it has set the head of its response; the
-    /// body streams while the component goes on, until no part of it passes for as long as the
-    /// call's time limit. Dropping the future before that ends the component. Dropping the body
-    /// closes the stream that it writes to.
+    /// Passes a request to the component, and returns once it has set the response head. The body
+    /// streams while the component keeps running, with the call's time limit as its idle timeout.
+    /// Dropping the future earlier stops the component. Dropping the body closes the stream that it
+    /// writes to.
     pub async fn http(
         &self,
         context: CallContext,
@@ -62,8 +62,8 @@ impl Actor {
         trace: TraceContext,
     ) -> Result<Response<HttpBody>, CallError> {
         let Begun { mut guest, mut head, broken, deadline } = begun;
-        // The component first: most have said everything when they return, and then nothing has
-        // to go on beside the response.
+        // Poll the component first. Most have written the whole response when they return, and then
+        // need no background task.
         let first = deadline.limit(async {
             tokio::select! {
                 biased;
@@ -74,7 +74,7 @@ impl Actor {
         match first.await {
             Err(_) => Err(self.shared.too_late()),
             Ok(Event::Ended(Err(error))) => match head.try_recv() {
-                // What it had answered by then is sent, and breaks off where it did.
+                // Send the partial response, which fails where the component did.
                 Ok(Ok(response)) => {
                     self.shared.failed(trace, "http", error);
                     Ok(response
@@ -87,7 +87,7 @@ impl Actor {
                 Ok(self.shared.response(head)?.map(HttpBody::new))
             }
             Ok(Event::Head(Err(_))) => match deadline.limit(guest).await {
-                // The component dropped the means to answer, and may have trapped for a reason.
+                // The component dropped the response outparam, possibly because it trapped.
                 Ok(ended) => Err(ended.err().unwrap_or_else(|| self.shared.no_response())),
                 Err(_) => Err(self.shared.too_late()),
             },
@@ -101,7 +101,7 @@ impl Actor {
                         Ok(Err(error)) => error,
                         Err(_) => shared.too_late(),
                     };
-                    // Nobody waits for the outcome any more but who reads the body, and the log.
+                    // Only the body's reader and the log still need the outcome.
                     let _ = told.set(shared.failed(trace, "http", error));
                 });
                 Ok(response.map(|body| HttpBody::new(Streaming { body, broken, moving })))
@@ -109,7 +109,7 @@ impl Actor {
         }
     }
 
-    /// The component at work on a request: nothing is done before it is polled.
+    /// Prepares the component's handling of a request. Nothing runs until it is polled.
     fn begin(&self, context: CallContext, request: Request<HttpBody>) -> Result<Begun, CallError> {
         let Some(handler) = &self.handler else {
             let message = format!("{} does not export {REQUEST_HANDLER}", self.id());
@@ -132,7 +132,7 @@ impl Actor {
             });
         }
         if request.uri().authority().is_none() && !request.headers().contains_key(HOST) {
-            // HTTP/1.0 needs none, and the component is promised one.
+            // HTTP/1.0 does not require a host, but components expect one.
             request.headers_mut().insert(HOST, HeaderValue::from_static("localhost"));
         }
         let (set, head) = oneshot::channel::<Head>();
@@ -146,7 +146,7 @@ impl Actor {
         let guest: Guest = Box::pin({
             let broken = broken.clone();
             async move {
-                // The instance goes first: a place that is free has one that is free.
+                // Drop the instance first, so that a free concurrency slot implies a free instance.
                 let (_in_flight, mut seat) = (in_flight, seat);
                 let called = async {
                     let instance = seat.instance(instances.pre()).await?;
@@ -165,7 +165,7 @@ impl Actor {
                     Err(error) if trap::is_good_end(&error) => Ok(()),
                     Err(error) => {
                         let error = trap::failure(seat.store.data(), interface, &error);
-                        // Said before the store is dropped, and the body's channel with it.
+                        // Set the error before the store is dropped, which closes the body's channel.
                         let _ = broken.set(error.clone());
                         Err(error)
                     }
@@ -176,14 +176,14 @@ impl Actor {
     }
 }
 
-/// The component at work on a request.
+/// The future in which the component handles a request.
 type Guest = Pin<Box<dyn Future<Output = Result<(), CallError>> + Send>>;
 
-/// A request that is begun.
+/// A started request.
 struct Begun {
     guest: Guest,
     head: oneshot::Receiver<Head>,
-    /// Why the component has failed, once it has.
+    /// The component's error, once it has failed.
     broken: Arc<OnceLock<CallError>>,
     deadline: Arc<MovingDeadline>,
 }
@@ -207,8 +207,8 @@ impl Shared {
     }
 }
 
-/// A body whose component still runs. One that ends because the component failed must not look
-/// like one that is complete.
+/// A body whose component is still running. If the component fails, the body must fail too, instead
+/// of looking complete.
 struct Streaming {
     body: HyperOutgoingBody,
     broken: Arc<OnceLock<CallError>>,

@@ -1,9 +1,8 @@
-//! Instances of one component, and those of them that rest between two calls.
+//! The instances of one component, including the idle ones.
 //!
-//! By default each call has an instance of its own: nothing that a call leaves behind is seen by
-//! another. A component that asks for it ([`Limits::reuse`](crate::limits::Limits::reuse)) has its
-//! instances used again, one call at a time, which spares making and wiping them. One whose call
-//! did not end well is never used again.
+//! By default each call has its own instance, so no call sees another's state. With
+//! [`Limits::reuse`](crate::limits::Limits::reuse), an instance serves several calls in sequence,
+//! which saves creating and wiping it. An instance whose call failed is never reused.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -20,13 +19,13 @@ use crate::host_services::CallContext;
 use crate::state::MAX_RESOURCES;
 use crate::state::{Call, State};
 
-/// How many instances of one component rest at most: the engine has a fixed number for all.
+/// Maximum number of idle instances per component. The engine's total is fixed.
 const MAX_IDLE_INSTANCES: usize = 32;
 
-/// One that rested for so long goes, and its memory with it.
+/// An instance that is idle for this long is dropped, which frees its memory.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(2);
 
-/// What a call on a deterministic engine begins with: more than it can use up.
+/// The initial fuel of a call on a deterministic engine: more than it can use.
 const FUEL: u64 = u64::MAX;
 
 /// The instances of one component.
@@ -38,18 +37,18 @@ pub(super) struct Instances {
 
 #[derive(Default)]
 struct Resting {
-    /// The longest resting first.
+    /// Ordered by idle time, longest first.
     seats: Vec<(Instant, Seat)>,
-    /// Whether a task waits to let them go.
+    /// Whether a task is running to drop expired instances.
     watched: bool,
 }
 
-/// A place in which one call at a time runs: a store, and its instance once there is one.
+/// A slot that runs one call at a time: a store, and its instance once it is created.
 pub(super) struct Seat {
     pub(super) store: Store<State>,
     instance: Option<Instance>,
     calls_left: u32,
-    /// While a call is under way.
+    /// Set while a call is running.
     ticking: Option<Ticking>,
 }
 
@@ -62,7 +61,7 @@ impl Instances {
         &self.pre
     }
 
-    /// A seat for one call. Fails when it is too late to begin.
+    /// Gets a seat for one call. Fails if the deadline has passed.
     pub(super) fn seat(
         &self,
         shared: &Arc<Shared>,
@@ -80,7 +79,7 @@ impl Instances {
         self.new_seat(shared, call)
     }
 
-    /// A seat that no other call has had, to be dropped after this one.
+    /// Creates a new seat that will not be reused.
     pub(super) fn seat_for_one(
         &self,
         shared: &Arc<Shared>,
@@ -93,13 +92,13 @@ impl Instances {
         let mut store = Store::new(self.pre.engine(), State::new(call));
         store.limiter(|state| state);
         store.set_hostcall_fuel(shared.limits.output);
-        // Where functions are asynchronous, a stream or a future is three entries: itself and its ends.
+        // With asynchronous functions, a stream or future takes three entries: itself and its two ends.
         #[cfg(feature = "wasi-0-3")]
         if let Some(under_way) = store.concurrent_resource_table() {
             under_way.set_max_capacity(4 * MAX_RESOURCES);
         }
         if self.engine.is_deterministic() {
-            // However much it computes: the caller that polls it says when it is enough.
+            // Fuel is effectively unlimited. The polling caller decides when to stop.
             let metered = store.set_fuel(FUEL);
             let metered =
                 metered.and_then(|()| store.fuel_async_yield_interval(Some(Engine::FUEL_PER_STEP)));
@@ -107,8 +106,8 @@ impl Instances {
             return Ok(Seat { store, instance: None, calls_left: 1, ticking: None });
         }
         store.set_epoch_deadline(1);
-        // A component that computes gives way on each tick, so that it holds up neither the
-        // other tasks of its thread nor the timers and sockets that they wait for.
+        // A CPU-bound component yields on each tick, so that it blocks neither the other tasks of
+        // its thread nor their timers and sockets.
         store.epoch_deadline_callback(|store| {
             let state = store.data();
             if state.deadline() <= Instant::now() {
@@ -123,13 +122,13 @@ impl Instances {
         Ok(Seat { store, instance: None, calls_left, ticking })
     }
 
-    /// How much fuel the call on a seat has used; nothing where that is not counted.
+    /// The fuel used by the seat's call, if fuel is metered.
     pub(super) fn used(&self, seat: &Seat) -> Option<u64> {
         let left = self.engine.is_deterministic().then(|| seat.store.get_fuel().ok()).flatten();
         left.map(|left| FUEL.saturating_sub(left))
     }
 
-    /// Returns a seat whose call ended well.
+    /// Releases a seat after a successful call.
     pub(super) fn give_back(&self, mut seat: Seat) {
         seat.ticking = None;
         seat.calls_left = seat.calls_left.saturating_sub(1);
@@ -149,7 +148,7 @@ impl Instances {
 }
 
 impl Seat {
-    /// Its instance, made now if it is the first call.
+    /// The seat's instance, created on the first call.
     pub(super) async fn instance(
         &mut self,
         pre: &InstancePre<State>,
@@ -157,7 +156,7 @@ impl Seat {
         if let Some(instance) = self.instance {
             return Ok(instance);
         }
-        // In a box: it is most of the future of a call, which is moved several times.
+        // Boxed, because it would be most of the call's future, which is moved several times.
         let instance = Box::pin(pre.instantiate_async(&mut self.store)).await?;
         self.store.data().actor().calls.instantiated();
         self.instance = Some(instance);
@@ -165,7 +164,7 @@ impl Seat {
     }
 }
 
-/// A call within the component's limits. Fails when it is too late.
+/// Starts a call within the component's limits. Fails if the deadline has passed.
 fn begin(shared: &Arc<Shared>, mut context: CallContext) -> Result<Call, CallError> {
     let now = Instant::now();
     if context.deadline <= now {
@@ -177,7 +176,7 @@ fn begin(shared: &Arc<Shared>, mut context: CallContext) -> Result<Call, CallErr
     Ok(Call::new(shared.clone(), context, now))
 }
 
-/// Lets go what rests for too long, until nothing rests.
+/// Drops instances that have been idle for too long, until none is left.
 async fn watch(resting: Weak<Mutex<Resting>>) {
     loop {
         tokio::time::sleep(MAX_IDLE_TIME / 2).await;
@@ -191,7 +190,7 @@ async fn watch(resting: Weak<Mutex<Resting>>) {
             resting.watched = !resting.seats.is_empty();
             tired
         };
-        // Wiping them takes a while: not under the lock.
+        // Wiping them is slow, so do it outside the lock.
         drop(tired);
         if !lock(&resting).watched {
             return;

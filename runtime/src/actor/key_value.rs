@@ -1,8 +1,8 @@
-//! A component in the place of a key-value store: it exports `wasi:keyvalue`, and is asked by requests.
+//! A component that serves as a key-value store by exporting `wasi:keyvalue`.
 //!
-//! Its buckets are handles that count in one instance only. So the bucket is opened for each request, in the instance
-//! that answers it, and closed there: instances stay as short-lived as those of other calls, any node that runs the
-//! component can answer the next request, and nothing is lost with a node.
+//! Bucket handles are valid in one instance only, so each request opens and closes the bucket in
+//! the instance that serves it. Instances stay as short-lived as for other calls, any node that
+//! runs the component can serve the next request, and losing a node loses no state.
 
 use std::sync::{Arc, LazyLock};
 
@@ -53,7 +53,7 @@ impl From<Error> for KeyValueReply {
 }
 
 impl Actor {
-    /// Does what `request` says with the store that the component exports.
+    /// Executes `request` on the store that the component exports.
     pub async fn key_value(
         self: &Arc<Self>,
         context: CallContext,
@@ -101,7 +101,7 @@ struct Guest<'s> {
     function: (&'static ContractId, &'static str),
 }
 
-/// What a function answers, which may fail as the contract says.
+/// The result of a function. The inner error is the contract's.
 type Answer<T> = Result<Result<T, Error>, CallError>;
 
 impl Guest<'_> {
@@ -113,7 +113,7 @@ impl Guest<'_> {
         self.session.call(self.function, arguments).await
     }
 
-    /// Does what `operation` says with an open bucket.
+    /// Executes `operation` on an open bucket.
     async fn operate(
         mut self,
         bucket: ResourceAny,

@@ -1,39 +1,39 @@
-//! How long calls take, in buckets with fixed limits: counted on every call, so without a lock.
+//! A histogram of call latencies with fixed buckets. Lock-free, because every call updates it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The upper limits of the buckets, in microseconds. A call between two components takes some ten of them, one that waits
-/// for a host outside takes seconds.
+/// The upper bounds of the buckets, in microseconds. A call between two components takes tens of
+/// microseconds, and one that waits for an external host takes seconds.
 const LIMITS_MICROS: [u64; 16] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 5_000_000, 30_000_000,
 ];
 
-/// How long calls took.
+/// A snapshot of call latencies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LatencyHistogram {
-    /// The upper limit of each bucket, and how many calls are in it and in no smaller one.
+    /// The upper bound and the non-cumulative count of each bucket.
     pub buckets: Vec<(Duration, u64)>,
-    /// How many took longer than the last of these.
+    /// The number of calls above the last bound.
     pub longer: u64,
-    /// The time that all of them took together.
+    /// The total duration of all calls.
     pub sum: Duration,
 }
 
 impl LatencyHistogram {
-    /// How many calls there are in it.
+    /// The total number of calls.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|(_, count)| count).sum::<u64>() + self.longer
     }
 }
 
-/// The same while it is being counted.
+/// The live counters behind a [`LatencyHistogram`].
 #[derive(Default)]
 pub(super) struct Latencies {
     buckets: [AtomicU64; LIMITS_MICROS.len()],
     longer: AtomicU64,
-    /// In nanoseconds: for six hundred years of calls.
+    /// In nanoseconds, enough for six hundred years of calls.
     sum: AtomicU64,
 }
 

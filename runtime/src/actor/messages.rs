@@ -10,7 +10,7 @@ use wattle_contracts::id::ContractId;
 use super::{Actor, Export};
 use crate::host_services::{CallContext, IncomingMessage};
 
-/// The interface, in the version that is given messages.
+/// The handler interface, in the version that is called.
 static HANDLER: LazyLock<Option<ContractId>> =
     LazyLock::new(|| "wattle:messaging/incoming-handler@0.1.0".parse().ok());
 
@@ -32,10 +32,10 @@ struct Message {
 }
 
 impl Actor {
-    /// Gives a message to the component. An error says whether it was begun:
-    /// [`ErrorKind::Overloaded`] where this node has no room for one more call of the component
-    /// now; anything else but that and [`ErrorKind::Unreachable`] where the component was given
-    /// the message, and did not handle it, be it that something which it called had no room.
+    /// Delivers a message to the component. The error kind shows whether the handler started.
+    /// [`ErrorKind::Overloaded`] means that this node has no capacity for another call of the
+    /// component. Any kind other than that and [`ErrorKind::Unreachable`] means that the component
+    /// received the message and failed, even if the cause was an overloaded callee.
     pub async fn handle_message(
         &self,
         context: CallContext,
@@ -49,8 +49,8 @@ impl Actor {
         self.call_handler(context, export, (message,), "the message").await
     }
 
-    /// Calls a function that returns nothing, or why it did not handle what it was given: `what`, for an error. That
-    /// says whether it was begun, as that of [`Actor::handle_message`].
+    /// Calls a handler that returns nothing or an error text. `what` names its input in the error,
+    /// whose kind shows whether the handler started, as in [`Actor::handle_message`].
     pub(super) async fn call_handler<P>(
         &self,
         context: CallContext,
@@ -86,8 +86,8 @@ impl Actor {
     }
 }
 
-/// An error of a handler that was begun. That something which it called is not there, or has no
-/// room, says nothing about itself.
+/// Maps the error of a handler that has started. An unreachable or overloaded callee must not make
+/// the handler itself look so.
 fn begun(error: CallError) -> CallError {
     match error.kind {
         ErrorKind::Overloaded | ErrorKind::Unreachable => {

@@ -1,4 +1,4 @@
-//! A component in the place of a provider of messages: it exports `wattle:messaging/producer`.
+//! A component that serves as a messaging provider by exporting `wattle:messaging/producer`.
 
 use std::sync::{Arc, LazyLock};
 
@@ -15,7 +15,8 @@ static PRODUCER: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wattle", "messaging", "producer"));
 
 impl Actor {
-    /// Has the component publish a message. Of a durable one, gives the publisher and the sequence that it names.
+    /// Publishes a message through the component. For a durable message, returns the publisher and
+    /// sequence number that it reports.
     pub async fn publish(
         self: &Arc<Self>,
         context: CallContext,

@@ -1,5 +1,5 @@
-//! Several functions in one instance, one after the other: what a component takes that stands in for a provider. The
-//! handles that it gives out count in that instance alone.
+//! A sequence of calls on one instance, for components that serve as providers. Their handles are
+//! valid only in that instance.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use super::shared::InFlight;
 use crate::host_services::CallContext;
 use crate::state::{Call, State};
 
-/// It counts as one call of the component. Dropped before [`Session::end`], its instance is thrown away with all that it
-/// has open.
+/// A session counts as one call of the component. Dropping it before [`Session::end`] discards the
+/// instance and everything that it has open.
 pub(super) struct Session {
-    /// None while a step runs, and after one that has failed or was given up.
+    /// `None` while a step runs, and after one has failed or was cancelled.
     seat: Option<Seat>,
     actor: Arc<Actor>,
     context: CallContext,
@@ -45,7 +45,7 @@ impl Session {
         &self.actor
     }
 
-    /// What follows has the limits of a new call, until the caller's time is over.
+    /// Resets the limits to those of a new call, within the caller's deadline.
     pub(super) fn renew(&mut self) {
         let (shared, now) = (&self.actor.shared, Instant::now());
         let deadline = self.context.deadline.min(now + shared.limits.time);
@@ -55,7 +55,7 @@ impl Session {
         }
     }
 
-    /// The same where a part of a stream has moved: that may take any time as long as it does.
+    /// Resets the limits and extends the deadline. A stream may run for any time while it makes progress.
     pub(super) fn put_off(&mut self) {
         self.context.deadline = Instant::now() + self.actor.shared.limits.time;
         self.renew();
@@ -83,13 +83,13 @@ impl Session {
         called.await
     }
 
-    /// What `work` gives that the component has handed over, unless the call's time is over before.
+    /// Awaits `work` that the component has handed over, until the call's deadline.
     pub(super) async fn limit<T>(&mut self, work: impl Future<Output = T>) -> Result<T, CallError> {
         let done = self.actor.in_time(self.context.deadline, work).await;
         done.map_err(|_| self.actor.shared.too_late())
     }
 
-    /// Drops a handle that the component has given out.
+    /// Drops a handle that the component has returned.
     pub(super) async fn release(&mut self, handle: ResourceAny) -> Result<(), CallError> {
         let released = self.step("dropping a resource", move |store, _| {
             Box::pin(handle.resource_drop_async(store))
@@ -97,7 +97,7 @@ impl Session {
         released.await
     }
 
-    /// Does something with the instance, within the call's time. `name` is for the error.
+    /// Runs `work` on the instance, until the call's deadline. `name` is used in the error.
     pub(super) async fn step<T, W>(&mut self, name: &str, work: W) -> Result<T, CallError>
     where
         W: for<'s> FnOnce(&'s mut Store<State>, Instance) -> BoxFuture<'s, wasmtime::Result<T>>,
@@ -117,7 +117,7 @@ impl Session {
         Ok(outcome)
     }
 
-    /// All its handles are dropped: the instance may serve another call.
+    /// Ends the session after all handles are dropped, so that the instance can be reused.
     pub(super) fn end(mut self) {
         if let Some(seat) = self.seat.take() {
             self.actor.give_back(seat);

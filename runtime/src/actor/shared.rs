@@ -1,4 +1,4 @@
-//! What an actor has in common with its instances, and who may call it now.
+//! The state that an actor shares with its instances, including its concurrency limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::files::Files;
 use crate::host_services::{HostServices, LogLevel};
 use crate::limits::Limits;
 
-/// What an actor has in common with its instances.
+/// The state that an actor shares with its instances.
 pub(crate) struct Shared {
     pub(crate) id: ComponentId,
     pub(crate) config: BTreeMap<String, String>,
@@ -30,7 +30,7 @@ pub(crate) struct Shared {
     lines: Lines,
 }
 
-/// The lines that a component has logged in the second that goes by.
+/// The number of lines that a component has logged in the current second.
 struct Lines {
     since: Instant,
     second: AtomicU64,
@@ -63,15 +63,14 @@ impl Shared {
         }
     }
 
-    /// Hands a line of the component's to the log, unless there were too many in this second: the
-    /// log is everybody's.
+    /// Logs a line of the component, subject to its rate limit, because all components share the log.
     pub(crate) fn log(&self, trace: TraceContext, level: LogLevel, context: &str, message: &str) {
         let Lines { since, second, count } = &self.lines;
         let now = match self.host_services.clock_and_random() {
             Some(rehearsed) => Duration::from_nanos(rehearsed.monotonic()).as_secs(),
             None => since.elapsed().as_secs(),
         };
-        // Two calls at the turn of a second may let a few lines more through; it is a limit.
+        // A race at the start of a second may let a few extra lines through, which is acceptable.
         if second.swap(now, Ordering::Relaxed) != now {
             count.store(0, Ordering::Relaxed);
         }
@@ -86,7 +85,7 @@ impl Shared {
         }
     }
 
-    /// Counts linear memory that an instance takes, in bytes, unless all of them would have too much.
+    /// Reserves linear memory for an instance, in bytes. Returns false if the total would exceed the limit.
     pub(crate) fn take_memory(&self, bytes: usize) -> bool {
         let most = self.limits.memory_together;
         let with = |taken: usize| taken.checked_add(bytes).filter(|taken| *taken <= most);
@@ -98,12 +97,12 @@ impl Shared {
         self.memory.load(Ordering::Relaxed)
     }
 
-    /// An instance that has taken so many bytes is gone.
+    /// Releases the memory of a dropped instance.
     pub(crate) fn give_memory_back(&self, bytes: usize) {
         self.memory.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Counts a call that begins, unless too many run already.
+    /// Counts a new call. Fails if the concurrency limit is reached.
     pub(super) fn enter(self: &Arc<Self>) -> Result<InFlight, CallError> {
         let mut in_flight = InFlight { shared: self.clone(), begun: None };
         if self.in_flight.fetch_add(1, Ordering::Relaxed) < self.limits.concurrency {
@@ -119,8 +118,8 @@ impl Shared {
         Err(CallError::new(ErrorKind::Overloaded, message))
     }
 
-    /// Counts a call that was begun and has failed, and writes it into the component's log. In a
-    /// simulation, the report has it instead.
+    /// Counts a started call that failed, and writes the error to the component's log. In a
+    /// simulation, it goes to the report instead.
     pub(super) fn failed(&self, trace: TraceContext, context: &str, error: CallError) -> CallError {
         self.calls.failed(&error);
         let is_its_own = matches!(error.kind, ErrorKind::Trapped | ErrorKind::Deadline);
@@ -135,10 +134,10 @@ impl Shared {
     }
 }
 
-/// A call that runs; counted until this is dropped, and then measured.
+/// Counts a call as in flight until it is dropped, then records its latency.
 pub(super) struct InFlight {
     shared: Arc<Shared>,
-    /// None for one that was refused.
+    /// `None` if the call was refused.
     begun: Option<Instant>,
 }
 

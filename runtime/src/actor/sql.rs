@@ -1,6 +1,7 @@
-//! A component in the place of SQL databases: it exports `wattle:sql/database`.
+//! A component that serves SQL databases by exporting `wattle:sql/database`.
 //!
-//! A database is opened for each statement by itself, as a bucket is for each request. A transaction keeps its instance.
+//! The database is opened for each standalone statement, like a bucket for each request. A
+//! transaction keeps its instance.
 
 use std::sync::{Arc, LazyLock};
 
@@ -17,10 +18,10 @@ use crate::host_services::CallContext;
 static DATABASE: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wattle", "sql", "database"));
 
-/// The outer error is the component's failure, the inner one what it answers.
+/// The outer error is a failure of the component. The inner one is an error that it returns.
 type Outcome<T> = Result<Result<T, SqlError>, CallError>;
 
-/// A transaction that is open in an instance of a component. Dropped, that instance is thrown away.
+/// An open transaction in an instance of a component. Dropping it discards the instance.
 pub struct ComponentTransaction {
     session: Session,
     connection: ResourceAny,
@@ -28,7 +29,7 @@ pub struct ComponentTransaction {
 }
 
 impl Actor {
-    /// Runs a statement by itself in a database that the component exports.
+    /// Runs a standalone statement in a database that the component exports.
     pub async fn sql(
         self: &Arc<Self>,
         context: CallContext,
@@ -45,7 +46,7 @@ impl Actor {
         Ok(reply)
     }
 
-    /// Begins a transaction there, which has until the deadline of `context`.
+    /// Begins a transaction, which must end by the deadline of `context`.
     pub async fn begin_transaction(
         self: &Arc<Self>,
         context: CallContext,
@@ -92,7 +93,7 @@ impl ComponentTransaction {
         run(&mut self.session, self.transaction, functions, statement).await
     }
 
-    /// Has all of it done, or nothing.
+    /// Commits or rolls back the transaction.
     pub async fn end(self, commit: bool) -> Outcome<()> {
         let Self { mut session, connection, transaction } = self;
         session.renew();
@@ -129,7 +130,8 @@ async fn run(
     Ok(reply.map_err(Into::into))
 }
 
-/// What was committed stays so where this fails: the component's log has that, and the caller its answer.
+/// Closes the connection. A failure goes to the component's log, and changes neither the commit nor
+/// the reply.
 async fn close(mut session: Session, connection: ResourceAny) {
     _ = session.release(connection).await;
     session.end();

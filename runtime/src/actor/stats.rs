@@ -1,4 +1,4 @@
-//! How the calls of a component went: counted on every call, so without a lock unless one fails.
+//! A component's call statistics. Every call updates them, so only failures take a lock.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -10,40 +10,40 @@ use wattle_contracts::call::{CallError, ErrorKind};
 
 use super::latency::{Latencies, LatencyHistogram};
 
-/// How the calls of a component went since it was started.
+/// A component's call statistics since it was started.
 #[derive(Debug, Clone, Default)]
 pub struct CallStats {
-    /// The calls that were begun.
+    /// The number of started calls.
     pub calls: u64,
-    /// Those that were refused, as it had as many as it takes.
+    /// The number of calls refused because of the concurrency limit.
     pub refused: u64,
-    /// Of those that were begun, those that failed, or were answered with an HTTP status that says so (5xx).
+    /// The number of started calls that failed or returned an HTTP 5xx status.
     pub failures: u64,
-    /// The last of these.
+    /// The most recent failure.
     pub last_failure: Option<FailedCall>,
 }
 
 /// A call that failed.
 #[derive(Debug, Clone)]
 pub struct FailedCall {
-    /// When.
+    /// The time of the failure.
     pub at: Instant,
-    /// Why, for a user.
+    /// The reason, for users.
     pub why: String,
 }
 
-/// What is measured of a component since it was started.
+/// A component's metrics since it was started.
 #[derive(Debug, Clone)]
 pub struct Measures {
-    /// The calls that were begun.
+    /// The number of started calls.
     pub calls: u64,
-    /// Those that ended with an error, by its kind; among them what was not begun because too many ran.
+    /// Failed calls by error kind, including calls refused because of the concurrency limit.
     pub errors: Vec<(ErrorKind, u64)>,
-    /// HTTP requests that were answered with a status that says so (5xx).
+    /// The number of HTTP responses with a 5xx status.
     pub server_errors: u64,
-    /// How long the calls took that have ended.
+    /// The latencies of completed calls.
     pub latency: LatencyHistogram,
-    /// The instances that were made for them.
+    /// The number of instances created.
     pub instances: u64,
     /// Linear memory of all instances now, in bytes.
     pub memory: usize,
@@ -66,18 +66,18 @@ impl CallCounter {
         self.calls.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts a call that was not begun, as too many run.
+    /// Counts a call that was refused because of the concurrency limit.
     pub(super) fn refused(&self) {
         self.refused.fetch_add(1, Ordering::Relaxed);
         self.count(ErrorKind::Overloaded);
     }
 
-    /// Counts a call that has ended, however it did.
+    /// Records the latency of a completed call, whatever its outcome.
     pub(super) fn took(&self, time: Duration) {
         self.latencies.add(time);
     }
 
-    /// Counts an instance that was made.
+    /// Counts a new instance.
     pub(super) fn instantiated(&self) {
         self.instances.fetch_add(1, Ordering::Relaxed);
     }
@@ -89,8 +89,8 @@ impl CallCounter {
         }
     }
 
-    /// Counts a call that was begun and has failed, unless that says nothing about the component: there was no
-    /// instance for it, or its caller gave up.
+    /// Counts a started call that failed. It is not the component's failure if no instance was
+    /// available or the caller cancelled.
     pub(super) fn failed(&self, error: &CallError) {
         self.count(error.kind);
         if !matches!(error.kind, ErrorKind::Overloaded | ErrorKind::Cancelled) {
@@ -111,7 +111,7 @@ impl CallCounter {
         *self.last_failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(failed);
     }
 
-    /// All of it, and the `memory` that the instances have now.
+    /// A snapshot of all metrics, with the instances' current `memory`.
     pub(super) fn measures(&self, memory: usize) -> Measures {
         let errors = self.errors.iter().map(|count| count.load(Ordering::Relaxed));
         Measures {

@@ -1,8 +1,8 @@
-//! Signatures that are known when this is compiled: those through which bulk data goes.
+//! Statically known signatures, which are the fast path for bulk data.
 //!
-//! Everything works without them, byte by byte. To add one, write a line in [`ALL`]; a contract's
-//! own record needs a Rust type that derives wasmtime's `ComponentType`, `Lift` and `Lower`, and
-//! implements [`crate::value::Plain`].
+//! Other signatures work too, but are copied byte by byte. To add one, add a line to [`ALL`]. A
+//! record of a contract needs a Rust type that derives wasmtime's `ComponentType`, `Lift` and
+//! `Lower`, and implements [`crate::value::Plain`].
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -20,20 +20,20 @@ use crate::value::inference::{
 };
 use crate::value::{PlainList, Signature};
 
-/// How the calls of one such signature are made.
+/// The typed call functions for one signature.
 #[derive(Clone, Copy)]
 pub(crate) struct Known {
-    /// Defines an import of it.
+    /// Defines an import with this signature.
     pub(super) define: fn(&mut LinkerInstance<'_, State>, Arc<Import>) -> wasmtime::Result<()>,
-    /// Calls an export of it with encoded arguments, for the encoded results.
+    /// Calls an export with encoded arguments, and returns the encoded results.
     pub(crate) call: for<'a> fn(&'a Actor, CallContext, &'a Export, &'a [u8]) -> Encoded<'a>,
 }
 
-/// Encoded results to come.
+/// A future of encoded results.
 pub(crate) type Encoded<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, CallError>> + Send + 'a>>;
 
 impl Known {
-    /// How calls of `signature` are made, if it is one of those.
+    /// The call functions for `signature`, if it is statically known.
     pub(crate) fn find(signature: &Signature) -> Option<Self> {
         let (known, found) = ALL.get(&signature.fingerprint())?;
         (known == signature).then_some(*found)

@@ -1,4 +1,4 @@
-//! A call out of a component, to wherever its link goes now.
+//! Outbound calls from a component to the current target of its link.
 
 use std::sync::{Arc, OnceLock};
 
@@ -22,7 +22,7 @@ pub(crate) struct Import {
     pub(crate) contract: ContractId,
     pub(crate) function: String,
     pub(crate) signature: Signature,
-    /// Known from the first call on: when an import is bound, its component has no node yet.
+    /// Set on the first call, because the component has no node yet when its imports are bound.
     import_route: OnceLock<Arc<dyn ImportRoute>>,
 }
 
@@ -65,14 +65,14 @@ pub(super) fn define_plain<P: PlainList, R: PlainList>(
     })
 }
 
-/// A call that is counted, and who makes it.
+/// The context of a counted outbound call, and its caller.
 type Begun = (CallContext, Arc<Shared>);
 
 fn begin(state: &mut State) -> Result<Begun, CallError> {
     Ok((state.outbound()?, Arc::clone(state.actor())))
 }
 
-/// An error ends the caller, and stays a [`CallError`] on the way to the first caller.
+/// An error traps the caller, and propagates to the original caller as a [`CallError`].
 async fn call(
     (context, caller): Begun,
     import: &Import,
@@ -81,7 +81,7 @@ async fn call(
 ) -> Result<(), CallError> {
     match import.destination(&caller)? {
         Destination::Local(callee) => {
-            // In a box of its own: a call to another node would else carry the room for it about.
+            // Boxed, so that it does not enlarge the future of remote calls.
             Box::pin(callee.call_local(&caller, context, import, arguments, results)).await
         }
         Destination::Remote(remote) => {
@@ -99,7 +99,7 @@ async fn call(
     }
 }
 
-/// [`call`] for types that are known.
+/// [`call`] for statically known types.
 async fn call_plain<P: PlainList, R: PlainList>(
     (context, caller): Begun,
     import: &Import,

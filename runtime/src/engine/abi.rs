@@ -1,4 +1,4 @@
-//! How the functions of a component are called, which decides on which engine it runs.
+//! The calling convention of a component, which determines its engine.
 
 #[cfg(feature = "wasi-0-3")]
 use wasmparser::{
@@ -11,15 +11,16 @@ use crate::interface_names::InterfaceNames;
 /// The kind of functions that a component has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Abi {
-    /// One runs at a time, until it has returned: WASI 0.2.
+    /// One function runs at a time, to completion: WASI 0.2.
     Sync,
-    /// Some wait while others run: WASI 0.3. Such an engine calls the other kind as well, and takes longer for it.
+    /// Functions can be suspended while others run: WASI 0.3. Such an engine also runs synchronous
+    /// functions, but more slowly.
     #[cfg(feature = "wasi-0-3")]
     Async,
 }
 
 impl Abi {
-    /// What one component of these files needs.
+    /// The ABI that a component composed of these files needs.
     #[cfg(feature = "wasi-0-3")]
     pub(super) fn of<'a>(files: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let is_async =
@@ -27,7 +28,8 @@ impl Abi {
         if files.into_iter().any(is_async) { Self::Async } else { Self::Sync }
     }
 
-    /// What one component of these files needs. Those for WASI 0.3 are refused by name.
+    /// The ABI that a component composed of these files needs. WASI 0.3 components are rejected by
+    /// their interface names.
     #[cfg(not(feature = "wasi-0-3"))]
     pub(super) fn of<'a>(_files: impl IntoIterator<Item = &'a [u8]>) -> Self {
         Self::Sync
@@ -38,7 +40,7 @@ impl Abi {
     }
 }
 
-/// Whether a component calls or offers a function that may wait, also without any interface of WASI 0.3.
+/// Whether a component imports or exports an asynchronous function, even without a WASI 0.3 interface.
 #[cfg(feature = "wasi-0-3")]
 fn has_async_functions(file: &[u8]) -> bool {
     Parser::new(0).parse_all(file).map_while(Result::ok).any(|payload| match payload {
@@ -52,7 +54,7 @@ fn has_async_functions(file: &[u8]) -> bool {
     })
 }
 
-/// Whether a type is that of such a function, or of an interface that has one.
+/// Whether a type is an asynchronous function, or an interface that has one.
 #[cfg(feature = "wasi-0-3")]
 fn names_one(ty: &ComponentType<'_>) -> bool {
     match ty {
@@ -65,7 +67,7 @@ fn names_one(ty: &ComponentType<'_>) -> bool {
     }
 }
 
-/// Whether a function is called in the way of those, whatever its type says.
+/// Whether a function is lifted or lowered asynchronously, regardless of its type.
 #[cfg(feature = "wasi-0-3")]
 fn is_async(function: &CanonicalFunction) -> bool {
     match function {

@@ -1,10 +1,10 @@
-//! Compiling in a process of its own.
+//! Compilation in a separate process.
 //!
-//! A component can be made so that compiling it takes hours, or all memory; and a compiler that is
-//! at work can't be interrupted from within its process. So a node has another process do it,
-//! which ends itself when it has used what it may ([`serve`]'s caller sees to that), and is ended
-//! when it takes too long. What it answers is native code: it comes over a pipe from a process
-//! that this one has started from its own program, and from nowhere else.
+//! A crafted component can take hours or all memory to compile, and a running compiler can't be
+//! interrupted from within its process. So a node compiles in a child process, which exits when it
+//! exceeds its resource limits ([`serve`]'s caller sets that up), and is killed on timeout. The
+//! result is native code, so it is only accepted over a pipe from a child that runs this same
+//! program.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -21,40 +21,40 @@ use super::free_memory::free_memory;
 use super::parts::Parts;
 use super::{EngineConfig, EngineError, common};
 
-/// The first byte of an answer with code, and of one with an error's text.
+/// The first byte of the response: code follows, or an error message.
 const CODE: u8 = 0;
 const ERROR: u8 = 1;
 
-/// The most code that is taken, in bytes.
+/// Maximum size of the compiled code, in bytes.
 const MAX_CODE: u64 = 1 << 30;
 
-/// The exit status of a process that has given up because it needs more memory than it may.
+/// The exit status of a compiler process that exceeded its memory limit.
 pub const OUT_OF_MEMORY: u8 = 77;
 
-/// What compiling may always take, however little is free, in bytes: enough for small components.
+/// The minimum memory limit for compiling, however little is free, in bytes. Enough for small components.
 const MIN_COMPILE_MEMORY: u64 = 256 << 20;
 
-/// What a large component takes to be compiled by one thread, in bytes: JavaScript's engine, 12 MB, has 730 MiB.
+/// The memory that one thread needs to compile a large component, in bytes. The 12 MB JavaScript
+/// engine needs 730 MiB.
 const LARGE_COMPONENT_MEMORY: u64 = 768 << 20;
 
-/// What each thread takes beside that, in bytes.
+/// The additional memory per compiler thread, in bytes.
 const MEMORY_PER_THREAD: u64 = 96 << 20;
 
-/// The program that compiles, and how long it may take.
+/// The compiler program and its limits.
 #[derive(Debug, Clone)]
 pub struct CompilerProcess {
     /// The program; it calls [`serve`].
     pub program: PathBuf,
-    /// What it is told. Behind it comes how much memory it may take, in bytes.
+    /// Its arguments. The memory limit in bytes is appended.
     pub args: Vec<OsString>,
-    /// The most memory that it may take, in bytes; three quarters of what is free, where nothing is said.
+    /// Its memory limit, in bytes. Defaults to three quarters of the free memory.
     pub memory: Option<u64>,
-    /// How long it may take. It is then ended, and the component named as one that can't be
-    /// compiled.
+    /// Its time limit. After that it is killed, and the component is marked as not compilable.
     pub time: Duration,
 }
 
-/// Why there is no code.
+/// A compilation failure.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CompileError {
     #[error(
@@ -86,7 +86,8 @@ impl CompilerProcess {
             .arg(most.to_string())
             .env_clear()
             .env("RAYON_NUM_THREADS", threads(most).to_string())
-            // What is free goes back to the system at once. `wattle` has this allocator; others don't look at it.
+            // Return freed memory to the system at once. `wattle` uses mimalloc, and other programs
+            // ignore this.
             .env("MIMALLOC_PURGE_DELAY", "0")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -108,13 +109,13 @@ impl CompilerProcess {
         }
     }
 
-    /// How much memory it may take now, in bytes.
+    /// The current memory limit, in bytes.
     pub(super) fn memory_limit(&self) -> u64 {
         let free = || free_memory().map_or(u64::MAX, |free| (free / 4 * 3).max(MIN_COMPILE_MEMORY));
         self.memory.unwrap_or_else(free)
     }
 
-    /// All that the process answers; `None` where it took too long and was ended.
+    /// Sends the input and reads the whole response. `None` if the process timed out and was killed.
     fn ask(
         &self,
         child: &mut Child,
@@ -132,12 +133,12 @@ impl CompilerProcess {
             let _ = done.send(read.map(|_| all));
         };
         let tell = move || {
-            // Where it ended before it was told everything, its answer says why, if there is one.
+            // If the process exits before reading everything, its response, if any, gives the reason.
             let _ = stdin.write_all(&(memory as u64).to_le_bytes());
             let _ = parts.write(&mut stdin);
         };
-        // Both on threads of their own: a process that neither reads nor answers is to be ended in time, which ends
-        // them, too.
+        // Read and write on separate threads, so that a stuck process can be killed on timeout,
+        // which ends both threads.
         std::thread::scope(|scope| {
             let begin = |name: &str| std::thread::Builder::new().name(name.into());
             let begun = begin("compiled").spawn_scoped(scope, read);
@@ -150,12 +151,12 @@ impl CompilerProcess {
         })
     }
 
-    /// Which limit has ended the process.
+    /// Maps the exit status to the limit that ended the process.
     fn failure(&self, ended: ExitStatus, memory: u64) -> CompileError {
         let signal = ended.signal().and_then(Signal::from_named_raw);
         match signal {
             Some(Signal::XCPU) => CompileError::Time(self.time),
-            // An allocation that failed, or the system's own end of who takes too much.
+            // A failed allocation, or the kernel's OOM killer.
             Some(Signal::ABORT | Signal::KILL) => CompileError::Memory(memory),
             _ if ended.code() == Some(OUT_OF_MEMORY.into()) => CompileError::Memory(memory),
             _ => CompileError::Process(io::Error::other(format!("it ended with {ended}"))),
@@ -163,15 +164,15 @@ impl CompilerProcess {
     }
 }
 
-/// How many threads compile within so much memory, in bytes: each has some of its own.
+/// The number of compiler threads that fit in `memory` bytes.
 fn threads(memory: u64) -> usize {
     let affordable = memory.saturating_sub(LARGE_COMPONENT_MEMORY) / MEMORY_PER_THREAD;
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     usize::try_from(affordable).unwrap_or(usize::MAX).clamp(1, processors)
 }
 
-/// What the process that compiles does: reads a component and its adapters from `input` until its end,
-/// and writes their code, or what is wrong with them, to `output`.
+/// The main function of the compiler process. Reads a component and its adapters from `input` to
+/// its end, and writes the compiled code or an error message to `output`.
 pub fn serve(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), EngineError> {
     let mut memory = [0; 8];
     input.read_exact(&mut memory).map_err(EngineError::Compiler)?;
@@ -180,7 +181,7 @@ pub fn serve(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), EngineE
     input.read_to_end(&mut bytes).map_err(EngineError::Compiler)?;
     let config = EngineConfig { memory, ..EngineConfig::default() };
     let parts = Parts::read(&bytes);
-    // The process that asks takes the same engine for the same files.
+    // The parent process selects the same engine for the same files.
     let abi = parts.as_ref().map_or(Abi::Sync, Parts::abi);
     let engine = wasmtime::Engine::new(&common(&config, abi)).map_err(EngineError::Engine)?;
     let composed = parts.and_then(|parts| parts.composed());

@@ -1,26 +1,26 @@
-//! Engines that are made when the first component needs them, and that no other component runs on.
+//! Secondary engines, created on first use and only for the components that need them.
 //!
-//! One is for asynchronous functions, on which a call takes several times as long (docs/decisions/0017). Another has no
-//! pool, for components that may use more memory than a slot has (docs/decisions/0041).
+//! One is for asynchronous functions, and makes calls several times slower (docs/decisions/0017).
+//! Another has no pool, for components whose memory limit exceeds a slot (docs/decisions/0041).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::abi::Abi;
 use super::{Engine, EngineError, Memory};
 
-/// The place for it beside the first engine.
+/// A lazily created secondary engine.
 #[derive(Default)]
 pub(super) struct Beside(Mutex<Option<Engine>>);
 
 impl Beside {
-    /// The engine, with the settings, the cache and the compiling process of `first`.
+    /// Returns the engine, creating it with the settings, cache and compiler process of `first`.
     pub(super) fn engine(
         &self,
         first: &Engine,
         abi: Abi,
         memory: Memory,
     ) -> Result<Engine, EngineError> {
-        // Others wait while it is made.
+        // Other threads wait while it is created.
         let mut made = self.lock();
         if let Some(engine) = &*made {
             return Ok(engine.clone());
@@ -32,7 +32,7 @@ impl Beside {
         Ok(made.insert(engine).clone())
     }
 
-    /// How many component instances live on it now.
+    /// The number of live component instances on this engine.
     #[cfg(feature = "wasi-0-3")]
     pub(super) fn live_instances(&self) -> u64 {
         self.lock().as_ref().and_then(Engine::live_instances).unwrap_or(0)

@@ -1,8 +1,8 @@
-//! Compiled code on disk, so that a restart does not compile again.
+//! The on-disk cache of compiled code, which avoids recompiling after a restart.
 //!
-//! Compiled code is native code: a file that was damaged or made by another process must never be
-//! run. So each file carries a keyed hash (HMAC-SHA256, RFC 2104) over the digest of the component,
-//! the version and settings of the compiler, and the code; what does not match is thrown away.
+//! Compiled code is native code, so a corrupt or foreign file must never be run. Each file carries
+//! an HMAC-SHA256 (RFC 2104) over the component's digest, the compiler's version and settings, and
+//! the code. A file that does not match is discarded.
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -22,13 +22,13 @@ use crate::plain_file::open_plain;
 /// The first bytes of each file; the number changes with the format.
 const MAGIC: &[u8; 16] = b"wattle-code-v1\n\0";
 
-/// Bytes of the keyed hash, which stands after the magic.
+/// The length of the HMAC, which follows the magic bytes.
 const TAG: usize = 32;
 
-/// The end of a cached file's name.
+/// The extension of cached files.
 const EXTENSION: &str = "code";
 
-/// How the end of a name begins while the file is being written.
+/// The prefix of the extension while a file is being written.
 const UNFINISHED: &str = "new-";
 
 pub(super) struct Cache {
@@ -50,7 +50,7 @@ impl Cache {
         Ok(Self { directory, limit, key, compiler: settings(engine) })
     }
 
-    /// The same files, and among them those of another engine.
+    /// The same cache directory, for another engine's entries.
     pub(super) fn of(&self, engine: &Engine) -> Self {
         let Self { directory, limit, key, .. } = self;
         Self {
@@ -61,7 +61,7 @@ impl Cache {
         }
     }
 
-    /// The compiled component, if it is there and sound.
+    /// Loads the compiled component, if the cache has a valid entry.
     pub(super) fn load(&self, engine: &Engine, digest: &Digest) -> Option<Component> {
         let path = self.path(digest);
         let code = match self.read(&path, digest) {
@@ -82,7 +82,7 @@ impl Cache {
         let component = unsafe { Component::deserialize(engine, &code) };
         match component {
             Ok(component) => {
-                // The time of last use decides who has to leave first. No harm if it fails.
+                // The time of last use determines the eviction order. A failure is harmless.
                 let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
                 Some(component)
             }
@@ -94,7 +94,7 @@ impl Cache {
         }
     }
 
-    /// Keeps the compiled component. A failure costs only time, and is logged.
+    /// Stores the compiled component. A failure only costs time, and is logged.
     pub(super) fn store(&self, digest: &Digest, component: &Component) {
         let stored = component
             .serialize()
@@ -121,8 +121,8 @@ impl Cache {
         let mut code = Vec::new();
         file.take(self.limit).read_to_end(&mut code).map_err(Unusable::Unreadable)?;
         let (magic, tag) = header.split_at(MAGIC.len());
-        // By their hashes: how long that takes tells an attacker who swaps files nothing of the
-        // right tag.
+        // Compare hashes, so that the timing reveals nothing about the correct tag to an attacker
+        // who swaps files.
         let is_ours = Digest::of(tag) == Digest::of(self.tag(digest, &code).as_ref());
         if magic == MAGIC && is_ours { Ok(code) } else { Err(Unusable::Changed) }
     }
@@ -154,7 +154,7 @@ impl Cache {
         written
     }
 
-    /// Removes what was not used for longest until `length` more bytes fit.
+    /// Evicts the least recently used files until `length` more bytes fit.
     fn make_room(&self, length: u64) -> io::Result<()> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
@@ -203,8 +203,7 @@ fn create_private_directory(path: &Path) -> io::Result<()> {
     builder.create(path)
 }
 
-/// Removes what a crash left half written. Another process that writes right now loses no more
-/// than the time to compile again.
+/// Removes partial files left by a crash. At worst, another process that is writing one has to recompile.
 fn remove_unfinished(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();

@@ -1,4 +1,4 @@
-//! Which components another process is asked to compile, and when.
+//! Schedules compilations in the compiler process.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,19 +8,19 @@ use wattle_contracts::id::Digest;
 use super::apart::{CompileError, CompilerProcess};
 use super::parts::Parts;
 
-/// Where one component may take less memory than this to be compiled, in bytes, they are compiled one after the other.
+/// With a memory limit below this, in bytes, components are compiled one at a time.
 const MEMORY_FOR_SEVERAL: u64 = 2 << 30;
 
-/// Has a process compile, and remembers what it has given up.
+/// Runs the compiler process, and remembers the compilations that exceeded a limit.
 pub(super) struct Compiler {
     process: CompilerProcess,
-    /// What took too long to compile, or too much memory. It would again.
+    /// Components that exceeded the time or memory limit, and would again.
     given_up: Mutex<BTreeMap<Digest, GivenUp>>,
-    /// Held while something is compiled, where memory is short.
+    /// Held during a compilation, if memory is scarce.
     turn: Mutex<()>,
 }
 
-/// A component that was not compiled to the end.
+/// A compilation that exceeded a limit.
 struct GivenUp {
     why: String,
     /// With more memory than this, in bytes, it is tried again.
@@ -32,7 +32,7 @@ impl Compiler {
         Self { process, given_up: Mutex::default(), turn: Mutex::default() }
     }
 
-    /// The code of a component whose instances have at most `memory` bytes. It is known by `digest`.
+    /// Compiles the component `digest`, for instances with at most `memory` bytes.
     pub(super) fn compile(
         &self,
         memory: usize,
@@ -40,19 +40,19 @@ impl Compiler {
         parts: &Parts<'_>,
     ) -> wasmtime::Result<Vec<u8>> {
         let limit = self.process.memory_limit();
-        // Others wait for their turn.
+        // Don't repeat a compilation that has already exceeded these limits.
         if let Some(GivenUp { why, .. }) =
             lock(&self.given_up).get(digest).filter(|given_up| limit <= given_up.memory)
         {
             return Err(wasmtime::format_err!("{why}"));
         }
-        // Each may take most of what is free.
+        // Serialize compilations, because each may use most of the free memory.
         let _turn = (limit < MEMORY_FOR_SEVERAL).then(|| lock(&self.turn));
         self.process.compile(memory, parts).map_err(|error| {
             let why = error.to_string();
             let memory = match error {
                 CompileError::Time(_) => Some(u64::MAX),
-                // What is free changes all the time.
+                // Free memory fluctuates, so retry only with a clearly higher limit.
                 CompileError::Memory(most) => Some(most.saturating_add(most / 4)),
                 CompileError::Invalid(_) | CompileError::Process(_) => None,
             };

@@ -1,4 +1,4 @@
-//! Makes one component of a component and its adapters, to be compiled: it is neither signed nor kept.
+//! Composes a component with its adapters for compilation. The result is neither signed nor stored.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +12,10 @@ use wattle_contracts::id::{ContractId, Digest};
 use crate::adapters::Adapter;
 use crate::interface_names::InterfaceNames;
 
-/// Changes with whatever makes another component of the same files, so that no older code is taken for it.
+/// Change this whenever the same files would compose differently, so that older cached code is not used.
 const COMPOSER: &[u8] = b"wattle composer v1\0";
 
-/// By what the code of a component with these adapters is known: the component's own digest where it has none.
+/// The cache key of a component with these adapters. Without adapters, it is the component's own digest.
 pub(super) fn code_digest(component: &Digest, adapters: &[Adapter]) -> Digest {
     if adapters.is_empty() {
         return *component;
@@ -24,8 +24,8 @@ pub(super) fn code_digest(component: &Digest, adapters: &[Adapter]) -> Digest {
     Digest::of(&[COMPOSER, &all.flat_map(Digest::as_bytes).copied().collect::<Vec<u8>>()].concat())
 }
 
-/// The component whose imports come from `adapters`, as far as those have them. An adapter that has none of them is put
-/// around it: it calls what the component exports, and exports something else.
+/// Composes a component with the `adapters` that satisfy its imports. An adapter that satisfies
+/// none wraps the component instead: it calls the component's exports, and exports something else.
 pub(super) fn compose<'a>(component: &'a [u8], adapters: &[&[u8]]) -> Result<Cow<'a, [u8]>> {
     if adapters.is_empty() {
         return Ok(Cow::Borrowed(component));
@@ -34,7 +34,7 @@ pub(super) fn compose<'a>(component: &'a [u8], adapters: &[&[u8]]) -> Result<Cow
     let mut graph = CompositionGraph::new();
     let package = package(&mut graph, "component", component)?;
     let instance = graph.instantiate(package);
-    // What all of them export together, and which of them has it.
+    // All exports of the composition, each with the instance that provides it.
     let mut exports: BTreeMap<String, NodeId> =
         names.exports.iter().map(|name| (name.clone(), instance)).collect();
     let mut open = names.imports.clone();
@@ -54,7 +54,7 @@ pub(super) fn compose<'a>(component: &'a [u8], adapters: &[&[u8]]) -> Result<Cow
         }
         if given.is_empty() {
             put_around(&mut graph, (instance, &names), (adapter, &own))?;
-            // Types that stand alone are there for the interfaces.
+            // Top-level types are exported only for the sake of the interfaces.
             let is_interface = |name: &&String| name.parse::<ContractId>().is_ok();
             for name in own.exports.iter().filter(is_interface) {
                 exports.entry(name.clone()).or_insert(adapter);
@@ -65,13 +65,13 @@ pub(super) fn compose<'a>(component: &'a [u8], adapters: &[&[u8]]) -> Result<Cow
         let export = graph.alias_instance_export(instance, &name)?;
         graph.export(export, name)?;
     }
-    // Whoever compiles it validates it.
+    // The compiler validates it.
     let options = EncodeOptions { validate: false, ..EncodeOptions::default() };
     let composed = graph.encode(options).context("it can't be composed with its adapters")?;
     Ok(Cow::Owned(composed))
 }
 
-/// Gives an adapter what it imports of a component.
+/// Connects a wrapping adapter's imports to the component's exports.
 fn put_around(
     graph: &mut CompositionGraph,
     (instance, names): (NodeId, &InterfaceNames),
@@ -98,8 +98,9 @@ fn package(graph: &mut CompositionGraph, name: &str, bytes: &[u8]) -> Result<Pac
     Ok(graph.register_package(package)?)
 }
 
-/// The component in an adapter's file. Of a text, it has those parts of whose interfaces one is among `imports`: a
-/// component that reads variables only needs no link to a store.
+/// Returns the binary component of an adapter's file. Of a WAT text, only the sections for
+/// interfaces in `imports` are kept, so a component that only reads variables needs no link to a
+/// store.
 fn assemble<'a>(file: &'a [u8], imports: &BTreeSet<String>) -> Result<Cow<'a, [u8]>> {
     if file.starts_with(b"\0asm") {
         return Ok(Cow::Borrowed(file));

@@ -1,15 +1,15 @@
-//! How much memory the machine, or the container that this process is in, has free.
+//! The free memory of the machine, or of this process's container.
 
 use std::fs;
 use std::path::Path;
 
-/// Memory that can be taken without pushing anything else out, in bytes; `None` where the system does not say.
+/// The memory available without displacing anything else, in bytes. `None` if the system does not report it.
 pub fn free_memory() -> Option<u64> {
     let machine = fs::read_to_string("/proc/meminfo").ok().as_deref().and_then(available);
     [machine, of_group()].into_iter().flatten().min()
 }
 
-/// Of the machine, with its swap space (proc_meminfo(5)).
+/// The machine's available memory, including swap space (proc_meminfo(5)).
 fn available(meminfo: &str) -> Option<u64> {
     let bytes = |name: &str| {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
@@ -19,19 +19,19 @@ fn available(meminfo: &str) -> Option<u64> {
     Some(bytes("MemAvailable:")? + bytes("SwapFree:").unwrap_or(0))
 }
 
-/// Of the control group (cgroups(7), version 2), where that is limited.
+/// The memory available to the control group (cgroups(7), version 2), if it has a limit.
 fn of_group() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
     let path = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
     let folder = Path::new("/sys/fs/cgroup").join(path);
     let number = |name: &str| fs::read_to_string(folder.join(name)).ok()?.trim().parse().ok();
-    // `max`, where there is no limit, is no number.
+    // Without a limit the value is `max`, which does not parse as a number.
     let (most, used): (u64, u64) = (number("memory.max")?, number("memory.current")?);
     let statistics = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
     Some(most.saturating_sub(used.saturating_sub(cached(&statistics))))
 }
 
-/// Files in memory that the system gives up when it needs the room.
+/// The page cache that the system can reclaim.
 fn cached(statistics: &str) -> u64 {
     let line = statistics.lines().find_map(|line| line.strip_prefix("inactive_file "));
     line.and_then(|bytes| bytes.trim().parse().ok()).unwrap_or(0)

@@ -1,5 +1,4 @@
-//! The code of single functions, so that of a component that was edited only the edited part is
-//! compiled again.
+//! A cache of compiled functions, so that only the changed parts of an edited component are recompiled.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -8,17 +7,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use wasmtime::CacheStore;
 
-/// The most that they take together, in bytes: JavaScript's engine has 60 MiB.
+/// Maximum total size, in bytes. The JavaScript engine takes 60 MiB.
 const LIMIT: usize = 512 << 20;
 
-/// Compiled functions in memory. Those that were unused for longest go first, half of all at once.
+/// Compiled functions in memory. The least recently used half is evicted at once.
 #[derive(Default)]
 pub(super) struct Functions(Mutex<Kept>);
 
 #[derive(Default)]
 struct Kept {
     recent: HashMap<Arc<[u8]>, Arc<[u8]>>,
-    /// What `recent` takes, in bytes.
+    /// The size of `recent`, in bytes.
     size: usize,
     older: HashMap<Arc<[u8]>, Arc<[u8]>>,
 }

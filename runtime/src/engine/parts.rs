@@ -1,4 +1,4 @@
-//! The files that are compiled as one component, and how the process that compiles is given them.
+//! The files that are compiled as one component, and their encoding for the compiler process.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -9,7 +9,8 @@ use super::abi::Abi;
 use super::compose::compose;
 use crate::adapters::Adapter;
 
-/// What stands before adapters. A component without any is written as it is, and begins otherwise.
+/// The marker that precedes adapters. A component without adapters is written unchanged, and starts
+/// differently.
 const ADAPTED: &[u8; 8] = b"adapters";
 
 /// A component, and the files of its adapters.
@@ -24,7 +25,7 @@ impl<'a> Parts<'a> {
         Self { component, adapters: adapters.iter().map(|adapter| &*adapter.file).collect() }
     }
 
-    /// The kind of functions that all of them together have.
+    /// The ABI of the composition.
     pub(super) fn abi(&self) -> Abi {
         Abi::of(self.files())
     }
@@ -46,7 +47,7 @@ impl<'a> Parts<'a> {
         std::iter::once(self.component).chain(self.adapters.iter().copied())
     }
 
-    /// One component of all of them.
+    /// Composes the files into one component.
     pub(super) fn composed(&self) -> wasmtime::Result<Cow<'a, [u8]>> {
         let composed = compose(self.component, &self.adapters)?;
         #[cfg(feature = "wasi-0-3")]
@@ -54,7 +55,7 @@ impl<'a> Parts<'a> {
         Ok(composed)
     }
 
-    /// Writes how many adapters there are, each behind its length, and then the component.
+    /// Writes the number of adapters, each adapter with a length prefix, and then the component.
     pub(super) fn write(&self, out: &mut impl Write) -> io::Result<()> {
         if !self.adapters.is_empty() {
             out.write_all(ADAPTED)?;

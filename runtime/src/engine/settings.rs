@@ -16,7 +16,7 @@ const CALL_STACK_BYTES: usize = 2 << 20;
 /// The part of it that WebAssembly may use: a recursion deeper than this traps.
 const WASM_STACK_BYTES: usize = 512 << 10;
 
-/// The address space that is added when a memory outside the pool outgrows its reservation and is moved, in bytes.
+/// The extra address space reserved when an unpooled memory outgrows its reservation and is moved, in bytes.
 const GROWTH_RESERVATION: u64 = 1 << 30;
 
 /// Core instances in one component instance: a program, its adapters and shims; an interpreted
@@ -31,31 +31,30 @@ const TABLE_ELEMENTS: usize = 100_000;
 pub(crate) const MEMORIES_PER_COMPONENT: u32 = 4;
 pub(crate) const TABLES_PER_COMPONENT: u32 = 8;
 
-/// How much of a freed memory or table is wiped in place rather than given back to the kernel:
-/// system calls and page faults cost more than clearing what a short call has touched.
+/// The size of a freed memory or table that is wiped in place instead of returned to the kernel.
+/// System calls and page faults cost more than clearing what a short call has touched.
 const KEEP_RESIDENT: usize = 256 << 10;
 
-/// The same for memories where the machine has room: it takes in all of a small component of Rust, whose data lie behind a
-/// stack of 1 MiB.
+/// The larger value for memories on a machine with enough RAM. It covers a whole small Rust
+/// component, whose data follows a 1 MiB stack.
 const KEEP_MORE_RESIDENT: usize = 2 << 20;
 
 impl EngineConfig {
-    /// How much of a freed memory stays with the pool, in bytes, on a machine that has `free` bytes of memory. All slots
-    /// together may take half of that.
+    /// The size of a freed memory that stays resident in the pool, in bytes, on a machine with
+    /// `free` bytes of free memory. All slots together may use half of that.
     pub fn keep_resident(&self, free: Option<u64>) -> usize {
         let all = u64::from(self.instances) * KEEP_MORE_RESIDENT as u64;
         if free.is_some_and(|free| all <= free / 2) { KEEP_MORE_RESIDENT } else { KEEP_RESIDENT }
     }
 }
 
-/// What holds with and without a pool, so that compiled code serves both.
+/// The settings common to pooled and unpooled engines, so that compiled code works on both.
 pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
     let memory = config.memory as u64;
     let mut common = Config::new();
     common
         .wasm_component_model(true)
-        // Which proposals are on is a decision, not the default of a library's version:
-        // docs/decisions/0017.
+        // Enable proposals explicitly, instead of depending on the library's defaults: docs/decisions/0017.
         .wasm_multi_value(true)
         .wasm_bulk_memory(true)
         .wasm_simd(true)
@@ -82,29 +81,29 @@ pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
         .cranelift_nan_canonicalization(config.deterministic)
         .relaxed_simd_deterministic(config.deterministic)
         .cranelift_opt_level(OptLevel::Speed)
-        // Places in the component's bytes, which no backtrace shows: a tenth of the code on disk, and of the memory that
-        // compiling takes. Functions have their names all the same.
+        // No backtrace shows offsets in the component. The map costs a tenth of the code size and
+        // of the compiler's memory, and function names are available without it.
         .generate_address_map(false)
         .memory_init_cow(true)
-        // Explicit bounds checks for the sake of a small reservation: 4 GiB for each instance, as
-        // needed to leave them out, don't fit into the address space of small machines.
+        // Use explicit bounds checks to keep the reservation small. Eliding them needs 4 GiB per
+        // instance, which exceeds the address space of small machines.
         .memory_reservation(memory)
         .memory_reservation_for_growth(GROWTH_RESERVATION)
-        // No guards, and no signals in their place: with explicit checks they have nothing to
-        // catch, and they cost two `mprotect` calls for each instance, a third of a short call.
+        // No guard pages and no signal-based traps. With explicit checks they catch nothing, and
+        // they cost two `mprotect` calls per instance, a third of a short call.
         .memory_guard_size(0)
         .signals_based_traps(false)
         .guard_before_linear_memory(false)
         .max_wasm_stack(WASM_STACK_BYTES)
         .async_stack_size(CALL_STACK_BYTES);
-    // What no toolchain for WASI 0.3 emits.
+    // Features that no toolchain for WASI 0.3 emits.
     #[cfg(feature = "wasi-0-3")]
     common
         .wasm_component_model_more_async_builtins(false)
         .wasm_component_model_async_stackful(false)
         .wasm_component_model_threading(false);
     if config.incremental {
-        // Without it, compiling takes longer.
+        // If this fails, compiling is only slower.
         let _ = common.enable_incremental_compilation(Arc::new(Functions::default()));
     }
     common

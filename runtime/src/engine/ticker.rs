@@ -1,5 +1,5 @@
-//! The clock of CPU-bound components: a thread that advances the engine's epoch while a call is
-//! under way. A node on which nothing runs has nothing to wake up for.
+//! The thread that preempts CPU-bound components by advancing the engine's epoch while a call is
+//! running. It is parked on an idle node.
 
 use std::io;
 use std::sync::Arc;
@@ -9,15 +9,14 @@ use std::time::Duration;
 
 use wasmtime::Engine;
 
-/// How often a component that does not wait for anything gives way to others, and has its
-/// deadline checked.
+/// Interval at which a CPU-bound component yields and has its deadline checked.
 const TICK: Duration = Duration::from_millis(10);
 
-/// After so many ticks without a call it rests, until the next one: to wake it costs a call some
-/// microseconds, so calls that follow each other do not.
+/// Number of idle ticks after which the thread parks until the next call. Unparking costs a call
+/// some microseconds, which calls in quick succession avoid.
 const IDLE_TICKS: u32 = 100;
 
-/// A running clock, which ends when this is dropped.
+/// The ticker thread, which stops when this is dropped.
 pub(super) struct Ticker {
     shared: Arc<Shared>,
     thread: Thread,
@@ -25,13 +24,13 @@ pub(super) struct Ticker {
 
 #[derive(Default)]
 struct Shared {
-    /// Calls under way.
+    /// The number of running calls.
     busy: AtomicUsize,
     is_resting: AtomicBool,
     is_over: AtomicBool,
 }
 
-/// Keeps the clock running for as long as it is there.
+/// Keeps the ticker running until it is dropped.
 pub(crate) struct Ticking(Arc<Shared>);
 
 impl Ticker {
@@ -40,7 +39,7 @@ impl Ticker {
         Self::start_with(move || engine.upgrade().map(|engine| engine.increment_epoch()).is_some())
     }
 
-    /// Calls `tick` again and again, until it says that there is nobody left.
+    /// Calls `tick` repeatedly, until it returns false.
     fn start_with(tick: impl Fn() -> bool + Send + 'static) -> io::Result<Self> {
         let shared = Arc::<Shared>::default();
         let own = Arc::clone(&shared);
@@ -62,11 +61,10 @@ impl Ticker {
         Ok(Self { shared, thread: thread.thread().clone() })
     }
 
-    /// A call begins: it gives way, and ends at its deadline, as long as what this gives back is
-    /// there.
+    /// Marks a call as running. It yields and observes its deadline until the returned guard is dropped.
     pub(super) fn tick_on(&self) -> Ticking {
-        // Either this sees that the thread rests, or the thread sees this call: both write before
-        // they read, in one order for all.
+        // Both sides write before they read, with sequential consistency, so either this sees that
+        // the thread is parked, or the thread sees this call.
         self.shared.busy.fetch_add(1, Ordering::SeqCst);
         if self.shared.is_resting.load(Ordering::SeqCst) {
             self.thread.unpark();
@@ -89,7 +87,7 @@ impl Drop for Ticking {
 }
 
 impl Shared {
-    /// Until a call is under way, or all is over.
+    /// Parks until a call is running or the ticker is dropped.
     fn rest(&self) {
         self.is_resting.store(true, Ordering::SeqCst);
         while self.busy.load(Ordering::SeqCst) == 0 && !self.is_over.load(Ordering::SeqCst) {
@@ -123,7 +121,7 @@ mod tests {
             wait_until(|| ticker.shared.is_resting.load(Ordering::SeqCst));
             let rested = ticks.load(Ordering::SeqCst);
             let call = ticker.tick_on();
-            // More than it takes to fall asleep again: a call that goes on for long keeps it up.
+            // Wait longer than the idle limit: a long call keeps the ticker awake.
             wait_until(|| ticks.load(Ordering::SeqCst) > rested + 2 * IDLE_TICKS as usize);
             drop(call);
         }
@@ -136,7 +134,7 @@ mod tests {
             let shared = Arc::downgrade(&ticker.shared);
             wait_until(|| !rests || ticker.shared.is_resting.load(Ordering::SeqCst));
             drop(ticker);
-            // The thread holds the last one.
+            // The thread holds the last reference.
             wait_until(|| shared.upgrade().is_none());
         }
     }

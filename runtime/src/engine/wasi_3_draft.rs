@@ -1,5 +1,5 @@
-//! The last draft of WASI 0.3, for which `spin-sdk` 6 builds, has the interfaces of 0.3.0 under another version. A component
-//! for it gets the names that they were released under.
+//! Renames the interfaces of the last WASI 0.3 draft, which `spin-sdk` 6 targets, to their released
+//! names. They differ from 0.3.0 only in their version.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -16,7 +16,7 @@ use crate::interface_names::InterfaceNames;
 const DRAFT: &str = "@0.3.0-rc-2026-03-15";
 const RELEASE: &str = "@0.3.0";
 
-/// The component with the names of the release, where it has any of the draft.
+/// Replaces a component's draft names with the released ones, if it has any.
 pub(super) fn renamed(component: Cow<'_, [u8]>) -> wasmtime::Result<Cow<'_, [u8]>> {
     let names = InterfaceNames::of(&component);
     if !names.imports.iter().chain(&names.exports).any(|name| release(name).is_some()) {
@@ -29,7 +29,7 @@ pub(super) fn renamed(component: Cow<'_, [u8]>) -> wasmtime::Result<Cow<'_, [u8]
     Ok(Cow::Owned(renamed.finish()))
 }
 
-/// The name of an interface in the release, if this is one of the draft.
+/// The released name of a draft interface.
 fn release(name: &str) -> Option<String> {
     let interface = name.strip_suffix(DRAFT).filter(|interface| interface.starts_with("wasi:"))?;
     Some(format!("{interface}{RELEASE}"))
@@ -44,7 +44,7 @@ fn name(name: wasmparser::ComponentExternName<'_>) -> ComponentExternName<'_> {
     }
 }
 
-/// Copies a component, but for the names of what it imports and exports. What lies within it has names of its own.
+/// Copies a component, renaming its top-level imports and exports. Nested components have their own names.
 struct Renaming;
 
 impl Reencode for Renaming {

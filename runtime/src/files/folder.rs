@@ -1,4 +1,4 @@
-//! A folder on a disk, in the form in which it is signed and sent.
+//! Packs a folder on disk into the form that is signed and distributed.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -12,8 +12,9 @@ use super::{MAX_DEPTH, MAX_FILES};
 /// The only hidden name that is meant to be served (RFC 8615).
 const WELL_KNOWN: &str = ".well-known";
 
-/// All files below `folder` as one, without hidden files and editors' backups: `.git`, `.env` and `index.html~` are not
-/// for a mesh, nor for its clients. A symbolic link must lead to something that is packed anyway.
+/// Packs all files below `folder` into one. Hidden files and editor backups such as `.git`, `.env`
+/// and `index.html~` are skipped, because neither the mesh nor its clients should see them. A
+/// symbolic link must point to something that is packed anyway.
 pub fn pack_folder(folder: &Path) -> io::Result<Vec<u8>> {
     let root = fs::canonicalize(folder).map_err(about(folder))?;
     let (mut files, mut bytes) = (BTreeMap::new(), 0_u64);
@@ -33,7 +34,7 @@ pub fn pack_folder(folder: &Path) -> io::Result<Vec<u8>> {
             }
             let name =
                 name.to_str().ok_or_else(|| refused(&path, "has a name that is not UTF-8"))?;
-            // Of a symbolic link, what it leads to.
+            // Follows symbolic links.
             let is = fs::metadata(&path).map_err(about(&path))?;
             if is.is_dir() {
                 left.push((path, format!("{prefix}{name}/"), depth + 1));
@@ -117,7 +118,7 @@ mod tests {
         {
             fs::write(public.join(name), name).unwrap();
         }
-        // Emacs's lock is a link that leads nowhere, and the folder itself may be a link.
+        // Emacs's lock file is a dangling link, and the folder itself may be a link.
         symlink("ann@host.1", public.join(".#index.html")).unwrap();
         symlink("public", project.path().join("current")).unwrap();
         symlink("../public/index.html", public.join("start.html")).unwrap();

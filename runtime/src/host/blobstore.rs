@@ -1,4 +1,4 @@
-//! `wasi:blobstore` over whatever the node has for containers and their objects.
+//! `wasi:blobstore`, backed by the node's blob stores.
 
 mod incoming;
 mod names;
@@ -28,7 +28,7 @@ wasmtime::component::bindgen!({
     },
 });
 
-/// The version of the text that the bindings are made from.
+/// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.2.0-draft";
 
 pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
@@ -54,15 +54,15 @@ impl HasData for HasState {
 #[expect(unreachable_pub, reason = "the generated code exports it again, inside this module")]
 pub struct Container(Arc<str>);
 
-/// The outer result ends the component, the inner one it sees.
+/// The outer error traps the component. The inner one is returned to it.
 type Outcome<T> = wasmtime::Result<Result<T, String>>;
 
-/// So much data may be under way for one call at once, in either direction.
+/// The error when a call has too many concurrent transfers, in either direction.
 const TOO_MANY: &str =
     "too many objects and HTTP requests are under way for this call: finish or drop some first";
 
 impl State {
-    /// Does what `operation` says with a container.
+    /// Executes `operation` on a container.
     async fn ask_blobs(&mut self, container: &str, operation: Op) -> Outcome<BlobAnswer> {
         let context = self.outbound()?;
         let request = BlobRequest { container: container.to_owned(), operation };
@@ -77,7 +77,7 @@ impl State {
         }))
     }
 
-    /// The same for what has no data, with what `read` takes out of a reply that fits the operation.
+    /// Executes an operation without data. `read` extracts the result from a reply of the expected kind.
     async fn ask_blobs_for<T>(
         &mut self,
         container: &str,
@@ -93,7 +93,7 @@ impl State {
         Ok(Arc::clone(name))
     }
 
-    /// Opens a container once `operation` has been done with it.
+    /// Executes `operation`, and opens the container if it succeeds.
     async fn open_container(&mut self, name: &str, operation: Op) -> Outcome<Resource<Container>> {
         match self.ask_blobs(name, operation).await? {
             Ok(_) => Ok(Ok(self.table().push(Container(name.into()))?)),

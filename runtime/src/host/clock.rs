@@ -1,4 +1,4 @@
-//! `wasi:clocks/monotonic-clock`: the machine's, or one that its host keeps.
+//! `wasi:clocks/monotonic-clock`: the machine's clock, or a virtual one from the host.
 
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ impl Host for Clock<'_> {
     }
 }
 
-/// Ready at a moment of a clock that the host keeps.
+/// Becomes ready at an instant of the host's virtual clock.
 struct Alarm {
     clock: Arc<dyn ClockAndRandom>,
     when: u64,

@@ -1,7 +1,7 @@
-//! `wasi:filesystem` over the files that come with the component.
+//! `wasi:filesystem`, backed by the files bundled with the component.
 //!
-//! Not over a folder of the machine, as wasmtime has it: each open file would take a descriptor of the node's, and each
-//! read another thread, which no rehearsal drives.
+//! It does not use a real folder, as wasmtime does: each open file would take one of the node's
+//! file descriptors, and each read another thread, which rehearsals can't drive.
 
 use std::ops::Bound;
 
@@ -19,13 +19,13 @@ use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult};
 use crate::files::{Entry, EntryId, Files, NotFound};
 use crate::state::State;
 
-/// The most bytes that one `read` gives; the caller asks again for the rest.
+/// Maximum size of one `read`, in bytes. The caller reads again for the rest.
 const MAX_READ_BYTES: usize = 1 << 20;
 
-/// In the table of resources it stands for an [`EntryId`], and not for wasmtime's own type.
+/// In the resource table this refers to an [`EntryId`], not to wasmtime's own type.
 type Open = Resource<Descriptor>;
 
-/// A folder that is being listed, and the last name that was given of it.
+/// A folder that is being listed, and the last name returned.
 struct Listing(EntryId, Option<String>);
 
 pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
@@ -77,7 +77,7 @@ impl State {
         Ok(self.files()?.find(folder, path)?)
     }
 
-    /// What is in a file from `offset` on.
+    /// The content of a file from `offset` on.
     fn content(&mut self, file: &Open, offset: u64) -> FsResult<Bytes> {
         let file = self.opened(file)?;
         let Entry::File(content) = self.files()?.entry(file)? else {
@@ -104,7 +104,7 @@ impl State {
         })
     }
 
-    /// C libraries take the lower half for the number of an inode, of which 0 is none.
+    /// C libraries use the lower half as the inode number, for which 0 is invalid.
     fn hashed(&self, id: EntryId) -> FsResult<MetadataHashValue> {
         let version = self.files()?.digest().as_bytes().first_chunk().copied().unwrap_or_default();
         Ok(MetadataHashValue { lower: id.0 as u64 + 1, upper: u64::from_le_bytes(version) })
@@ -128,7 +128,7 @@ impl types::Host for State {
         error.downcast()
     }
 
-    /// No stream of a file fails.
+    /// File streams never fail.
     fn filesystem_error_code(
         &mut self,
         _: Resource<wasmtime::Error>,
@@ -220,7 +220,7 @@ impl types::HostDescriptor for State {
         Ok(self.opened(&one)? == self.opened(&other)?)
     }
 
-    /// Nothing is a link.
+    /// There are no symbolic links.
     async fn readlink_at(&mut self, folder: Open, path: String) -> FsResult<String> {
         self.found(&folder, &path).and(Err(ErrorCode::Invalid.into()))
     }

@@ -1,5 +1,4 @@
-//! Requests of a component to the node, and how much of what a component writes is held outside
-//! of its memory.
+//! A component's outgoing HTTP requests, and the limits on the data buffered outside its memory.
 
 use std::sync::{Arc, LazyLock};
 
@@ -22,41 +21,40 @@ use crate::host_services::HttpTimeouts;
 use crate::http_body::HttpBody;
 use crate::state::{Call, State};
 
-/// The interface through which a component takes requests.
+/// The interface through which a component handles HTTP requests.
 pub(crate) const REQUEST_HANDLER: &str = "wasi:http/incoming-handler";
 
-/// The same in WASI 0.3.
+/// The WASI 0.3 interface through which a component handles HTTP requests.
 pub(crate) const SERVICE: &str = "wasi:http/handler";
 
-/// Whether a component that exports this takes requests.
+/// Whether a component with this export handles HTTP requests.
 pub(crate) fn takes_requests(export: &ContractId) -> bool {
     [REQUEST_HANDLER, SERVICE].contains(&export.unversioned().to_string().as_str())
 }
 
-/// The headers that components neither read nor write. In a place of their own, as a constant is made anew for each header
-/// that is compared.
+/// The headers that components can neither read nor write. A static, because a constant would be
+/// rebuilt for each comparison.
 static FORBIDDEN_HEADERS: [HeaderName; 9] = DEFAULT_FORBIDDEN_HEADERS;
 
-/// One for all: it is asked for on each request.
+/// Shared, because every request needs it.
 static FORBIDDEN: LazyLock<ForbiddenHeaderFilter> =
     LazyLock::new(|| Arc::new(|name| FORBIDDEN_HEADERS.contains(name)));
 
-/// What a component may write to a body at once, in bytes. Two such pieces wait for who reads the
-/// body: they live in the memory of the host, which no limit of the component counts.
+/// Maximum size of one write to a body, in bytes. Two such chunks are buffered for the reader in
+/// host memory, which the component's limits don't cover.
 const BODY_PIECE: usize = 64 << 10;
 
-/// So many bodies of one call take pieces of that size. Further ones take [`SMALL_PIECE`]s: most
-/// components write one or a few, and who writes a thousand may have all of them open.
+/// Number of bodies per call that use the large chunk size. Further ones use [`SMALL_PIECE`]. Most
+/// components write only a few, but one that writes a thousand may have them all open at once.
 const MAX_LARGE_BODIES: u32 = 64;
 
-/// What may be written at once to a body beyond that, in bytes.
+/// Maximum size of one write to any further body, in bytes.
 const SMALL_PIECE: usize = 4 << 10;
 
-/// The longest method of an HTTP request, in bytes. (Its target and its scheme have limits of their
-/// own.)
+/// Maximum length of an HTTP method, in bytes. The target and the scheme have their own limits.
 pub(super) const MAX_METHOD: usize = 64;
 
-/// `wasi:http/types`, where a method has a longest, and the error of a body has its code.
+/// Adds `wasi:http/types`, with a length limit on methods and with error codes for failed bodies.
 pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     let options = LinkOptions::default();
     types::add_to_linker::<_, WasiHttp>(linker, &(&options).into(), State::http)?;
@@ -68,7 +66,7 @@ pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
 
 fn replace_functions(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     let mut types = linker.instance(&format!("wasi:http/types@{WASI}"))?;
-    // Each request would keep one as long as what the component may hand out at once.
+    // Otherwise each request could hold a method as long as the component's output limit.
     types.func_wrap(
         "[method]outgoing-request.set-method",
         |mut store: StoreContextMut<'_, State>,
@@ -80,7 +78,7 @@ fn replace_functions(linker: &mut Linker<State>) -> wasmtime::Result<()> {
             }
         },
     )?;
-    // The library's own knows only the errors of what a component writes.
+    // The library's implementation only recognizes errors of outgoing bodies.
     types.func_wrap(
         "http-error-code",
         |mut store: StoreContextMut<'_, State>, (error,): (Resource<IoError>,)| {
@@ -89,7 +87,7 @@ fn replace_functions(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     )
 }
 
-/// The code for the error of a stream, if it is one of HTTP.
+/// The HTTP error code of a stream error, if it has one.
 fn error_code(error: &IoError) -> Option<ErrorCode> {
     let Some(error) = error.downcast_ref::<Error>() else {
         return error.downcast_ref::<ErrorCode>().cloned();
@@ -105,7 +103,7 @@ fn error_code(error: &IoError) -> Option<ErrorCode> {
     })
 }
 
-/// What is still to be done after a response's head has arrived.
+/// The work that remains after the response head has arrived.
 type Rest = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
 impl WasiHttpHooks for Call {
@@ -121,7 +119,7 @@ impl WasiHttpHooks for Call {
         1
     }
 
-    /// Asked once for each body.
+    /// Called once per body.
     fn p2_outgoing_body_chunk_size(&mut self) -> usize {
         self.bodies = self.bodies.saturating_add(1);
         if self.bodies <= MAX_LARGE_BODIES { BODY_PIECE } else { SMALL_PIECE }
@@ -163,12 +161,12 @@ impl WasiHttpHooks for Call {
                 timeouts,
             );
             let response = match is_rehearsed {
-                // Its time is not that of a clock here.
+                // Rehearsals don't use real time.
                 true => sent.await?,
                 false => deadline.limit(sent).await.map_err(|_| Error::HttpResponseTimeout)??,
             };
             let response = response.map(|body| {
-                // Under way until its body is read, or given up.
+                // The request stays outstanding until its body is read or dropped.
                 let body = body.map_frame(move |frame| {
                     let _ = &place;
                     frame

@@ -17,7 +17,7 @@ wasmtime::component::bindgen!({
     with: { "wasi:keyvalue/store.bucket": Bucket },
 });
 
-/// The version of the text that the bindings are made from.
+/// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.2.0-draft";
 
 pub(super) fn add_store(linker: &mut Linker<State>) -> wasmtime::Result<()> {
@@ -32,8 +32,7 @@ pub(super) fn add_batch(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     batch::add_to_linker::<_, HasState>(linker, |state| state)
 }
 
-/// The longest name of a bucket, in bytes. Each bucket that a component has open keeps its name in
-/// the memory of the host.
+/// Maximum length of a bucket name, in bytes. Each open bucket keeps its name in host memory.
 const MAX_BUCKET: usize = 256;
 
 struct HasState;
@@ -50,7 +49,7 @@ pub struct Bucket {
     store: Arc<dyn KeyValue>,
 }
 
-/// The outer result ends the component, the inner one it sees.
+/// The outer error traps the component. The inner one is returned to it.
 type Outcome<T> = wasmtime::Result<Result<T, store::Error>>;
 
 impl From<KeyValueError> for store::Error {
@@ -64,7 +63,8 @@ impl From<KeyValueError> for store::Error {
 }
 
 impl State {
-    /// Asks the store of an open bucket. `read` takes the result out of a reply that fits the operation.
+    /// Sends an operation to an open bucket's store. `read` extracts the result from a reply of the
+    /// expected kind.
     async fn ask<T>(
         &mut self,
         bucket: &Resource<Bucket>,
@@ -86,7 +86,7 @@ fn result<T>(
         KeyValueReply::Failed(why) => Err(KeyValueError::Other(why)),
         KeyValueReply::NoSuchStore => Err(KeyValueError::NoSuchStore),
         KeyValueReply::AccessDenied => Err(KeyValueError::AccessDenied),
-        // What it is, is not repeated: another node may have made it as long as it likes.
+        // Don't include the reply in the error, because another node can make it arbitrarily long.
         reply => read(reply).ok_or_else(|| {
             KeyValueError::Other("internal: the store's answer does not fit the question".into())
         }),
@@ -97,7 +97,7 @@ fn done(reply: KeyValueReply) -> Option<()> {
     (reply == KeyValueReply::Done).then_some(())
 }
 
-/// Whether there is one answer for each key, with its name where there is a value.
+/// Whether there is one entry per key, and each value carries the matching key.
 fn answers(keys: &[String], values: &[Option<(String, Vec<u8>)>]) -> bool {
     let fits = |(key, value): (&String, &Option<(String, _)>)| match value {
         Some((named, _)) => named == key,

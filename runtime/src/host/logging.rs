@@ -13,7 +13,7 @@ wasmtime::component::bindgen!({
     imports: { default: trappable },
 });
 
-/// The version of the text that the bindings are made from.
+/// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.1.0-draft";
 
 pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {

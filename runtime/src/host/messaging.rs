@@ -1,4 +1,4 @@
-//! `wattle:messaging/producer` over whatever the node publishes with.
+//! `wattle:messaging/producer`, backed by the node's messaging.
 
 use wasmtime::component::{HasData, Linker};
 
@@ -14,7 +14,7 @@ wasmtime::component::bindgen!({
     imports: { default: async | trappable },
 });
 
-/// The version of the text that the bindings are made from.
+/// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.1.0";
 
 pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
@@ -27,7 +27,7 @@ impl HasData for HasState {
     type Data<'a> = &'a mut State;
 }
 
-/// The outer result ends the component, the inner one it sees.
+/// The outer error traps the component. The inner one is returned to it.
 type Outcome<T> = wasmtime::Result<Result<T, types::Error>>;
 
 impl From<PublishError> for types::Error {

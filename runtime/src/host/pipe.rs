@@ -1,4 +1,4 @@
-//! Standard output and error of a command, on their way to its caller.
+//! Streams a command's standard output and standard error to its caller.
 
 use std::io;
 use std::pin::Pin;
@@ -17,16 +17,16 @@ use wattle_contracts::call::{CallError, ErrorKind};
 
 use crate::actor::CommandEvent;
 
-/// Output that may wait for its reader, in bytes. A command that is ahead by more waits.
+/// Maximum amount of buffered output, in bytes. A command that gets further ahead blocks.
 const MAX_QUEUED: usize = 1 << 20;
 
-/// Bytes taken in one write.
+/// Maximum size of one write, in bytes.
 const MAX_WRITE: usize = 64 << 10;
 
-/// What one run may write in all, in bytes.
+/// Maximum total output of one run, in bytes.
 const MAX_OUTPUT: u64 = 1 << 30;
 
-/// Both streams of one run, and what comes after them.
+/// The sender of one run's output and exit status.
 #[derive(Clone)]
 pub(crate) struct CommandOutput {
     events: mpsc::UnboundedSender<QueuedEvent>,
@@ -36,14 +36,14 @@ pub(crate) struct CommandOutput {
     left: Arc<AtomicU64>,
 }
 
-/// What happens in a command, in order. Dropping it ends the command.
+/// The events of a command, in order. Dropping it stops the command.
 pub struct CommandEvents {
     events: mpsc::UnboundedReceiver<QueuedEvent>,
 }
 
 struct QueuedEvent {
     event: CommandEvent,
-    /// Free again when the event is read.
+    /// Released when the event is read.
     _room: Option<OwnedSemaphorePermit>,
 }
 
@@ -75,7 +75,7 @@ impl CommandOutput {
         self.send(CommandEvent::Ended(outcome), None);
     }
 
-    /// Waits until nobody reads any more.
+    /// Waits until the reader is gone.
     pub(crate) async fn closed(&self) {
         self.events.closed().await;
     }
@@ -120,7 +120,8 @@ impl OutputStream for CommandStream {
             let error = CallError::new(ErrorKind::Trapped, message);
             return Err(StreamError::Trap(error.into()));
         }
-        // Two streams may each have been promised the same room: then the queue is longer by one write.
+        // Both streams may have been promised the same capacity. The queue then exceeds its limit
+        // by one write.
         let wanted = bytes.len().min(room.available_permits());
         let permit = u32::try_from(wanted).ok();
         let permit = permit.and_then(|count| Arc::clone(room).try_acquire_many_owned(count).ok());
@@ -140,7 +141,7 @@ impl OutputStream for CommandStream {
 #[async_trait]
 impl Pollable for CommandStream {
     async fn ready(&mut self) {
-        // Never closed; and the next writer takes what it needs.
+        // The semaphore is never closed, and the next write acquires the permits that it needs.
         let _ = self.output.room.acquire().await;
     }
 }
@@ -148,7 +149,7 @@ impl Pollable for CommandStream {
 /// One of the two streams, as a command writes to it through WASI 0.3.
 struct Writer {
     stream: CommandStream,
-    /// Ends when there is room again; asked by one task at a time.
+    /// Completes when there is capacity again. Polled by one task at a time.
     room: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 

@@ -1,4 +1,4 @@
-//! `wattle:secrets/store` over whatever the node keeps secrets in.
+//! `wattle:secrets/store`, backed by the node's secrets.
 
 use wasmtime::component::{HasData, Linker};
 
@@ -11,7 +11,7 @@ wasmtime::component::bindgen!({
     imports: { default: async | trappable },
 });
 
-/// The version of the text that the bindings are made from.
+/// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.1.0";
 
 pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
@@ -24,7 +24,7 @@ impl HasData for HasState {
     type Data<'a> = &'a mut State;
 }
 
-/// The outer result ends the component, the inner one it sees.
+/// The outer error traps the component. The inner one is returned to it.
 type Outcome<T> = wasmtime::Result<Result<T, store::Error>>;
 
 impl store::Host for State {

@@ -22,7 +22,7 @@ wasmtime::component::bindgen!({
     },
 });
 
-/// The version of the text that the bindings are made from.
+/// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.1.0";
 
 pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
@@ -45,7 +45,7 @@ pub struct Connection(Arc<dyn SqlDatabase>);
 #[expect(unreachable_pub, reason = "the generated code exports it again, inside this module")]
 pub struct Transaction(Arc<dyn SqlTransaction>);
 
-/// The outer result ends the component, the inner one it sees.
+/// The outer error traps the component. The inner one is returned to it.
 type Outcome<T> = wasmtime::Result<Result<T, database::Error>>;
 
 impl From<SqlError> for database::Error {
@@ -111,7 +111,7 @@ fn statement(text: String, parameters: Vec<Value>, returns_rows: bool) -> SqlSta
     SqlStatement { text, parameters, returns_rows }
 }
 
-/// What `read` takes out of a reply that fits the question.
+/// Extracts the result with `read`. A reply of an unexpected kind is an error.
 fn result<T>(
     reply: Result<SqlReply, SqlError>,
     read: impl FnOnce(SqlReply) -> Option<T>,

@@ -15,17 +15,16 @@ use wattle_contracts::call::TraceContext;
 use crate::actor::Shared;
 use crate::host_services::LogLevel;
 
-/// Where a line without an end is cut, in bytes.
+/// Length at which an unterminated line is split, in bytes.
 const MAX_LINE: usize = 8 << 10;
 
-/// Bytes taken in one write.
+/// Maximum size of one write, in bytes.
 const MAX_WRITE: usize = 64 << 10;
 
-/// The trace of the call that an instance runs now. Its streams stay when it is used again.
+/// The trace of an instance's current call. A reused instance keeps its streams.
 pub(crate) type CurrentTrace = Arc<Mutex<TraceContext>>;
 
-/// A stream whose lines become log lines. What is left without a line's end comes when the last
-/// clone goes.
+/// A stream whose lines become log lines. An unterminated last line is logged when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct LogStream {
     line: Arc<Mutex<Line>>,
@@ -42,7 +41,7 @@ impl LogStream {
     }
 
     fn append(&self, bytes: &[u8]) {
-        // A panic elsewhere does not make text unreadable.
+        // The text is still usable after a panic elsewhere.
         self.line.lock().unwrap_or_else(PoisonError::into_inner).append(bytes);
     }
 }
@@ -74,7 +73,7 @@ impl Line {
         }
     }
 
-    /// Hands the line over, also if it is empty: it may set others apart.
+    /// Logs the line, even if it is empty, because it may separate others.
     fn end(&mut self) {
         let text = String::from_utf8_lossy(&self.text);
         let trace = *self.trace.lock().unwrap_or_else(PoisonError::into_inner);
@@ -107,7 +106,7 @@ impl StdoutStream for LogStream {
     }
 }
 
-/// What a component writes through WASI 0.3.
+/// The stream interface that WASI 0.3 writes to.
 impl AsyncWrite for LogStream {
     fn poll_write(
         self: Pin<&mut Self>,

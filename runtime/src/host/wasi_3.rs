@@ -1,4 +1,4 @@
-//! WASI 0.3. Behind its functions stands what stands behind those of 0.2, with the same limits.
+//! WASI 0.3, with the same backends and limits as 0.2.
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
@@ -60,7 +60,7 @@ pub(super) const INTERFACES: &[HostInterface] = interfaces! {
     "wasi:http/client" WASI => |l| client::add_to_linker::<_, WasiHttp>(l, State::http);
 };
 
-/// `wasi:http/types`, where a method has a longest, as in 0.2.
+/// Adds `wasi:http/types`, with the same length limit on methods as in 0.2.
 fn add_http_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     http_types::add_to_linker::<_, WasiHttp>(linker, State::http)?;
     linker.allow_shadowing(true);

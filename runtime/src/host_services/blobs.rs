@@ -1,17 +1,18 @@
-//! Objects in containers, as `wasi:blobstore` means them.
+//! The types of blob store operations, following `wasi:blobstore`.
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use wattle_contracts::provider::BlobReply;
 
-/// The bytes of an object, part by part. An error says why they end before the object does.
+/// The bytes of an object, in parts. An error means that the data is incomplete, and gives the reason.
 pub type BlobData = BoxStream<'static, Result<Bytes, String>>;
 
-/// What an operation on a container gave.
+/// The result of an operation on a container.
 pub struct BlobAnswer {
-    /// In words of the contract.
+    /// The reply, as the contract defines it.
     pub reply: BlobReply,
-    /// What follows [`BlobReply::Data`]; or more names behind [`BlobReply::Objects`], a line each.
+    /// The data that follows [`BlobReply::Data`], or further names after [`BlobReply::Objects`],
+    /// one per line.
     pub data: Option<BlobData>,
 }
 

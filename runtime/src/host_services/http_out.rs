@@ -1,4 +1,4 @@
-//! Requests to hosts outside of the mesh: how long they may take, and how they fail.
+//! Timeouts and errors of HTTP requests to hosts outside the mesh.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use wasmtime_wasi_http::Error as WasiHttpError;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::http::HttpFailure;
 
-/// What a component asked for with `wasi:http/types.request-options`; `None` leaves it to the node.
+/// The timeouts that a component set with `wasi:http/types.request-options`. `None` uses the node's default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HttpTimeouts {
-    /// Until there is a connection.
+    /// Timeout for connecting.
     pub connect: Option<Duration>,
-    /// From then until the first byte of the response.
+    /// Timeout from connecting until the first byte of the response.
     pub first_byte: Option<Duration>,
-    /// Between two pieces of the response's body.
+    /// Timeout between two chunks of the response body.
     pub between_bytes: Option<Duration>,
 }
 
@@ -60,10 +60,10 @@ pub enum HttpOutError {
     /// This node does not trust its certificate (`TLS-certificate-error`).
     #[error("its certificate is not trusted")]
     Certificate,
-    /// The request goes round in circles (`loop-detected`).
+    /// The request is in a loop (`loop-detected`).
     #[error("the request goes round in circles")]
     Loop,
-    /// What came back is not HTTP (`HTTP-protocol-error`).
+    /// The response is not HTTP (`HTTP-protocol-error`).
     #[error("the response is not valid HTTP")]
     Protocol,
     /// Anything else (`internal-error`).
@@ -71,7 +71,7 @@ pub enum HttpOutError {
     Internal(String),
 }
 
-/// Those that say no more than their name.
+/// The variants without a payload.
 const PLAIN: [HttpOutError; 14] = [
     HttpOutError::Denied,
     HttpOutError::NotFound,

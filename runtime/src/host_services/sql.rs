@@ -7,9 +7,9 @@ use wattle_contracts::provider::{SqlError, SqlReply, SqlStatement};
 
 use super::CallContext;
 
-/// An SQL database that a component has open, as `wattle:sql` means it.
+/// An SQL database that a component has opened through `wattle:sql`.
 pub trait SqlDatabase: Send + Sync + 'static {
-    /// Runs a statement by itself.
+    /// Runs a statement outside any transaction.
     fn run<'a>(
         &'a self,
         context: &'a CallContext,
@@ -32,7 +32,7 @@ pub trait SqlTransaction: Send + Sync + 'static {
         statement: SqlStatement,
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>>;
 
-    /// Ends it: all of it is done, if `commit` says so, or nothing.
+    /// Commits the transaction if `commit` is set, and otherwise rolls it back.
     fn end<'a>(
         &'a self,
         context: &'a CallContext,

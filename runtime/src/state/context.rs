@@ -1,4 +1,4 @@
-//! What one call has of WASI: clocks, randomness and standard streams.
+//! The WASI context of a call: clocks, randomness and standard streams.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use crate::actor::{Command, Shared};
 use crate::host::{CommandOutput, CurrentTrace, LogStream};
 use crate::host_services::{ClockAndRandom, LogLevel};
 
-/// So many random bytes are made by one call, at the most. They are the host's until the guest has taken them, and count
-/// in no limit of its memory; but that is at once, so each thread has those of one call.
+/// Maximum number of random bytes per request. They are held in host memory, outside the guest's
+/// limit, but the guest takes them at once, so each thread holds at most one batch.
 const MAX_RANDOM_BYTES: u64 = 16 << 20;
 
-/// No arguments and no network; what it writes goes to the log.
+/// The context of an ordinary call: no arguments, no network, and output goes to the log.
 pub(super) fn for_call(actor: &Arc<Shared>, trace: &CurrentTrace) -> Box<WasiCtx> {
     let mut context = without_streams(actor);
     for (name, value) in environment(actor) {
@@ -30,8 +30,8 @@ pub(super) fn for_call(actor: &Arc<Shared>, trace: &CurrentTrace) -> Box<WasiCtx
     Box::new(context.build())
 }
 
-/// What its caller gives it, and the component's configuration as its environment. What it writes
-/// goes to its caller.
+/// The context of a command: the caller's input, with the component's configuration as environment
+/// variables. Output goes to the caller.
 pub(super) fn for_command(
     actor: &Arc<Shared>,
     command: Command,
@@ -52,7 +52,8 @@ pub(super) fn for_command(
     Box::new(context.build())
 }
 
-/// The configuration values that are meant as environment variables. Not all: each call would copy them.
+/// The configuration values that are marked as environment variables. Passing all would copy them
+/// on each call.
 fn environment(actor: &Shared) -> impl Iterator<Item = (&str, &str)> {
     let from = (Bound::Excluded(ConfigName::ENVIRONMENT), Bound::Unbounded);
     let values = actor.config.range::<str, _>(from);
@@ -80,7 +81,7 @@ fn without_streams(actor: &Arc<Shared>) -> WasiCtxBuilder {
     context
 }
 
-/// A clock of the host's, as WASI wants it.
+/// Adapts the host's virtual clock to WASI's traits.
 struct Kept(Arc<dyn ClockAndRandom>);
 
 impl HostWallClock for Kept {

@@ -1,33 +1,33 @@
-//! Bytes to values. The bytes come from another node and are not trusted: nothing is allocated
-//! for a claimed length before it is known that so much can be there.
+//! Decodes values. The bytes come from another node and are untrusted, so a claimed length is
+//! checked against the input before anything is allocated.
 
 use wasmtime::component::Val;
 
 use super::Shape;
 
-/// How many bytes of memory the values of one message may take. A `list<u8>` costs as many as its
-/// length times the size of a [`Val`].
+/// Maximum memory for the decoded values of one message, in bytes. A `list<u8>` costs its length
+/// times the size of a [`Val`].
 pub const DECODE_BUDGET: usize = 128 << 20;
 
-/// What a name in a value costs besides its text.
+/// The memory overhead of a name in a value, in addition to its text.
 const NAME_COST: usize = size_of::<String>();
 
-/// Why bytes are not values of the types they were taken for.
+/// A failure to decode bytes as the expected types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// They end too early.
+    /// The input is truncated.
     #[error("the values end too early")]
     Short,
-    /// Something follows after the last value.
+    /// There are bytes after the last value.
     #[error("something follows after the last value")]
     Trailing,
-    /// They were written for another definition of the function.
+    /// The values were encoded for another definition of the function.
     #[error("the caller was built against another definition of this function")]
     OtherSignature,
     /// A part is out of its range.
     #[error("{0} is out of its range")]
     Range(&'static str),
-    /// They would take more memory than is allowed.
+    /// The values would exceed the memory budget.
     #[error("the values would take more than {} MiB of memory", DECODE_BUDGET >> 20)]
     TooLarge,
 }
@@ -155,11 +155,11 @@ impl<'a> Reader<'a> {
         Ok(name.into())
     }
 
-    /// The length of a list whose elements are `width` values each, after it was checked that so
-    /// many can follow, and their memory accounted for.
+    /// Reads the length of a list whose elements are `width` values each. Checks it against the
+    /// remaining input, and charges the memory.
     pub(super) fn count(&mut self, width: usize) -> Result<usize, DecodeError> {
         let count = usize::try_from(self.unsigned()?).map_err(|_| DecodeError::Short)?;
-        // Every value takes at least one byte, so that no more elements can follow than bytes.
+        // Every value takes at least one byte, so the count can't exceed the remaining bytes.
         if count > self.bytes.len() {
             return Err(DecodeError::Short);
         }
@@ -217,7 +217,7 @@ impl<'a> Reader<'a> {
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
             let part = u64::from(byte & 0x7f);
-            // The tenth byte has room for one bit, and no number has two spellings.
+            // The tenth byte holds only one bit, and overlong encodings are rejected.
             if (part << shift) >> shift != part || (byte == 0 && shift > 0) {
                 return Err(DecodeError::Range("a number"));
             }

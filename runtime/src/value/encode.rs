@@ -4,15 +4,15 @@ use wasmtime::component::Val;
 
 use super::Shape;
 
-/// Why a value does not go with its type: the caller passed values that the type does not have.
+/// A mismatch between the caller's values and their declared types.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// The number of values is not the number of parameters or results.
     #[error("there are {found} values where the function has {expected}")]
     Count {
-        /// How many the function has.
+        /// The number that the function declares.
         expected: usize,
-        /// How many were passed.
+        /// The number that was passed.
         found: usize,
     },
     /// A value is of another type.
@@ -159,7 +159,7 @@ fn signed(value: i64, bytes: &mut Vec<u8>) {
     unsigned(((value << 1) ^ (value >> 63)) as u64, bytes);
 }
 
-/// The most bytes that a length takes.
+/// Maximum size of an encoded length, in bytes.
 pub(super) const MAX_LENGTH: usize = 10;
 
 pub(super) fn length(length: usize, bytes: &mut Vec<u8>) {

@@ -1,4 +1,4 @@
-//! The types of `wattle:inference`, which nodes serve by its values, as components do.
+//! The types of `wattle:inference`. Nodes serve it with the same value encoding as components.
 
 use wasmtime::component::{ComponentType, Lift, Lower};
 
@@ -6,49 +6,49 @@ use super::decode::Reader;
 use super::plain::{Element, Plain};
 use super::{DecodeError, PlainList, Shape, Signature, encode};
 
-/// What texts mean: `embeddings`.
+/// The embedding vectors of texts: `embeddings`.
 #[derive(Debug, Clone, PartialEq, ComponentType, Lift, Lower)]
 #[component(record)]
 pub struct Embeddings {
-    /// One for each text, each of length 1.
+    /// One unit vector per text.
     pub vectors: Vec<Vec<f32>>,
     /// The model.
     pub model: String,
-    /// How many tokens it has read.
+    /// The number of input tokens.
     pub tokens: u32,
 }
 
-/// A label, and how sure a model is of it: `label`.
+/// A label and its confidence: `label`.
 #[derive(Debug, Clone, PartialEq, ComponentType, Lift, Lower)]
 #[component(record)]
 pub struct Label {
-    /// As the model calls it.
+    /// The model's name for the label.
     pub name: String,
     /// From 0 to 1.
     pub score: f32,
 }
 
-/// What texts are: `classification`.
+/// The classification of texts: `classification`.
 #[derive(Debug, Clone, PartialEq, ComponentType, Lift, Lower)]
 #[component(record)]
 pub struct Classification {
-    /// All labels for each text, the surest first.
+    /// All labels for each text, highest score first.
     pub labels: Vec<Vec<Label>>,
     /// The model.
     pub model: String,
-    /// How many tokens it has read.
+    /// The number of input tokens.
     pub tokens: u32,
 }
 
-/// Who says something: `role`.
+/// The author of a message: `role`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ComponentType, Lift, Lower)]
 #[component(enum)]
 #[repr(u8)]
 pub enum Role {
-    /// Whoever tells the model how to answer.
+    /// Instructions for the model.
     #[component(name = "system")]
     System,
-    /// Whoever asks.
+    /// The user.
     #[component(name = "user")]
     User,
     /// The model.
@@ -60,21 +60,21 @@ pub enum Role {
 #[derive(Debug, Clone, PartialEq, Eq, ComponentType, Lift, Lower)]
 #[component(record)]
 pub struct Message {
-    /// Who says it.
+    /// The author.
     pub role: Role,
-    /// What is said.
+    /// The content.
     pub text: String,
 }
 
-/// Why a text ends: `finish`.
+/// The reason why generation stopped: `finish`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ComponentType, Lift, Lower)]
 #[component(enum)]
 #[repr(u8)]
 pub enum Finish {
-    /// The model had no more to say.
+    /// The model finished its response.
     #[component(name = "stop")]
     Stop,
-    /// It has as many tokens as it may have.
+    /// The token limit was reached.
     #[component(name = "length")]
     Length,
     /// Anything else.
@@ -88,17 +88,17 @@ pub enum Finish {
 pub struct Generation {
     /// The text.
     pub text: String,
-    /// Why it ends.
+    /// The reason why generation stopped.
     pub finish: Finish,
     /// The model.
     pub model: String,
-    /// How many tokens it has read.
+    /// The number of input tokens.
     pub read: u32,
-    /// How many tokens it has written.
+    /// The number of output tokens.
     pub written: u32,
 }
 
-/// Why there is no answer, in words for the component: `error`.
+/// An inference error, with a message for the component: `error`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, ComponentType, Lift, Lower)]
 #[component(variant)]
 pub enum InferenceError {
@@ -110,7 +110,7 @@ pub enum InferenceError {
     #[error("{0}")]
     #[component(name = "too-large")]
     TooLarge(String),
-    /// The model has too much to do.
+    /// The model is overloaded.
     #[error("{0}")]
     #[component(name = "busy")]
     Busy(String),
@@ -118,7 +118,7 @@ pub enum InferenceError {
     #[error("{0}")]
     #[component(name = "unsupported")]
     Unsupported(String),
-    /// It is not granted.
+    /// Access is not granted.
     #[error("{0}")]
     #[component(name = "refused")]
     Refused(String),
@@ -128,44 +128,44 @@ pub enum InferenceError {
     Failed(String),
 }
 
-/// What a component asks of a model.
+/// A component's request to a model.
 #[derive(Debug, Clone, PartialEq)]
 pub enum InferenceRequest {
-    /// What these texts mean.
+    /// Compute the embeddings of these texts.
     Embed(Vec<String>),
-    /// What these texts are.
+    /// Classify these texts.
     Classify(Vec<String>),
-    /// An answer to the last of these messages.
+    /// Generate a response to the last of these messages.
     Generate {
         /// The conversation so far.
         messages: Vec<Message>,
-        /// How many tokens the answer may have.
+        /// Maximum number of tokens in the response.
         max_tokens: Option<u32>,
-        /// How unforeseeable it may be.
+        /// The sampling temperature.
         temperature: Option<f32>,
     },
 }
 
-/// What comes of it.
+/// The result of an [`InferenceRequest`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum InferenceReply {
-    /// Of [`InferenceRequest::Embed`].
+    /// The result of [`InferenceRequest::Embed`].
     Embeddings(Embeddings),
-    /// Of [`InferenceRequest::Classify`].
+    /// The result of [`InferenceRequest::Classify`].
     Classification(Classification),
-    /// Of [`InferenceRequest::Generate`].
+    /// The result of [`InferenceRequest::Generate`].
     Generation(Generation),
 }
 
 /// A model, and texts for it.
 pub(crate) type Texts = (String, Vec<String>);
-/// A model, messages for it, and how many tokens its answer may have at which temperature.
+/// A model, its messages, the token limit and the temperature.
 pub(crate) type Conversation = (String, Vec<Message>, Option<u32>, Option<f32>);
-/// What each function returns.
+/// The return type of each function.
 pub(crate) type Answer<T> = (Result<T, InferenceError>,);
 
 impl InferenceRequest {
-    /// Reads the arguments of a call of `function`: the name of the model, and what it is asked.
+    /// Decodes the arguments of a call of `function` into the model's name and the request.
     pub fn read(function: &str, arguments: &[u8]) -> Result<(String, Self), DecodeError> {
         match function {
             "embed" => {
@@ -187,9 +187,9 @@ impl InferenceRequest {
 }
 
 impl InferenceReply {
-    /// The result of a call, as its caller reads it.
+    /// Encodes the result of a call for its caller.
     pub fn write(answer: &Result<Self, InferenceError>) -> Vec<u8> {
-        // As a `result` is written: which side it is, and that side.
+        // The encoding of a `result`: the discriminant, then the payload.
         let mut bytes = vec![u8::from(answer.is_err())];
         match answer {
             Ok(Self::Embeddings(found)) => found.encode(&mut bytes),

@@ -1,17 +1,16 @@
-//! Rust types that stand for component types, so that bulk data is copied instead of walked.
+//! Rust types that represent component types, so that bulk data is copied in one piece.
 //!
-//! A [`wasmtime::component::Val`] holds a `list<u8>` as one 32-byte value for each byte. For
-//! signatures that are known when this is compiled, the bytes go through types like `Vec<u8>`,
-//! in the same encoding.
+//! A [`wasmtime::component::Val`] holds a `list<u8>` as one 32-byte value per byte. Statically
+//! known signatures use types like `Vec<u8>` instead, with the same encoding.
 
 use wasmtime::component::{ComponentNamedList, ComponentType, Lift, Lower};
 
 use super::decode::{Reader, narrow};
 use super::{DecodeError, Shape, encode};
 
-/// A type of values. `()` is no value: the missing side of a result.
+/// A statically known value type. `()` means no value, as in a result without a payload.
 pub(crate) trait Plain: ComponentType + Lift + Lower + Send + Sync + 'static {
-    /// What the dynamic encoding knows it as.
+    /// The equivalent shape in the dynamic encoding.
     fn shape() -> Option<Shape>;
     /// Appends the value as [`Shape::encode`] would.
     fn encode(&self, bytes: &mut Vec<u8>);
@@ -103,7 +102,7 @@ impl Plain for f32 {
     }
 }
 
-/// What lists are made of that are written one by one. Bytes are not: they are copied at once.
+/// An element type of lists that are encoded element by element. Byte lists are copied in one piece instead.
 pub(crate) trait Element: Plain {}
 
 impl Element for f32 {}

@@ -1,9 +1,9 @@
-//! What a value of a type looks like, without the engine.
+//! Describes component types independently of the engine.
 
 use wasmtime::component::Type;
 
-/// The most nodes that the types of one function may have. Types can refer to each other so that
-/// a small file describes a type of a million fields; nobody who means well needs that.
+/// Maximum number of nodes in the types of one function. Types can refer to each other, so a small
+/// file can describe a million fields. No legitimate component needs that.
 const MAX_NODES: usize = 20_000;
 
 /// The deepest nesting of a type.
@@ -42,15 +42,15 @@ pub enum Shape {
 /// Why values of a type can't leave their process.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ShapeError {
-    /// It holds something that lives in one process.
+    /// It contains a process-local handle.
     #[error("it passes a {0}, which can't leave its process")]
     Handle(&'static str),
-    /// It is too large to be meant well.
+    /// It exceeds the size or depth limit.
     #[error("its types have more than {MAX_NODES} parts, or are nested deeper than {MAX_DEPTH}")]
     TooLarge,
 }
 
-/// Derives shapes, counting what they cost.
+/// Derives shapes, and enforces the limit on their size.
 pub(super) struct Deriver {
     nodes_left: usize,
 }
@@ -113,7 +113,7 @@ impl Deriver {
                 result.err().as_ref().map(&mut inner).transpose()?,
             ))),
             Type::Flags(flags) => Shape::Flags(flags.names().map(Into::into).collect()),
-            // Proposed, and off in the engine: no component that loads has one.
+            // This proposal is disabled in the engine, so no loadable component has one.
             Type::FixedLengthList(_) => return Err(ShapeError::Handle("list of fixed length")),
             Type::Own(_) | Type::Borrow(_) => return Err(ShapeError::Handle("resource")),
             Type::Future(_) => return Err(ShapeError::Handle("future")),

@@ -1,4 +1,4 @@
-//! Everything about a function's type that its calls need.
+//! Function signatures, which encode and decode the values of calls.
 
 use wasmtime::component::Val;
 use wasmtime::component::types::ComponentFunc;
@@ -8,7 +8,7 @@ use super::decode::Reader;
 use super::shape::Deriver;
 use super::{DecodeError, EncodeError, PlainList, Shape, ShapeError};
 
-/// How many bytes of fingerprint stand before the arguments.
+/// The length of the fingerprint that precedes the arguments, in bytes.
 const FINGERPRINT: usize = 8;
 
 /// The shapes of a function's parameters and results.
@@ -50,8 +50,8 @@ impl Signature {
         &self.results
     }
 
-    /// The same for two functions whose values can be exchanged, and only for those: the types in
-    /// order, the names of fields and cases, but not those of the parameters.
+    /// A hash that is equal exactly for functions whose values are interchangeable. It covers the
+    /// types in order and the names of fields and cases, but not parameter names.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
@@ -80,7 +80,7 @@ impl Signature {
         Ok(rest)
     }
 
-    /// [`Signature::encode_arguments`] for arguments of types that are known.
+    /// [`Signature::encode_arguments`] for statically known types.
     pub(crate) fn encode_plain_arguments<P: PlainList>(&self, arguments: &P) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(FINGERPRINT + 56);
         bytes.extend_from_slice(&self.fingerprint.to_le_bytes());
@@ -88,7 +88,7 @@ impl Signature {
         bytes
     }
 
-    /// [`Signature::decode_arguments`] for arguments of types that are known.
+    /// [`Signature::decode_arguments`] for statically known types.
     pub(crate) fn decode_plain_arguments<P: PlainList>(
         &self,
         bytes: &[u8],
@@ -114,7 +114,7 @@ impl Signature {
     }
 }
 
-/// Values of types that are known, and nothing after them.
+/// Decodes values of statically known types, and rejects trailing bytes.
 pub(crate) fn decode_plain<L: PlainList>(bytes: &[u8]) -> Result<L, DecodeError> {
     let mut reader = Reader::new(bytes);
     let values = L::decode(&mut reader)?;

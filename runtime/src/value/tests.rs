@@ -155,7 +155,7 @@ proptest! {
         let signature = Signature::new([], shapes.clone());
         let mut slots = vec![Val::Bool(false); shapes.len()];
         if signature.decode_results_into(&bytes, &mut slots).is_ok() {
-            // There is one spelling of each value.
+            // Each value has exactly one encoding.
             prop_assert_eq!(signature.encode_results(&slots).unwrap(), bytes);
         }
     }
@@ -234,7 +234,7 @@ fn a_claimed_length_allocates_nothing() {
 fn values_that_would_fill_the_memory_are_refused() {
     let long: Box<str> = "x".repeat(10_000).into();
     let signature = Signature::new([], [Shape::List(Box::new(Shape::Enum([long].into())))]);
-    // A hundred thousand times case 0 of an enum whose name has ten thousand letters: 1 GB.
+    // Case 0 of an enum, whose name has ten thousand characters, a hundred thousand times: 1 GB.
     let mut bytes = vec![0xa0, 0x8d, 0x06];
     bytes.resize(bytes.len() + 100_000, 0);
     let error = signature.decode_results_into(&bytes, &mut [Val::Bool(false)]).unwrap_err();
@@ -254,7 +254,7 @@ fn another_definition_is_noticed() {
 
 #[test]
 fn the_bytes_of_a_call_stay_as_they_are() {
-    // Nodes of different versions talk to each other: whoever changes this changes the wire.
+    // Nodes of different versions interoperate, so changing these bytes changes the wire format.
     let signature = Signature::new([Shape::String, Shape::S32, Shape::Bytes], [Shape::U64]);
     let arguments =
         [Val::String("hé".into()), Val::S32(-65), Val::List(vec![Val::U8(1), Val::U8(255)])];

@@ -7,7 +7,7 @@ use wasmtime::component::types::ComponentFunc;
 
 use super::Shape;
 
-/// Where the text of a nested type is truncated.
+/// The nesting depth at which the text of a type is truncated.
 const MAX_TEXT_DEPTH: usize = 6;
 
 impl fmt::Display for Shape {

@@ -1,23 +1,23 @@
-//! The arguments of a call as users write them: WAVE text, read by the types of the parameters.
+//! Parses the arguments of a call from WAVE text, according to the parameter types.
 
 use wasmtime::component::wasm_wave::parser::ParserError;
 use wasmtime::component::wasm_wave::untyped::UntypedFuncCall;
 use wasmtime::component::wasm_wave::wasm::WasmValue;
 
-/// The library that reads it: its types and values, for who has no component at hand.
+/// The WAVE library, whose types and values can be used without a component.
 pub use wasmtime::component::wasm_wave;
 
 /// The longest WAVE text that is read, in bytes.
 pub const MAX_WAVE: usize = 1 << 20;
 
-/// Why a text is not the arguments of a function.
+/// A failure to parse the arguments of a function.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WaveError {
     /// It is longer than [`MAX_WAVE`].
     #[error("they are longer than 1 MiB")]
     TooLong,
-    /// It is no WAVE text, or its values are of other types.
+    /// The text is not valid WAVE, or its values have the wrong types.
     #[error(transparent)]
     Text(ParserError),
 }

@@ -21,7 +21,7 @@ fn adapted(engine: &Engine, bytes: &[u8]) -> Component {
         .unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// A component of a text that follows the memory of adapters.
+/// Builds a component from the adapters' `heap.wat` followed by `text`.
 fn with_heap(text: &str) -> Component {
     let text = [include_str!("../../src/adapters/heap.wat"), text, ")"].concat();
     adapted(&engine(), &wat::parse_str(text).unwrap())
@@ -34,7 +34,7 @@ async fn call(probe: &Actor, function: &str, arguments: &str) -> String {
     result.unwrap_or_else(|error| panic!("{function}({arguments}): {error}"))
 }
 
-/// What a component calls. Interfaces without functions only name types.
+/// The imports that a component calls. Interfaces without functions only name types.
 fn imports(component: &Component) -> Vec<String> {
     let called = component.imports().iter().filter(|import| !import.functions.is_empty());
     called.map(|import| import.contract.to_string()).collect()
@@ -168,7 +168,7 @@ fn a_component_imports_what_its_adapters_do_and_no_more() {
     let all = imports(&adapted(&engine, &guest_bytes("adapted")));
     assert!(all.iter().all(|name| name.starts_with("wasi:") || name.starts_with("wattle:")));
     assert!(!all.iter().any(|name| name.contains("draft2")), "{all:?}");
-    // Who reads variables only needs no link to a store.
+    // A component that only reads variables needs no link to a store.
     let reader = wat::parse_str(
         r#"(component (import "fermyon:spin/variables@2.0.0" (instance
             (type $cases (variant (case "invalid-name" string) (case "undefined" string)
@@ -237,7 +237,7 @@ fn an_adapter_that_does_not_fit_is_refused_with_what_is_wrong() {
     };
     let fits = importing("(func)");
     assert_eq!(load(&fits, adapter("a:b/c@1.0.0")), Ok(Vec::new()));
-    // The same component with another adapter is other code.
+    // The same component with another adapter compiles to different code.
     assert_eq!(imports(&component(&engine, &fits)), ["a:b/c@1.0.0"]);
     let error = load(&importing("(func (param \"x\" u8))"), adapter("a:b/c@1.0.0")).unwrap_err();
     assert!(error.contains("`a:b/c@1.0.0` does not fit"), "{error}");

@@ -1,4 +1,4 @@
-//! What one component may take of what it shares with others, and of what the host holds for it.
+//! Limits on a component's use of shared resources and of host memory.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn bytes(text: &str) -> Vec<u8> {
     ::wat::parse_str(text).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-/// Exports `f`, which gives 7, of a module with `parts` and of so many instances of it.
+/// A component with `instances` instances of a module that has `parts`. It exports `f`, which returns 7.
 fn of(parts: &str, instances: usize) -> Vec<u8> {
     let more = "(core instance (instantiate $m))".repeat(instances - 1);
     bytes(&format!(
@@ -33,7 +33,7 @@ async fn f(
     actor.call_wave(context, None, "f", "").await
 }
 
-/// Refused as soon as it is loaded where there is a pool, and when it is called where there is none.
+/// Refused at load time with a pool, and at call time without one.
 #[tokio::test]
 async fn more_tables_memories_or_core_instances_than_there_may_be_are_refused_and_named() {
     let engine = engine();
@@ -95,13 +95,13 @@ async fn tables_grow_to_their_limit_all_together() {
     assert_eq!(grow("grow", "99981").await.unwrap(), "-1");
     assert_eq!(grow("both", "40000").await.unwrap(), "10");
     assert_eq!(grow("both", "60000").await.unwrap(), "-1");
-    // One that begins with more than there may be is not loaded.
+    // A table whose initial size exceeds the limit fails to load.
     let large = of("(table 100001 funcref)", 1);
     let why = Component::load(&engine, &Digest::of(&large), &large).err().unwrap().to_string();
     assert!(why.contains("100001"), "{why}");
 }
 
-/// Exports `hold: func(count: u32)`, which holds so many pollables of a clock.
+/// Exports `hold: func(count: u32)`, which holds `count` clock pollables.
 fn pollables() -> Vec<u8> {
     bytes(
         r#"(component
@@ -127,7 +127,7 @@ fn pollables() -> Vec<u8> {
     )
 }
 
-/// They live in the memory of the host. Each of these is two: a sleep, and what waits for it.
+/// Resources are held in host memory. Each pollable here takes two: the sleep, and the pollable itself.
 #[tokio::test]
 async fn resources_of_the_host_end_where_they_are_to_end() {
     let (engine, node) = (engine(), Node::new());
@@ -143,7 +143,7 @@ async fn resources_of_the_host_end_where_they_are_to_end() {
     hold("400").await.unwrap();
 }
 
-/// They are made in the host's memory.
+/// Random bytes are generated in host memory.
 #[tokio::test]
 async fn of_random_bytes_there_are_only_so_many_at_once() {
     let (engine, node) = (engine(), Node::new());
@@ -177,7 +177,7 @@ async fn of_random_bytes_there_are_only_so_many_at_once() {
     assert_eq!(roll("18446744073709551615").await.unwrap_err().kind, ErrorKind::Trapped);
 }
 
-/// Each request would keep one as long as the component's memory, outside of it.
+/// Otherwise each request could hold a method as large as the component's memory, in host memory.
 #[tokio::test]
 async fn the_method_of_a_request_has_a_longest() {
     let (engine, node) = (engine(), Node::new());
@@ -228,7 +228,7 @@ async fn the_method_of_a_request_has_a_longest() {
     assert_eq!(name("200000").await.unwrap(), "1");
 }
 
-/// Each bucket that is open keeps its own, outside of the component's memory.
+/// Each open bucket keeps its name outside the component's memory.
 #[tokio::test]
 async fn the_name_of_a_bucket_has_a_longest() {
     let (engine, node) = (engine(), Node::new());

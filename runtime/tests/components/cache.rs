@@ -107,7 +107,7 @@ async fn the_longest_unused_leaves_when_there_is_no_room() {
     // Room for two and a half.
     let narrow = engine(directory.path(), size * 5 / 2, 1);
     let second = load(&narrow, "t:b/b");
-    // The first is used again, and so the second is the one to leave.
+    // The first is used again, so the second is evicted.
     let file = fs::File::open(file).unwrap();
     file.set_modified(std::time::SystemTime::now() + std::time::Duration::from_secs(9)).unwrap();
     let third = load(&narrow, "t:c/c");

@@ -1,4 +1,4 @@
-//! Calls between components: same node, another node, and what stands in the way.
+//! Calls between components, on the same node and across nodes, and their failures.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! An engine for rehearsals: polled by hand, without a runtime, and the same each time.
+//! The deterministic engine for rehearsals, polled manually without a runtime.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -18,7 +18,7 @@ use wattle_runtime::{
 
 use crate::common::{contract, guest_bytes, id};
 
-/// A world of which only the clock moves, when it is asked.
+/// A host in which only the clock advances, when it is read.
 #[derive(Default)]
 struct Still {
     used: AtomicU64,
@@ -95,7 +95,7 @@ fn actor(engine: &Engine, name: &str, host_services: &Arc<Still>) -> Arc<Actor> 
     Actor::new(&component, config, host_services.clone()).unwrap()
 }
 
-/// Polls a call to its end: what it returned, and how often it gave way.
+/// Polls a call to completion. Returns its result and the number of yields.
 fn call(actor: &Actor, of: &str, function: &str, arguments: &str) -> (String, u64) {
     let contract = contract(of);
     let context = CallContext::untimed(Source::Operator);
@@ -142,7 +142,7 @@ fn a_component_sees_the_clock_that_its_host_keeps() {
     assert_eq!(timed, run());
 }
 
-/// Polls a request to its end: what came of it, and how often it gave way.
+/// Polls a request to completion. Returns its result and the number of yields.
 fn request(
     actor: &Actor,
     target: &str,
@@ -173,7 +173,7 @@ fn a_response_is_gathered_without_a_runtime_and_has_an_end() {
         let (echoed, gave_way) = request(&streamer, "/", sent.clone(), 1 << 20);
         let used = host_services.used.load(Ordering::Relaxed);
         assert!(echoed.unwrap() == sent);
-        // It waits for room again and again: that is no time that passes.
+        // It repeatedly waits for capacity, which does not count as elapsed time.
         assert!(gave_way <= used / Engine::FUEL_PER_STEP, "{gave_way} times of {used}");
         (gave_way, used)
     };

@@ -41,7 +41,7 @@ async fn a_request_gets_its_response() {
     // HTTP/1.0: neither an authority nor a host.
     let bare = Request::get("/").body(HttpBody::empty()).unwrap();
     assert_eq!(hello.http(context(), bare).await.unwrap().status(), StatusCode::OK);
-    // A response may be there before its component has returned.
+    // A response may be complete before its component has returned.
     let is_over = || engine.live_instances() == Some(0) && hello.in_flight() == 0;
     eventually(Duration::from_secs(10), is_over).await;
 }
@@ -120,7 +120,7 @@ async fn a_request_that_is_given_up_frees_the_component() {
         Request::post("http://shop.example/").body(HttpBody::new(StreamBody::new(stream)));
     let response = streamer.http(context(), request.unwrap()).await.unwrap();
     drop(response);
-    // It notices when it has something to say; then its end of the request's body goes, too.
+    // The component notices on its next write, and then drops its end of the request body.
     while send.send(Bytes::from_static(b"x")).await.is_ok() {}
     // Soon after that the call is over.
     eventually(Duration::from_secs(10), || streamer.in_flight() == 0).await;

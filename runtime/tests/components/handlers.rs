@@ -1,4 +1,4 @@
-//! What the delivery of a message, or a timer, is told: whether it was begun, and how it went.
+//! The outcome of delivering a message or a timer: whether the handler started, and its result.
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::NodeId;
@@ -29,7 +29,7 @@ async fn a_handler_that_calls_something_that_is_busy_or_gone_has_failed() {
         let told = format!("{}: `t/other` has its limit", kind.name());
         assert!(error.message.contains(&told), "{error}");
     }
-    // Busy with the handler itself, which is there once and can't be entered again.
+    // The handler itself takes the only concurrency slot, so it can't be re-entered.
     let limits = Limits { concurrency: 1, ..Limits::default() };
     let busy = actor_with(&component(&engine, &wat::step(NEXT, NEXT, 1)), "t/busy", &node, limits);
     node.link(NEXT, Link::Local(busy.unwrap()));

@@ -1,4 +1,4 @@
-//! What happens to a component that goes over its limits.
+//! Components that exceed their limits.
 
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,7 @@ async fn endless_recursion_traps() {
     assert!(error.message.contains("call stack exhausted"), "{error}");
 }
 
-/// On one thread: were it not interrupted, nothing else would ever run.
+/// Single-threaded: without preemption, nothing else would ever run.
 #[tokio::test(flavor = "current_thread")]
 async fn an_endless_loop_ends_with_its_deadline_and_others_go_on_meanwhile() {
     let (engine, node) = (engine(), Node::new());
@@ -55,7 +55,7 @@ async fn an_endless_loop_ends_with_its_deadline_and_others_go_on_meanwhile() {
         start.elapsed()
     };
     let (spun, others) = tokio::join!(spin, others);
-    // A tick is 10 ms, five times two of them are 100: the rest is for a busy machine.
+    // A tick is 10 ms, so five times two ticks take 100 ms. The rest is slack for a busy machine.
     assert!(others < time, "the others waited for the loop: {others:?}");
     assert!(spun >= time, "{spun:?}");
     assert_eq!(engine.live_instances(), Some(0));
@@ -135,7 +135,7 @@ async fn a_memory_may_begin_larger_than_a_slot_and_keeps_its_data_when_it_outgro
     }
 }
 
-/// Each instance has less than one may have, and another one would be too much.
+/// Each instance is within its own limit, but a second one would exceed the total.
 #[tokio::test]
 async fn all_instances_of_a_component_together_have_no_more_than_its_share() {
     let (engine, node) = (engine(), Node::new());
@@ -155,7 +155,7 @@ async fn all_instances_of_a_component_together_have_no_more_than_its_share() {
     assert_eq!(spun.unwrap_err().kind, ErrorKind::Deadline);
     let error = other.unwrap_err();
     assert!(error.message.contains("what all of its instances may have together"), "{error}");
-    // What is gone gives back what it had.
+    // A dropped instance releases its memory.
     for _ in 0..3 {
         fine().await.unwrap();
     }
@@ -189,7 +189,7 @@ async fn when_the_pool_is_empty_calls_are_refused_as_overloaded() {
 /// Set in the child process of a test.
 const CHILD: &str = "WATTLE_TEST_CHILD";
 
-/// A process that may have no more than 4 GB of addresses, where the default pool needs 64.
+/// Runs in a process limited to 4 GB of address space, while the default pool needs 64 GB.
 #[cfg(unix)]
 #[tokio::test]
 async fn on_a_small_machine_components_run_without_a_pool() {
@@ -253,7 +253,7 @@ async fn a_flood_of_host_calls_ends_and_is_named() {
     ask(500).await.unwrap();
 }
 
-/// What is compiled in another process runs here, and what takes too long there is given up: once.
+/// Code compiled in another process runs here, and a compilation that times out is not retried.
 #[tokio::test]
 async fn compiling_is_bounded() {
     let slow = wattle_runtime::CompilerProcess {
@@ -269,7 +269,7 @@ async fn compiling_is_bounded() {
     };
     let engine = wattle_runtime::Engine::new(config).unwrap();
     let bytes = wat::bad();
-    // More than a pipe holds: who reads nothing must not hold up whoever tells it what to compile.
+    // Larger than a pipe's buffer: a compiler that reads nothing must not block the writer.
     let large = [&*bytes, &[0; 1 << 20]].concat();
     for bytes in [&bytes, &bytes, &large] {
         let digest = wattle_contracts::id::Digest::of(bytes);
@@ -279,7 +279,7 @@ async fn compiling_is_bounded() {
         assert!(error.contains("longer than 300ms"), "{error}");
         assert!(begun.elapsed() < Duration::from_secs(20));
     }
-    // The process that does it, without the process.
+    // Run the compiler process's main function in this process.
     let mut asked = (64u64 << 20).to_le_bytes().to_vec();
     asked.extend(&bytes);
     let mut answer = Vec::new();
@@ -291,7 +291,7 @@ async fn compiling_is_bounded() {
     assert_eq!(answer[0], 1, "{}", String::from_utf8_lossy(&answer));
 }
 
-/// Which proposals are on is recorded in docs/decisions/0017; this is the other half of it.
+/// docs/decisions/0017 lists the enabled proposals. This test covers the disabled ones.
 #[test]
 fn proposals_that_are_off_are_refused() {
     let engine = engine();

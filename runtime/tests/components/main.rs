@@ -1,5 +1,5 @@
-//! Components as they run: what they may, what they get, and what ends them. One program, since each would have to be
-//! compiled with all of the runtime in it.
+//! Running components: their permissions, their inputs, and their failures. This is one test
+//! binary, because each binary would have to link the whole runtime.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 

@@ -1,4 +1,4 @@
-//! Which calls share an instance.
+//! Instance reuse between calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,7 @@ async fn calls_at_the_same_time_have_an_instance_each() {
     let call = || step.call_values(context(), &contract, "next", &[Val::U32(1)]);
     let (first, second) = tokio::join!(call(), call());
     assert_eq!(first.unwrap(), second.unwrap());
-    // One of each at least, two of each at most: the calls may have met or not.
+    // One or two instances of each, depending on whether the calls overlapped.
     assert!((2..=4).contains(&engine.live_instances().unwrap()));
 }
 
@@ -76,7 +76,7 @@ async fn calls_at_the_same_time_have_an_instance_each() {
 async fn an_instance_that_nobody_needs_goes() {
     let engine = engine();
     let actor = counting(&engine, 100);
-    // Twice: what rests after that is watched as well.
+    // Twice, to check that instances that become idle later also expire.
     for _ in 0..2 {
         assert_eq!(next(&actor, 9).await.unwrap(), 1);
         assert_eq!(engine.live_instances(), Some(1));

@@ -25,7 +25,8 @@ fn logs(node: &Node) -> Vec<String> {
     node.logged().into_iter().map(|(_, _, line)| line).collect()
 }
 
-/// Compiled as a node does it, by a process whose answer is prepared here, and from the cache the next time.
+/// Compiled as on a node, by a process whose response is prepared here, and loaded from the cache
+/// the next time.
 #[tokio::test]
 async fn a_component_for_wasi_0_3_is_compiled_for_its_engine_asks_outside_and_has_stores() {
     let directory = tempfile::tempdir().unwrap();
@@ -58,10 +59,10 @@ async fn a_component_for_wasi_0_3_is_compiled_for_its_engine_asks_outside_and_ha
         let response = forwarder.http(context(), request.unwrap()).await.unwrap();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         assert_eq!(body, format!("hello {visit}\nfine"));
-        // It goes on after its answer, until it has heard that it was delivered.
+        // It keeps running after its response, until it learns that the response was delivered.
         eventually(Duration::from_secs(10), || engine.live_instances() == Some(0)).await;
         assert_eq!(logs(&node), vec!["sent: Ok(())"; visit]);
-        // The next one has nobody who compiles.
+        // The next engine has no working compiler.
         let _ = std::fs::remove_file(&code);
     }
 }
@@ -85,7 +86,7 @@ async fn bodies_stream_both_ways_until_the_client_has_gone() {
     }
     assert_eq!(engine.live_instances(), Some(1));
     drop(body);
-    // It learns of that when it has something to say.
+    // It notices on its next write.
     send.send(Bytes::from_static(b"four")).await.unwrap();
     eventually(Duration::from_secs(5), || engine.live_instances() == Some(0)).await;
     assert_eq!(logs(&node), ["sent: Err(ErrorCode::ConnectionTerminated)"]);

@@ -1,4 +1,4 @@
-//! What comes out of a component after its answer: the bytes of an object, or the names of a container's objects.
+//! The data that a component streams after its reply: an object's bytes, or a container's object names.
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -10,20 +10,21 @@ use super::streams::Input;
 use super::{CONTAINER, Failure, Guest};
 use crate::host_services::BlobData;
 
-/// How many names are asked for at once.
+/// Number of names requested per call.
 const NAMES_AT_ONCE: u64 = 1_000;
 
 pub(super) enum Flow {
     Whole(Bytes),
-    /// A stream, and how many bytes it still has to give.
+    /// A stream, and the number of bytes that remain.
     Bytes(Input, u64),
-    /// A `stream-object-names`. Each name has a line.
+    /// A `stream-object-names`, output as one name per line.
     Names(ResourceAny),
     Ended,
 }
 
 impl Flow {
-    /// The component goes on beside its reader, on the threads for work, and ends when that is gone.
+    /// Streams the data. The component runs concurrently on the worker threads, and stops when the
+    /// reader is dropped.
     pub(super) fn of(mut self, mut guest: Guest) -> BlobData {
         let (sender, mut parts) = mpsc::channel(1);
         let engine = guest.session.actor().component.engine().clone();

@@ -1,5 +1,5 @@
-//! The streams of `wasi:io` that a component gives for an object. They are the node's, which it passes on from its own
-//! imports, or it exports `wasi:io/streams` and makes them itself.
+//! The `wasi:io` streams that a component returns for an object. They are either host streams from
+//! its own imports, or implemented by the component, which then exports `wasi:io/streams`.
 
 use std::sync::LazyLock;
 
@@ -14,7 +14,7 @@ use super::{Failure, Guest};
 
 static STREAMS: LazyLock<ContractId> = LazyLock::new(|| ContractId::fixed("wasi", "io", "streams"));
 
-/// The most that is read or written at once, in bytes.
+/// Maximum size of one read or write, in bytes.
 const PART_BYTES: usize = 256 << 10;
 
 /// `streams.stream-error`.
@@ -36,7 +36,7 @@ pub(super) type Input = Stream<DynInputStream>;
 pub(super) type Output = Stream<DynOutputStream>;
 
 impl<T: Send + 'static> Stream<T> {
-    /// The stream behind a handle. One of the component's is dropped with the request.
+    /// Takes the stream behind a handle. A component's own stream is dropped when the request ends.
     pub(super) async fn take(guest: &mut Guest, handle: ResourceAny) -> Result<Self, Failure> {
         if handle.ty() != ResourceType::host::<T>() {
             guest.handles.push(handle);
@@ -53,7 +53,7 @@ impl<T: Send + 'static> Stream<T> {
 }
 
 impl Input {
-    /// Some of the `left` bytes that it has to give: at least one.
+    /// Reads at least one of the `left` remaining bytes.
     pub(super) async fn read(&mut self, guest: &mut Guest, left: u64) -> Result<Bytes, Failure> {
         let most = usize::try_from(left).unwrap_or(PART_BYTES).min(PART_BYTES);
         let part = match self {
@@ -93,7 +93,7 @@ impl Output {
         Ok(())
     }
 
-    /// All is written. A value can't be finished before its stream is dropped.
+    /// Flushes and drops the stream. A value can't be finished while its stream exists.
     pub(super) async fn close(self, guest: &mut Guest) -> Result<(), Failure> {
         let Self::OfComponent(stream) = self else { return Ok(()) };
         flush(guest, stream).await?;
@@ -107,7 +107,7 @@ async fn flush(guest: &mut Guest, stream: ResourceAny) -> Result<(), Failure> {
 }
 
 impl Guest {
-    /// Calls a method of a stream that the component has made.
+    /// Calls a method of a stream that the component implements.
     async fn stream<P, R>(&mut self, method: &str, arguments: P) -> Result<R, Failure>
     where
         P: ComponentNamedList + Lower + Send + Sync + 'static,
@@ -122,7 +122,7 @@ impl Guest {
         })
     }
 
-    /// Waits for a stream of the node, within the call's time.
+    /// Waits for a host stream, until the call's deadline.
     async fn wait<T>(
         &mut self,
         work: impl Future<Output = Result<T, StreamError>>,

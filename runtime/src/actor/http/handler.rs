@@ -1,4 +1,4 @@
-//! The interface through which a component takes requests.
+//! The interface through which a component handles HTTP requests.
 
 use http::Request;
 use tokio::sync::oneshot;
@@ -20,7 +20,7 @@ use crate::host::SERVICE;
 use crate::http_body::HttpBody;
 use crate::state::State;
 
-/// Where a component takes requests.
+/// A component's HTTP handler.
 pub(in crate::actor) enum Handler {
     /// `wasi:http/incoming-handler`.
     Incoming(ProxyIndices),
@@ -29,7 +29,7 @@ pub(in crate::actor) enum Handler {
     Service(ServiceIndices),
 }
 
-/// A request that a component is to answer.
+/// A request that is ready to be passed to a component.
 pub(super) enum Accepted {
     Incoming(ProxyIndices, Resource<IncomingRequest>, Resource<ResponseOutparam>),
     #[cfg(feature = "wasi-0-3")]
@@ -37,7 +37,7 @@ pub(super) enum Accepted {
 }
 
 impl Handler {
-    /// That of a component with these exports, if it takes requests.
+    /// The handler among these exports, if there is one.
     pub(in crate::actor) fn of(
         exports: &Exports,
         instances: &InstancePre<State>,
@@ -52,7 +52,7 @@ impl Handler {
         Ok(Some(Self::Incoming(ProxyIndices::new(instances)?)))
     }
 
-    /// The interface.
+    /// The name of the interface.
     pub(super) fn interface(&self) -> &'static str {
         match self {
             Self::Incoming(_) => REQUEST_HANDLER,
@@ -61,7 +61,7 @@ impl Handler {
         }
     }
 
-    /// Gives a request to an instance to be made with `state`. `set` is sent the head of its response.
+    /// Prepares a request for the instance that will use `state`. The response head is sent to `set`.
     pub(super) fn accept(
         &self,
         state: &mut State,
@@ -89,7 +89,7 @@ impl Handler {
 }
 
 impl Accepted {
-    /// Lets the component answer. Returns when it has nothing more to do.
+    /// Runs the handler until the component has finished.
     pub(super) async fn handle(
         self,
         store: &mut Store<State>,
@@ -104,7 +104,7 @@ impl Accepted {
             #[cfg(feature = "wasi-0-3")]
             Self::Service(service, request, set) => {
                 let service = service.load(&mut *store, instance)?;
-                // In a box: others would carry the room for it about.
+                // Boxed, so that it does not enlarge the future of the other variant.
                 Box::pin(service::handle(&service, store, *request, set)).await
             }
         }

@@ -1,4 +1,4 @@
-//! A request into a component for WASI 0.3: it returns its response, and may then still write the body.
+//! HTTP requests to a WASI 0.3 component, which returns its response and may write the body afterwards.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -22,7 +22,7 @@ use super::Head;
 use crate::http_body::HttpBody;
 use crate::state::State;
 
-/// The request as a component takes it.
+/// Converts a request to the WASI 0.3 type.
 pub(super) fn request(state: &mut State, request: Request<HttpBody>) -> p3::Request {
     let (parts, body) = request.into_parts();
     let uri = parts.uri.into_parts();
@@ -42,7 +42,7 @@ pub(super) fn request(state: &mut State, request: Request<HttpBody>) -> p3::Requ
     request
 }
 
-/// Lets `service` answer, and go on until its response is delivered and all that it has begun is done.
+/// Runs `service` until its response is delivered and all its tasks have finished.
 pub(super) async fn handle(
     service: &Service,
     store: &mut Store<State>,
@@ -61,7 +61,7 @@ pub(super) async fn handle(
                     delivered.clone().map(|end| end.map_err(|_| Error::ConnectionTerminated));
                 let response =
                     component.with(|mut store| response.into_http(&mut store, outcome))?;
-                // Where nobody waits for it any more, it is dropped, and the component learns of that.
+                // If the receiver is gone, the response is dropped, which the component observes.
                 let response =
                     response.map(|body| Delivery { body, end: Some(end) }.boxed_unsync());
                 let _ = set.send(Ok(response));
@@ -74,14 +74,15 @@ pub(super) async fn handle(
     store.run_concurrent(work).await?
 }
 
-/// The body of a response on its way. `end` is sent something once all of it was taken, and dropped if it is given up.
+/// A response body in transit. `end` is signalled once the body is fully consumed, and dropped if
+/// it is abandoned.
 struct Delivery {
     body: WasiBody,
     end: Option<oneshot::Sender<()>>,
 }
 
 impl Delivery {
-    /// Whether nothing is left of it. Who knows its length does not ask for its end.
+    /// Whether the body is fully consumed. A reader that knows the length does not poll for the end.
     fn is_taken(&self) -> bool {
         self.body.is_end_stream() || self.body.size_hint().exact() == Some(0)
     }
@@ -110,7 +111,7 @@ impl Body for Delivery {
         polled
     }
 
-    /// Not before its end was taken: the component waits for that.
+    /// False until the end has been consumed, because the component waits for that.
     fn is_end_stream(&self) -> bool {
         self.end.is_none() && self.body.is_end_stream()
     }

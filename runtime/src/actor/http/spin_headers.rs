@@ -1,6 +1,6 @@
-//! The headers in which Spin tells a component by which route a request has come. Routers of its SDKs read them.
+//! The headers in which Spin passes the matched route to a component. The routers of its SDKs read them.
 //!
-//! No adapter can add them: a component can't make an incoming request.
+//! An adapter can't add them, because a component can't create an incoming request.
 
 use std::collections::BTreeMap;
 
@@ -10,27 +10,28 @@ use wattle_contracts::id::ConfigName;
 /// The routes of a component, as Spin writes them: `/shop/:id/...`.
 pub(in crate::actor) struct SpinRoutes(Vec<String>);
 
-/// What a route makes of a path.
+/// The result of matching a path against a route.
 struct Matched<'a> {
     route: &'a str,
-    /// What `:name` stands for.
+    /// The values of the `:name` segments.
     parameters: Vec<(&'a str, &'a str)>,
-    /// What `/...` stands for.
+    /// The part that `/...` matched.
     rest: &'a str,
 }
 
 impl SpinRoutes {
-    /// Those in a component's configuration; `None` for a component that was not built for Spin.
+    /// Reads the routes from a component's configuration. `None` if it was not built for Spin.
     pub(in crate::actor) fn of(config: &BTreeMap<String, String>) -> Option<Self> {
         let routes = config.get(ConfigName::SPIN_ROUTES)?.split_whitespace();
         let mut routes: Vec<String> = routes.map(Into::into).collect();
-        // The narrowest first: at the first place where two differ, a name is before a parameter, and that before the rest.
+        // Most specific first: at the first segment that differs, a literal precedes a parameter,
+        // which precedes a wildcard.
         let width = |part: &str| u8::from(part.starts_with(':')) + 2 * u8::from(part == "...");
         routes.sort_by_cached_key(|route| route.split('/').map(width).collect::<Vec<_>>());
         Some(Self(routes))
     }
 
-    /// Gives `request` the headers, in the place of any that its client has sent. Returns whether a route is for it.
+    /// Sets the headers on `request`, replacing any that the client sent. Returns whether a route matches.
     pub(super) fn tell<B>(&self, request: &mut Request<B>) -> bool {
         let uri = request.uri().clone();
         let Some(matched) = self.0.iter().find_map(|route| matched(route, uri.path())) else {

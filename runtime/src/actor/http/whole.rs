@@ -1,5 +1,4 @@
-//! HTTP requests into a component whose response is wanted as a whole: for rehearsals, where no
-//! task and no timer goes on beside a call.
+//! HTTP requests with a buffered response, for rehearsals, which have no background tasks or timers.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -20,9 +19,9 @@ use crate::host_services::CallContext;
 use crate::http_body::HttpBody;
 
 impl Actor {
-    /// Gives a request to the component, and returns its response once the component has said all of
-    /// it and has returned. A body of more than `most` bytes is an error. Nothing is spawned, and
-    /// no clock is looked at: the caller that polls gives up when it is too late.
+    /// Passes a request to the component, and returns the complete response once the component has
+    /// returned. A body larger than `most` bytes is an error. Spawns nothing and reads no clock:
+    /// the polling caller enforces the timeout.
     pub async fn http_whole(
         &self,
         context: CallContext,
@@ -40,13 +39,13 @@ impl Actor {
                 match guest.as_mut().poll(&mut Context::from_waker(&waker)) {
                     Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                     Poll::Ready(Ok(())) => return Poll::Ready(gathering.end(&self.shared)),
-                    // It gives way, and wants to go on by itself.
+                    // The component yielded, and is ready to continue.
                     Poll::Pending if waiting.woken.load(Ordering::Relaxed) => break,
                     Poll::Pending => {}
                 }
                 match gathering.take(&self.shared) {
                     Err(error) => return Poll::Ready(Err(error)),
-                    // Perhaps it has waited for just that.
+                    // The component may have been waiting for this data to be consumed.
                     Ok(true) => {}
                     Ok(false) => break,
                 }
@@ -64,8 +63,8 @@ impl Actor {
     }
 }
 
-/// Tells a component that gives way from one that has to wait: what is taken from it while it is
-/// polled wakes it, too, and is nothing that anybody else should hear of.
+/// A waker that distinguishes a yielding component from a blocked one. Consuming the body during a
+/// poll also wakes the component, and those wake-ups must not reach the outer task.
 struct Waiting {
     woken: AtomicBool,
     passes_on: AtomicBool,
@@ -87,7 +86,7 @@ impl Wake for Waiting {
     }
 }
 
-/// What has come of a response so far.
+/// The response received so far.
 struct Gathering {
     head: Option<oneshot::Receiver<Head>>,
     response: Option<(Response<HyperOutgoingBody>, Vec<u8>)>,
@@ -95,10 +94,10 @@ struct Gathering {
 }
 
 impl Gathering {
-    /// Takes what is there. False if that was nothing.
+    /// Consumes the available data. Returns false if there was none.
     fn take(&mut self, actor: &Shared) -> Result<bool, CallError> {
         let mut took = false;
-        // Who has sent no head may still trap, which says more.
+        // A component that has sent no head may still trap, which gives a better error.
         let sent = self.head.as_mut().and_then(|head| head.try_recv().ok());
         if let Some(head) = sent {
             self.head = None;
@@ -128,7 +127,7 @@ impl Gathering {
         Ok(took)
     }
 
-    /// The component has returned.
+    /// Completes the response after the component has returned.
     fn end(&mut self, actor: &Shared) -> Result<Response<Bytes>, CallError> {
         while self.take(actor)? {}
         let (response, bytes) = self.response.take().ok_or_else(|| actor.no_response())?;

@@ -1,4 +1,4 @@
-//! Calls out of a component that goes on while they are under way: functions that are `async` in WIT.
+//! Outbound calls during which the component keeps running: functions that are `async` in WIT.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(in crate::bind) fn define(
                     let state = store.data_mut();
                     Ok::<_, CallError>((begin(state)?, state.under_way()))
                 })?;
-                // Each holds its arguments outside of the component's memory.
+                // Limit concurrent calls, because each holds its arguments outside the component's memory.
                 let _place = place.ok_or_else(|| crowded(&begun))?;
                 let answer = in_task(begun, import, arguments.to_vec(), results.len()).await?;
                 results.iter_mut().zip(answer).for_each(|(result, value)| *result = value);
@@ -33,8 +33,8 @@ pub(in crate::bind) fn define(
     )
 }
 
-/// [`call`] in a task of its own, which ends with this future. The component that is called may have an engine like that
-/// of its caller, and one of those can't run within what another one waits for.
+/// Runs [`call`] in its own task, which is aborted with this future. The callee may also be on an
+/// asynchronous engine, and one of those can't run inside a future that another awaits.
 async fn in_task(
     begun: Begun,
     import: Arc<Import>,

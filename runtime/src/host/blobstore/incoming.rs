@@ -1,4 +1,4 @@
-//! What a component reads of an object.
+//! Object data that a component reads.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use wasmtime_wasi::p2::{DynInputStream, InputStream, Pollable, StreamError, Stre
 
 use crate::host_services::BlobData;
 
-/// The most that a component is given at once, in bytes: it lives in the memory of the host for a moment, which no
-/// limit of the component counts.
+/// Maximum size of a synchronous read, in bytes. The data is briefly held in host memory, which the
+/// component's limits don't cover.
 const MAX_WHOLE: u64 = 16 << 20;
 
 /// An object, or a part of it, that is still arriving.
@@ -18,7 +18,7 @@ const MAX_WHOLE: u64 = 16 << 20;
 pub struct IncomingValue {
     size: u64,
     data: BlobData,
-    /// Its place among what is under way.
+    /// Its slot among the call's outstanding operations.
     place: Arc<()>,
 }
 
@@ -32,7 +32,7 @@ impl IncomingValue {
         self.size
     }
 
-    /// All of it, if that is not too much.
+    /// Reads all data, if it is within the size limit.
     pub(super) async fn whole(mut self) -> Result<Vec<u8>, String> {
         let too_much = |size: u64| {
             format!(
@@ -60,12 +60,12 @@ impl IncomingValue {
     }
 }
 
-/// The data as a stream of WASI.
+/// The data as a WASI stream.
 struct ObjectReader {
     data: BlobData,
-    /// What has come and is not read yet.
+    /// Data that was received but not read yet.
     held: Bytes,
-    /// How it has ended, once it has.
+    /// The outcome, once the data has ended.
     end: Option<Result<(), String>>,
     _place: Arc<()>,
 }
@@ -86,7 +86,7 @@ impl ObjectReader {
 
 impl InputStream for ObjectReader {
     fn read(&mut self, size: usize) -> StreamResult<Bytes> {
-        // A component may look again and again without ever waiting.
+        // A component may poll repeatedly without ever blocking.
         if self.is_waiting()
             && let Some(next) = self.data.next().now_or_never()
         {

@@ -12,35 +12,35 @@ use super::{Outcome, TOO_MANY, no_fit};
 use crate::host_services::{BlobAnswer, BlobData};
 use crate::state::State;
 
-/// Where a component is in the list of a container's objects.
+/// A component's position in the listing of a container.
 #[expect(unreachable_pub, reason = "the generated code exports it again, inside this crate")]
 pub struct ObjectNames {
     container: Arc<str>,
-    /// What is left of the page that was fetched last.
+    /// The rest of the current page.
     page: IntoIter<String>,
     next: Next,
 }
 
 enum Next {
     First,
-    /// The page that begins there.
+    /// The page that starts at this cursor.
     From(String),
-    /// A component sends all names at once, as fast as they are read.
+    /// A component that serves as the store streams all names, as fast as they are read.
     Lines(Lines),
-    /// They have broken off, for this reason.
+    /// The listing failed, for this reason.
     Broken(String),
     Nothing,
 }
 
 struct Lines {
     data: BlobData,
-    /// The beginning of a name whose end has not come yet.
+    /// The start of an incomplete name.
     begun: Vec<u8>,
     _place: Arc<()>,
 }
 
 impl Lines {
-    /// The names that the next part completes; none at the end.
+    /// The names that the next part completes. `None` at the end.
     async fn next(&mut self) -> Result<Option<Vec<String>>, String> {
         let Some(part) = self.data.next().await else {
             return if self.begun.is_empty() { Ok(None) } else { Err(no_fit()) };
@@ -63,7 +63,7 @@ impl ObjectNames {
         Self { container, page: Vec::new().into_iter(), next: Next::First }
     }
 
-    /// Gets the next page with anything in it, if there is one and the last one is used up.
+    /// Fetches the next non-empty page, if the current one is used up and there is another.
     pub(super) async fn fetch(&mut self, state: &mut State) -> Outcome<()> {
         while self.page.as_slice().is_empty() {
             let from = match &mut self.next {
@@ -104,14 +104,14 @@ impl ObjectNames {
 }
 
 impl State {
-    /// Takes at most `count` of the names that are there, after one more page was fetched if there were none; and says
+    /// Takes at most `count` names, fetching one more page if none is buffered. Also returns
     /// whether these were the last.
     async fn take_names(
         &mut self,
         stream: &Resource<ObjectNames>,
         count: u64,
     ) -> Outcome<(Vec<String>, bool)> {
-        // Out of the table while others are asked, so that both can be used.
+        // Take the value out of the table during the fetch, so that both it and the state can be borrowed.
         let known = self.table().get_mut(stream)?;
         let other = ObjectNames::of(Arc::clone(&known.container));
         let mut names = std::mem::replace(known, other);

@@ -1,4 +1,4 @@
-//! What a component writes to an object.
+//! Object data that a component writes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,20 +13,20 @@ use wattle_contracts::provider::{BlobReply, BlobRequest};
 use crate::actor::Shared;
 use crate::host_services::{BlobData, CallContext};
 
-/// How much may wait for the store to take it, in bytes: it lives in the memory of the host, which no limit of the
-/// component counts.
+/// Maximum amount of data buffered for the store, in bytes. It is held in host memory, which the
+/// component's limits don't cover.
 const MAX_WAITING: usize = 256 << 10;
 
-/// Bytes taken in one write.
+/// Maximum size of one write, in bytes.
 const MAX_WRITE: usize = 64 << 10;
 
-/// The data of an object that a component writes. Dropped before it is finished, nothing is stored.
+/// The data of an object that a component writes. If it is dropped unfinished, nothing is stored.
 #[expect(unreachable_pub, reason = "the generated code exports it again, inside this crate")]
 pub struct OutgoingValue {
     pipe: WrittenPipe,
     /// Whether the component has its stream.
     has_stream: bool,
-    /// The writing of the object; none before it is said which one.
+    /// The upload task. `None` until the target object is known.
     upload: Option<AbortOnDropJoinHandle<Result<(), String>>>,
 }
 
@@ -35,7 +35,7 @@ impl OutgoingValue {
         Self { pipe: WrittenPipe::default(), has_stream: false, upload: None }
     }
 
-    /// The stream that its data is written to. It can be had once. `place` is kept as long as that.
+    /// Returns the stream for writing the data, only once. `place` is held for the stream's lifetime.
     pub(super) fn stream(&mut self, place: Arc<()>) -> Option<DynOutputStream> {
         if std::mem::replace(&mut self.has_stream, true) {
             return None;
@@ -43,7 +43,7 @@ impl OutgoingValue {
         Some(Box::new(ObjectWriter { pipe: Arc::clone(&self.pipe.0), _place: place }))
     }
 
-    /// Sends the data to an object, from now on.
+    /// Starts uploading the data to an object.
     pub(super) fn send(
         &mut self,
         actor: Arc<Shared>,
@@ -72,7 +72,7 @@ impl OutgoingValue {
         Ok(())
     }
 
-    /// The data is complete. Waits until the object is there.
+    /// Marks the data as complete, and waits until the object is stored.
     pub(super) async fn finish(self) -> Result<(), String> {
         let Self { pipe, upload, .. } = self;
         let Some(mut upload) = upload else {
@@ -86,7 +86,7 @@ impl OutgoingValue {
     }
 }
 
-/// Closes the pipe when its value is gone: nobody reads it then.
+/// Closes the pipe when its value is dropped, because it then has no reader.
 #[derive(Default)]
 struct WrittenPipe(Arc<Pipe>);
 
@@ -96,26 +96,26 @@ impl Drop for WrittenPipe {
     }
 }
 
-/// Between the component, which writes, and whatever stores the object.
+/// The buffer between the writing component and the store.
 #[derive(Default)]
 struct Pipe {
     state: Mutex<PipeState>,
-    /// Told when there is room, or nobody reads any more.
+    /// Notified when there is capacity, or the reader is gone.
     room: Notify,
-    /// Told when there is more to read, or the end.
+    /// Notified when there is more data, or the data is complete.
     more: Notify,
 }
 
 #[derive(Default)]
 struct PipeState {
     waiting: BytesMut,
-    /// Whether somebody reads, or has.
+    /// Whether a reader has been attached.
     is_read: bool,
-    /// Whether the component waits for room although nobody reads: it would wait for ever.
+    /// Whether the component waits for capacity without a reader, which would block forever.
     is_stuck: bool,
     /// Whether everything is written.
     is_complete: bool,
-    /// Why nothing more is taken.
+    /// The reason why the pipe was closed.
     closed: Option<String>,
 }
 
@@ -129,20 +129,20 @@ impl Pipe {
         self.more.notify_one();
     }
 
-    /// The first reason counts.
+    /// Closes the pipe. Only the first reason is kept.
     fn close(&self, why: &str) {
         self.state().closed.get_or_insert_with(|| why.to_owned());
         self.room.notify_one();
     }
 
-    /// What comes out of it, up to the end.
+    /// The reading end, as a stream.
     fn read(self: &Arc<Self>) -> BlobData {
         self.state().is_read = true;
         let next = |pipe: Arc<Self>| async move { Some((Ok(pipe.next().await?), pipe)) };
         stream::unfold(Arc::clone(self), next).boxed()
     }
 
-    /// Everything that waits; none after the end.
+    /// Takes all buffered data. `None` after the end.
     async fn next(&self) -> Option<Bytes> {
         loop {
             {
@@ -161,7 +161,7 @@ impl Pipe {
     }
 }
 
-/// The writing end, as a stream of WASI.
+/// The writing end, as a WASI stream.
 struct ObjectWriter {
     pipe: Arc<Pipe>,
     _place: Arc<()>,

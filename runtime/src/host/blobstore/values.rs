@@ -1,4 +1,4 @@
-//! Data on its way between a component and an object: `wasi:blobstore/types`.
+//! `wasi:blobstore/types`: data in transit between a component and an object.
 
 use wasmtime::component::Resource;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream};
@@ -20,7 +20,7 @@ impl types::HostOutgoingValue for State {
         &mut self,
         value: Resource<OutgoingValue>,
     ) -> wasmtime::Result<Result<Resource<DynOutputStream>, ()>> {
-        // The contract has no words for why it can't be written.
+        // The contract's error type can't carry a reason.
         let Some(place) = self.under_way() else { return Ok(Err(())) };
         match self.table().get_mut(&value)?.stream(place) {
             Some(stream) => Ok(Ok(self.table().push(stream)?)),

@@ -103,7 +103,7 @@ fn the_error_of_a_body_has_its_code() {
     assert!(error_code(&IoError::msg("of a file")).is_none());
 }
 
-/// Requests are not awaited by a component that makes them: it may have any number under way.
+/// A component need not await its requests, so it could start any number of them.
 #[tokio::test]
 async fn requests_beyond_those_under_way_are_refused_until_one_is_over() {
     let mut call = call(Limits { outstanding: 2, ..Limits::default() });
@@ -111,26 +111,26 @@ async fn requests_beyond_those_under_way_are_refused_until_one_is_over() {
     let first = begin(&mut call, "/never");
     let second = begin(&mut call, "/ok");
     assert!(is_refused(begin(&mut call, "/ok").await));
-    // One that has its response is under way until the body is read or given up.
+    // A request with a response stays outstanding until the body is read or dropped.
     let response = second.await.unwrap();
     assert!(is_refused(begin(&mut call, "/ok").await));
     drop(response);
     begin(&mut call, "/ok").await.unwrap();
-    // One that is given up counts no more.
+    // A cancelled request no longer counts.
     let third = begin(&mut call, "/never");
     assert!(is_refused(begin(&mut call, "/ok").await));
     drop((first, third));
     let (one, two) = (begin(&mut call, "/ok"), begin(&mut call, "/ok"));
     let (one, two) = (one.await.unwrap(), two.await.unwrap());
     assert!(is_refused(begin(&mut call, "/ok").await));
-    // So does one that failed.
+    // Neither does a failed one.
     drop(one);
     assert!(matches!(begin(&mut call, "/").await, Err(Error::ConnectionRefused)));
     begin(&mut call, "/ok").await.unwrap();
     drop(two);
 }
 
-/// All that may be held of them together is what one call may hold outside of its memory.
+/// Their total buffered size is bounded by what one call may hold outside its memory.
 #[tokio::test]
 async fn what_is_written_to_bodies_is_held_in_small_pieces() {
     let mut state = State::new(call(Limits::default()));

@@ -1,4 +1,4 @@
-//! Databases as Spin has them, over those that nodes serve.
+//! Spin's database interfaces, on top of the databases that nodes serve.
 
 use wattle_runtime::Val;
 
@@ -73,7 +73,7 @@ async fn values_of_postgresql_have_the_width_of_their_columns() {
     ];
     assert_eq!(found[14..], values);
 
-    // Of an address, the name of the database counts.
+    // Only the database name in an address is used.
     for (address, database) in [
         ("postgres://shop@db.example", "default"),
         ("postgres://shop@db.example/", "default"),

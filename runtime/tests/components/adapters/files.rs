@@ -1,4 +1,4 @@
-//! The files and the environment of a component, as the standard library of a language has them.
+//! A component's files and environment, as seen through a language's standard library.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! PostgreSQL as versions 3 and 4 of `spin:postgres` have it.
+//! PostgreSQL through versions 3 and 4 of `spin:postgres`.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::common::{Node, actor};
 const VERSION_3: &str = include_str!("spin-postgres-3.wat");
 const VERSION_4: &str = include_str!("spin-postgres-4.wat");
 
-/// The type of a column, a parameter, and what comes back of it where that is something else.
+/// A column type, a parameter, and the returned value if it differs.
 type Case = (&'static str, &'static str, Option<&'static str>);
 
 const IN_BOTH: &[Case] = &[
@@ -40,7 +40,7 @@ fn probe(text: &str) -> Arc<Actor> {
     actor(&with_heap(text), "shop/probe", &Node::new())
 }
 
-/// Asks for all cases in one row, and gives the answer.
+/// Queries all cases in one row, and returns the result.
 async fn check(probe: &Actor, cases: &[Case]) -> String {
     let types: Vec<_> = cases.iter().map(|case| case.0).collect();
     let given: Vec<_> = cases.iter().map(|case| case.1).collect();

@@ -1,4 +1,4 @@
-;; Passes the queries of wasmCloud on as they are, to whoever calls it.
+;; Exposes wasmCloud's query interface unchanged to its caller.
 (component
   (import "wasmcloud:postgres/types@0.1.1-draft" (instance $types
     (type $pg-float (tuple u64 s16 s8))
@@ -96,7 +96,7 @@
     (export "query" (func (param "query" string) (param "params" (list $v))
       (result (result (list $r) (error $e)))))
     (export "query-batch" (func (param "query" string) (result (result (error $e)))))))
-  ;; What an interface speaks of has its names there.
+  ;; An interface must export names for the types that it uses.
   (instance $same
     (export "lexeme-weight" (type $lexeme-weight))
     (export "lexeme" (type $lexeme))

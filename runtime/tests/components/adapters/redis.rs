@@ -1,4 +1,4 @@
-//! Sets and commands of Redis, as Spin has them, in a key-value store.
+//! Spin's Redis sets and commands, on top of a key-value store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,7 @@ async fn execute(probe: &Actor, command: &str, arguments: &[&[u8]]) -> String {
     call(probe, "execute", &format!("{command:?}, [{}]", arguments.join(", "))).await
 }
 
-/// Executes a command whose arguments follow it, behind blanks.
+/// Executes a command line with space-separated arguments.
 async fn run(probe: &Actor, line: &str) -> String {
     let mut words = line.split(' ');
     let command = words.next().unwrap();
@@ -50,7 +50,7 @@ async fn a_set_has_each_member_once() {
     ] {
         assert_eq!(call(&probe, function, arguments).await, expected, "{function}({arguments})");
     }
-    // What is stored stays readable, and begins with the name of the set, as a grant of keys needs it.
+    // The stored keys are readable, and start with the set's name, as grants on keys require.
     assert_eq!(keys(&node), ["tags\x1f:", "tags\x1f:b", "tags\x1f:é", "tags\x1fset"]);
 }
 
@@ -124,7 +124,7 @@ async fn no_name_and_no_member_is_taken_for_another() {
         let added = execute(&probe, "sadd", &[&[name], &odd[..]].concat()).await;
         assert_eq!(added, "ok([int64(9)])", "{name:?}");
     }
-    // Bytes are no text.
+    // Arbitrary bytes are not valid text.
     assert_eq!(call(&probe, "smembers", r#""s""#).await, "err(type-error)");
     for name in odd {
         assert_eq!(execute(&probe, "get", &[name]).await, format!("ok([{}])", binary(name)));

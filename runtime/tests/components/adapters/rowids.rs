@@ -17,10 +17,10 @@ use wattle_runtime::{
 use super::{call, with_heap};
 use crate::common::{Node, id};
 
-/// What another caller leaves on the connection before each use of it.
+/// The counters that another caller leaves on the connection before each use.
 const OTHERS: [i64; 2] = [40, 41];
 
-/// A host with one connection, on which a statement ends with what it does: `rowid=7 changes=2`.
+/// A host with one connection. Each statement ends with its effect: `rowid=7 changes=2`.
 #[derive(Clone, Default)]
 struct Shared(Arc<Mutex<Connection>>);
 
@@ -184,6 +184,6 @@ async fn what_a_statement_does_is_read_past_comments_quotes_and_brackets() {
         ("/* insert into", (1, 2, 3)),
     ])
     .await;
-    // Only what inserts keeps other writers waiting between two calls.
+    // Only inserts block other writers between two calls.
     assert_eq!(connection.transactions, 2);
 }

@@ -35,7 +35,7 @@
     (import "spin" "drop" (func $drop (param i32)))
     (data (i32.const 64) "default")
     (func $connect (result i32) (call $open (i32.const 64) (i32.const 7) (i32.const 16)) (i32.load (i32.const 20)))
-    ;; In the place of an empty statement, the connection is closed and another one is opened.
+    ;; An empty statement closes the connection and opens a new one.
     (func (export "run") (param $statement i32) (param $count i32) (result i32)
       (local $connection i32) (local $to i32)
       (local.set $connection (call $connect))

@@ -1,4 +1,4 @@
-//! Components as those for wasmCloud are: messages, secrets, links by name, and PostgreSQL.
+//! wasmCloud components: messages, secrets, named links, and PostgreSQL.
 
 use wattle_runtime::IncomingMessage;
 
@@ -22,7 +22,8 @@ async fn a_handler_of_wasmcloud_gets_messages_links_and_secrets() {
     ];
     assert_eq!(called, expected);
 
-    // It opens a store by the link that the body names, and publishes the secret that is called like the subject.
+    // It opens a store through the link that the body names, and publishes the secret named after
+    // the subject.
     let handler = actor(&loaded, "shop/handler", &node);
     let long = "x".repeat(64);
     for (subject, link, expected) in [
@@ -66,7 +67,7 @@ async fn queries_of_wasmcloud_have_the_kinds_of_their_columns() {
         |offset: &str| format!("timestamp-tz({{timestamp: {moment}, offset: {offset}}})");
     let written = with_offset("western-hemisphere-secs(5400)");
     let read = with_offset("eastern-hemisphere-secs(0)");
-    // The type of a column, a parameter, and what comes back of it.
+    // A column type, a parameter, and the returned value.
     let all = [
         ("int8", "big-int(-5)", "int8(-5)"),
         ("int4", "integer(-70000)", "int4(-70000)"),
@@ -102,7 +103,7 @@ async fn queries_of_wasmcloud_have_the_kinds_of_their_columns() {
         let found = ask("query", format!("\"{statement}\", [{parameters}]")).await;
         assert!(found.starts_with(expected), "{statement}: {found}");
     }
-    // Statement by statement: a semicolon in quotes or in a comment ends none, and comments alone are none.
+    // Statements are split at semicolons outside quotes and comments. A comment alone is not a statement.
     for (text, expected) in [
         ("CREATE TABLE a (b text); -- done;", None),
         ("", None),

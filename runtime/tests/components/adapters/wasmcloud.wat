@@ -1,5 +1,5 @@
 
-  ;; As `wit-bindgen` makes it of a world that imports these and exports a handler.
+  ;; As `wit-bindgen` generates it for a world that imports these interfaces and exports a handler.
   (import "wasmcloud:messaging/types@0.2.0" (instance $types
     (type $message-fields (record
       (field "subject" string) (field "body" (list u8)) (field "reply-to" (option string))))

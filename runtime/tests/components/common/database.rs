@@ -1,4 +1,4 @@
-//! A database that answers with what it is asked: its parameters, in columns of the types that the statement names.
+//! A database that echoes its parameters, in columns of the types that the statement names.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use wattle_contracts::provider::{
 };
 use wattle_runtime::{CallContext, SqlDatabase, SqlTransaction};
 
-/// Opens the database of this name, but for `secret`, which is not granted.
+/// Opens the named database. Access to `secret` is not granted.
 pub fn open(name: &str) -> Result<Arc<dyn SqlDatabase>, SqlError> {
     match name {
         "secret" => Err(SqlError::new(SqlErrorKind::Refused, "the link does not grant `secret`")),
@@ -32,7 +32,7 @@ impl Mirror {
         }
         let types: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
         let columns = (0..types.len()).map(|place| format!("{}.{place}", self.name)).collect();
-        // SQLite has no other booleans than those that a column declares.
+        // In SQLite, a value is a boolean only if its column is declared as one.
         let value = |(ty, value): (&String, SqlValue)| match value {
             SqlValue::Integer(number) if ty == "BOOLEAN" => SqlValue::Boolean(number != 0),
             value => value,
@@ -59,7 +59,7 @@ impl SqlDatabase for Mirror {
     }
 }
 
-/// A transaction whose first statement with `refused` in it fails, and is told in the error.
+/// A transaction that fails on a statement containing `refused`, and quotes it in the error.
 struct Refusing;
 
 impl SqlTransaction for Refusing {

@@ -1,4 +1,4 @@
-//! A node that is nothing but tables, and components written as text.
+//! A mock node made of lookup tables, and components written as text.
 
 #![allow(dead_code, unreachable_pub, reason = "a benchmark uses some of it, too")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test ends so")]
@@ -61,7 +61,7 @@ pub fn within(time: Duration) -> CallContext {
     CallContext::new(Source::Operator, Instant::now() + time)
 }
 
-/// Waits until `is_so`, which must be before `patience` is over.
+/// Waits until `is_so` holds. Fails after `patience`.
 pub async fn eventually(patience: Duration, is_so: impl Fn() -> bool) {
     let waited = tokio::time::timeout(patience, async {
         while !is_so() {
@@ -91,7 +91,7 @@ pub enum Link {
     Broken(CallError),
 }
 
-/// What a component of the tests can reach.
+/// The mock host services of the test components.
 #[derive(Default)]
 pub struct Node {
     pub links: Arc<Mutex<HashMap<ContractId, Link>>>,
@@ -159,7 +159,7 @@ impl HostServices for Node {
         Box::pin(ready(Ok(None)))
     }
 
-    /// `token` is one, and `noise` no text.
+    /// `token` is a text secret, and `noise` is not valid text.
     fn secret<'a>(
         &'a self,
         _context: CallContext,
@@ -200,7 +200,7 @@ impl HostServices for Node {
     }
 }
 
-/// Another node, which is this one: everything is encoded on the way there and back.
+/// Simulates a remote node: arguments and results are encoded and decoded.
 pub struct Loopback(pub Arc<Actor>);
 
 impl Remote for Loopback {
@@ -216,7 +216,7 @@ impl Remote for Loopback {
     }
 }
 
-/// A node that never answers, and says when it was asked.
+/// A node that never responds, and signals when it is called.
 #[derive(Default)]
 pub struct Silence {
     pub asked: Notify,
@@ -269,7 +269,7 @@ fn answer(values: &mut BTreeMap<String, Vec<u8>>, operation: Op) -> KeyValueRepl
         Op::Get(key) => return KeyValueReply::Value(values.get(&key).cloned()),
         Op::Exists(key) => return KeyValueReply::Exists(values.contains_key(&key)),
         Op::ListKeys(cursor) => {
-            // The number of keys that were told.
+            // The cursor is the number of keys returned so far.
             let from = cursor.unwrap_or(0);
             let mut rest = values.keys().skip(usize::try_from(from).unwrap());
             let page = rest.by_ref().take(1000).cloned().collect();

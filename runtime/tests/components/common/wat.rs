@@ -156,8 +156,8 @@ pub fn bad() -> Vec<u8> {
     ))
 }
 
-/// Exports `test:hostile/hostile`: `list: func(count: u32) -> list<string>`, all of them empty, and
-/// `ask: func(calls: u32)`, which asks the host for the time so often.
+/// Exports `test:hostile/hostile`: `list: func(count: u32) -> list<string>`, which returns empty
+/// strings, and `ask: func(calls: u32)`, which reads the host's clock `calls` times.
 pub fn hostile() -> Vec<u8> {
     bytes(
         r#"(component
