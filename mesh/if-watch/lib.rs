@@ -94,5 +94,5 @@ impl Stream for IfWatcher {
 }
 
 fn ended() -> io::Error {
-    io::Error::new(io::ErrorKind::BrokenPipe, "the system says no more which addresses there are")
+    io::Error::new(io::ErrorKind::BrokenPipe, "the system stopped reporting address changes")
 }

@@ -46,8 +46,9 @@ const MAX_LOGGED: usize = 256;
 const MAX_REASON: usize = 300;
 
 /// The explanation of a refusal with [`Reason::NotOfThisMesh`].
-const OTHER_MESH: &str = "the two do not know the same mesh: that node is not of this mesh, or this \
-    one has the certificate of another; compare what `wattle nodes` prints first on both";
+const OTHER_MESH: &str = "the two nodes belong to different meshes: that node is not of this mesh, \
+     or this node has another mesh's certificate; compare what `wattle nodes` \
+     prints first on both";
 
 /// The shared state of admission handshakes.
 #[derive(Debug)]
@@ -78,16 +79,16 @@ pub(super) enum AdmissionError {
         /// Whether the peer has proved that it knows the mesh.
         knows_mesh: bool,
     },
-    #[error("peer {peer} did not show its certificate within {within:?}")]
+    #[error("peer {peer} did not present its certificate within {within:?}")]
     TooSlow { peer: PeerId, within: Duration },
-    #[error("admission of peer {peer} broke off: {why}")]
+    #[error("admission of peer {peer} was interrupted: {why}")]
     BrokeOff { peer: PeerId, why: String },
 }
 
 /// The reason for rejecting a peer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PeerRejection {
-    #[error("its key is not an Ed25519 one")]
+    #[error("its key is not an Ed25519 key")]
     Key,
     #[error(transparent)]
     HandshakeError(#[from] HandshakeError),
@@ -95,9 +96,12 @@ pub(super) enum PeerRejection {
     NodeCertificate(#[from] NodeCertificateError),
     #[error(transparent)]
     NotAMember(#[from] NotAMember),
-    #[error("its {word} is to another cell than `{0}`", word = Reason::Invitation)]
+    #[error("its {word} is for a different cell than `{0}`", word = Reason::Invitation)]
     Cell(CellName),
-    #[error("what it sent is no admission message in version {ours} of the protocol: {0}", ours = NEWEST)]
+    #[error(
+        "it sent an invalid admission message for version {ours} of the protocol: {0}",
+        ours = NEWEST
+    )]
     AdmissionMessage(#[from] WireError),
 }
 

@@ -33,7 +33,7 @@ const BUSY: u8 = 2;
 /// Sent by a forwarding node that can't reach the holder either.
 const UNREACHABLE: u8 = 3;
 
-const FORGED: &str = "the bytes that came are not those of the digest";
+const FORGED: &str = "the received data does not match the digest";
 
 /// Size of one read or write, in bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -188,7 +188,7 @@ pub(super) async fn serve(
         io::Result::Ok(())
     };
     if let Err(error) = served.await {
-        tracing::debug!(%peer, %error, "an artifact was not served to its end");
+        tracing::debug!(%peer, %error, "failed to serve an artifact completely");
     }
 }
 

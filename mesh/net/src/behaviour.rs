@@ -78,7 +78,9 @@ fn mdns(keypair: &Keypair, config: &MeshConfig, ipv6: bool) -> Option<mdns::toki
     let (query_interval, enable_ipv6) = (MDNS_INTERVAL, ipv6);
     let settings = mdns::Config { query_interval, enable_ipv6, ..mdns::Config::default() };
     mdns::tokio::Behaviour::new(settings, keypair.public().to_peer_id())
-        .inspect_err(|error| tracing::warn!(%error, "no multicast DNS here; going without"))
+        .inspect_err(
+            |error| tracing::warn!(%error, "multicast DNS is unavailable; continuing without it"),
+        )
         .ok()
 }
 

@@ -84,7 +84,7 @@ enum Part {
 }
 
 fn abandoned() -> CallError {
-    CallError::new(ErrorKind::Internal, "the writer of the body stopped before its end")
+    CallError::new(ErrorKind::Internal, "the body's writer stopped before the end")
 }
 
 /// The writing end of [`BodyStream::channel`]. Dropping it without [`BodySender::finish`] fails the

@@ -180,7 +180,7 @@ async fn write(
         let mut bytes = Vec::new();
         for message in due.drain(..).filter(|message| message.is_known_to(version)) {
             if let Err(error) = append(&message.readable_by(version), &mut bytes) {
-                tracing::error!(%error, "a control message was not sent");
+                tracing::error!(%error, "failed to encode a control message");
             }
         }
         if let Some(counter) = counter {

@@ -254,7 +254,7 @@ impl Driver {
         Versions::announce(&mut statement.about.labels);
         match self.publisher.sign(Topic::About, &statement) {
             Ok(said) => self.publish(said),
-            Err(size) => tracing::warn!(size, "what this node says of itself is too long"),
+            Err(size) => tracing::warn!(size, "this node's description is too long to publish"),
         }
     }
 

@@ -30,7 +30,7 @@ pub enum MeshError {
         why: String,
     },
     /// The `cell` label is not a valid cell name.
-    #[error("the label `cell` of this node names no cell: {0}")]
+    #[error("the label `cell` of this node is not a valid cell name: {0}")]
     Cell(IdError),
     /// There is no address to listen on.
     #[error("no address to listen on was given")]
@@ -49,7 +49,7 @@ pub enum MeshError {
         source: io::Error,
     },
     /// The records stored on disk can't be read.
-    #[error("the records kept by this node can't be read: {0}")]
+    #[error("failed to read this node's stored records: {0}")]
     Store(#[from] StoreError),
     /// Gossip could not be started.
     #[error("gossip can't be started: {0}")]
@@ -72,10 +72,10 @@ pub enum FetchError {
         digest: Digest,
     },
     /// That node is serving too many artifacts.
-    #[error("node {0} serves as many artifacts as it may")]
+    #[error("node {0} is serving too many artifacts")]
     Overloaded(NodeId),
     /// The artifact exceeds the size limit.
-    #[error("{digest} has {size} bytes, where at most {limit} are allowed")]
+    #[error("{digest} has {size} bytes, but at most {limit} are allowed")]
     TooLarge {
         /// The requested artifact.
         digest: Digest,
@@ -101,13 +101,13 @@ pub enum FetchError {
 #[non_exhaustive]
 pub enum SayError {
     /// The statement does not fit in a gossip message.
-    #[error("what this node says of itself takes {size} bytes, more than gossip carries")]
+    #[error("this node's statement has {size} bytes, which is too large for gossip")]
     TooLong {
         /// Its size, in bytes.
         size: usize,
     },
     /// The queue is full. Retry later.
-    #[error("gossip is busy; say it again later")]
+    #[error("gossip is busy; try again later")]
     Busy,
 }
 

@@ -115,8 +115,8 @@ impl StatementPublisher {
         {
             tracing::warn!(
                 %error,
-                "how far this node's statements are numbered can't be stored: should its \
-                 clock be set back before it starts again, others will not believe it for so long"
+                "failed to save this node's statement number: if its clock is set back before the \
+                 next start, peers will ignore its statements until the clock catches up"
             );
         }
         number
@@ -229,13 +229,13 @@ impl Gossip {
             match outcome {
                 Ok(End::Over) => return chitchat.abort(),
                 Ok(End::LiedAbout) => tracing::warn!(
-                    "others were told more of this node than it has said, and would not listen to it: \
-                     it goes on as one that was started again"
+                    "peers hold a forged version or heartbeat of this node, and would ignore it: \
+                     restarting gossip with a new generation"
                 ),
                 Ok(End::Stopped(outcome)) => {
-                    tracing::warn!(?outcome, "gossip stopped and is restarted");
+                    tracing::warn!(?outcome, "gossip stopped; restarting it");
                 }
-                Err(_) => tracing::error!("gossip panicked and is restarted"),
+                Err(_) => tracing::error!("gossip panicked; restarting it"),
             }
             self.metrics.gossip_restarts.one();
             chitchat.abort();
@@ -243,7 +243,7 @@ impl Gossip {
             tokio::time::sleep(self.interval).await;
             match self.start().await {
                 Ok(restarted) => chitchat = restarted,
-                Err(error) => return tracing::error!(%error, "gossip is over"),
+                Err(error) => return tracing::error!(%error, "failed to restart gossip"),
             }
             for peer in self.carrier.connected() {
                 self.say(&chitchat, GossipCommand::Greet(peer)).await;

@@ -113,10 +113,7 @@ impl MemberRegistry {
     pub(super) fn need(&self, version: u16) {
         let before = self.needs.fetch_max(version, Ordering::Relaxed);
         if before < version {
-            tracing::info!(
-                version,
-                "the records of this mesh need this version of the protocol from now on"
-            );
+            tracing::info!(version, "the records of this mesh now require this protocol version");
         }
     }
 

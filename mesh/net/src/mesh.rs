@@ -144,7 +144,7 @@ impl Mesh {
             let payload = payload(false).map_err(unwritable)?;
             let work = self.inner.service.call(to, header, payload, body);
             return Box::pin(tokio::time::timeout(time_left, work)).await.unwrap_or_else(|_| {
-                let text = format!("it was not done within {time_left:?}");
+                let text = format!("the call timed out after {time_left:?}");
                 Err(CallError::new(ErrorKind::Deadline, text))
             });
         }
@@ -196,7 +196,7 @@ impl Mesh {
             _ => from,
         };
         let stream = artifact::open(&self.inner.commands, asked).await.map_err(|why| {
-            tracing::debug!(node = %from, %asked, %why, "no stream for an artifact");
+            tracing::debug!(node = %from, %asked, %why, "failed to open a stream for an artifact");
             FetchError::Unreachable(from)
         })?;
         artifact::fetch(from, stream, digest, limit, self.inner.metrics.clone()).await
@@ -363,7 +363,7 @@ impl Mesh {
             }
         };
         if tokio::time::timeout(drain, idle).await.is_err() {
-            tracing::warn!(?drain, "calls are still under way; leaving nevertheless");
+            tracing::warn!(?drain, "calls are still in flight; leaving anyway");
         }
         // Set only now, because in-flight calls may need other nodes.
         self.inner.leaving.store(true, Ordering::Relaxed);

@@ -85,7 +85,7 @@ struct Inner {
 #[non_exhaustive]
 pub enum PublishError {
     /// Its body is too large.
-    #[error("the message has {size} bytes, where at most {MAX_BODY} are allowed")]
+    #[error("the message has {size} bytes, but at most {MAX_BODY} are allowed")]
     TooLarge {
         /// Its size, in bytes.
         size: usize,
@@ -95,12 +95,12 @@ pub enum PublishError {
     Full(Full),
     /// Too many live messages are in flight.
     #[error(
-        "too many live messages for its subscribers are under way from this node, which has room \
-         for {MAX_LIVE_MESSAGES} in all"
+        "too many live messages for its subscribers are in flight from this node, which allows \
+         {MAX_LIVE_MESSAGES} in total"
     )]
     Busy,
     /// The message could not be written to disk.
-    #[error("the message can't be kept: {0}")]
+    #[error("failed to store the message: {0}")]
     Disk(StoreError),
 }
 
@@ -275,7 +275,7 @@ impl Messenger {
             }
         });
         let late =
-            "the disk has not deleted the messages yet, and the node keeps trying: see its log";
+            "the messages are not deleted from disk yet, and the node keeps trying: see its log";
         let written = tokio::time::timeout(DROP_TIMEOUT, write).await;
         written
             .map_err(|_| StoreError(late.into()))?
@@ -332,7 +332,7 @@ impl Messenger {
             DELIVERY_FUNCTION => self.serve_delivery(from, header, &payload).await,
             live::FUNCTION => self.serve_live(header, &payload).await,
             other => {
-                let message = format!("messages have no function `{other}`");
+                let message = format!("unknown messaging function `{other}`");
                 Err(CallError::new(ErrorKind::NotLinked, message))
             }
         }

@@ -47,81 +47,79 @@ macro_rules! counters {
 counters! {
     /// Peers that this node refused to admit.
     papers_refused,
-    /// Admissions that this node was refused.
+    /// Admissions in which a peer refused this node.
     refused_by_peers,
-    /// Connections closed because the peer is no member any more: revoked, or its certificate
-    /// expired.
+    /// Peers evicted because they were revoked or their certificate expired.
     cut_off,
     /// Certificates that this node renewed.
     papers_renewed,
-    /// Connections from an address that had made too many, closed before anything was read.
+    /// Connections closed by the rate limiter before anything was read.
     turned_away,
-    /// Records dropped because their writer turned out not to be entitled to them.
+    /// Records dropped because their writer turned out not to be authorized.
     records_voided,
-    /// Admissions that broke off or took too long.
+    /// Admissions that were interrupted or timed out.
     admissions_failed,
     /// Connections that were admitted.
     connections_opened,
     /// Connections that ended.
     connections_closed,
-    /// Streams closed because of what arrived on them.
+    /// Streams closed because of malformed input.
     malformed_streams,
-    /// Dials begun.
+    /// Dials started.
     dials,
     /// Dials that failed.
     dials_failed,
-    /// Dials at the same moment as the other side, because neither can be dialled otherwise.
+    /// Simultaneous dials for hole punching, because neither side can be dialled directly.
     dials_together,
-    /// Messages of gossip sent to peers.
+    /// Gossip messages sent to peers.
     gossip_sent,
-    /// Exchanges of gossip not sent, because as much was said as a round may cost.
+    /// Gossip exchanges skipped because the round's budget was used up.
     gossip_spared,
-    /// Messages of gossip dropped: for nobody connected, or with a queue full.
+    /// Gossip messages dropped because the peer was not connected or its queue was full.
     gossip_dropped,
-    /// Messages of gossip refused, for what they claim.
+    /// Gossip messages refused because of their content.
     gossip_refused,
-    /// How often gossip had to be started again.
+    /// Restarts of gossip.
     gossip_restarts,
-    /// Statements refused: not genuine, or older than what is known.
+    /// Signed statements refused as forged or outdated.
     facts_refused,
     /// Control messages dropped because a peer's queue was full.
     control_dropped,
-    /// Calls of this node that went through another one, because their target is not reached
-    /// directly.
+    /// Outgoing calls sent through a relay, because their target is not directly reachable.
     calls_detoured,
-    /// Calls of others that were passed on here.
+    /// Calls that this node relayed for other nodes.
     calls_relayed,
-    /// Calls of others that were not passed on: over their limit, or going round.
+    /// Calls that this node refused to relay, because of a limit or a loop.
     relays_refused,
-    /// Calls that were passed on to this node, and are not shown to be of the node they name.
+    /// Relayed calls to this node that were not proven to come from the node that they named.
     calls_forged,
-    /// Records taken over from peers.
+    /// Records accepted from peers.
     records_taken,
     /// Records from peers, and messages about records, that were refused.
     records_refused,
-    /// Among them, records from the future, held back until their time has come.
+    /// Refused records with a future timestamp, held back until that time.
     records_held_back,
-    /// Messages about records from peers that had sent too many bad ones.
+    /// Record messages ignored because the peer had sent too many invalid ones.
     records_ignored,
-    /// Changes that lost against one made at the same time, and went into the history.
+    /// Writes superseded by a concurrent write, and moved to the history.
     records_lost,
-    /// Records that were on this node's disk and could not be read, or were not genuine.
+    /// Records on this node's disk that were unreadable or not authentic.
     records_damaged,
-    /// How often this node became a bridge of its cell.
+    /// Times that this node became a bridge of its cell.
     ambassador_terms,
     /// Summaries of its cell that this node wrote.
     summaries_written,
-    /// Summaries of cells that their writers are not in.
+    /// Cell summaries refused because their writer is not in that cell.
     summaries_refused,
-    /// Bytes of control messages to nodes of other cells: records, goodbyes and probes.
+    /// Bytes of control messages sent to other cells: records, leave messages and probes.
     cell_bytes_sent,
-    /// The same, from them.
+    /// Bytes of control messages received from other cells.
     cell_bytes_received,
     /// Artifacts sent to peers.
     artifacts_served,
     /// Artifacts fetched from peers.
     artifacts_fetched,
-    /// Artifacts passed on between two others that don't reach each other.
+    /// Artifacts forwarded between two nodes that can't reach each other.
     artifacts_relayed,
 }
 

@@ -144,14 +144,14 @@ impl Driver {
             match output {
                 Output::Load => {
                     if let Err(error) = self.load().await {
-                        tracing::error!(%error, "the records can't be read; trying again");
+                        tracing::error!(%error, "failed to read the records; retrying");
                         self.replicator.handle_loaded(self.now(), None);
                     }
                 }
                 Output::Write(writes) => {
                     let written = self.persist(writes).await;
                     if let Err(error) = &written {
-                        tracing::error!(%error, "records can't be written; nothing of them is shown");
+                        tracing::error!(%error, "failed to write records; none of them takes effect");
                     }
                     self.replicator.handle_written(self.now(), written);
                 }
@@ -176,7 +176,7 @@ impl Driver {
                     self.metrics.records_lost.one();
                     let writer = version.writer;
                     self.audit.note(AuditEvent::RecordLost { key: key.to_string(), writer });
-                    tracing::info!(%key, %writer, "a change lost against another made at the same time; see `wattle history`");
+                    tracing::info!(%key, %writer, "a change was superseded by a concurrent one; see `wattle history`");
                     changed.push(key);
                 }
                 SetOutput::Send { to, message } => {
@@ -264,7 +264,7 @@ impl Driver {
         for what in damaged.iter().take(MAX_WARNINGS) {
             tracing::error!(
                 what,
-                "a record on disk is damaged; it is left out until a peer sends it again"
+                "a record on disk is damaged; it is ignored until a peer sends it again"
             );
         }
         if damaged.len() > MAX_WARNINGS {

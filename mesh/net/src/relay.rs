@@ -95,7 +95,7 @@ impl Relays {
         let refuse = |why: &str| {
             self.metrics.calls_forged.one();
             let text = format!(
-                "node {} does not take the call that {from} brought from {caller}: {why}",
+                "node {} refuses the call that {from} relayed from {caller}: {why}",
                 self.node.short()
             );
             Err(CallError::new(ErrorKind::NotAllowed, text))
@@ -104,7 +104,7 @@ impl Relays {
             return refuse("it is not signed by that node (rule: speaker)");
         };
         if !proof.is_by(*caller, relay, &header.route, payload) {
-            return refuse("the signature is not that node's, or of another call (rule: speaker)");
+            return refuse("the signature belongs to another node or another call (rule: speaker)");
         }
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         match taken.take(self.clock.now(), *caller, proof.run, proof.at, relay.call) {
@@ -122,7 +122,7 @@ impl Relays {
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         let Some(relay) = header.relay.as_deref_mut() else {
-            return Err(CallError::new(ErrorKind::Internal, "a call that is not for another node"));
+            return Err(CallError::new(ErrorKind::Internal, "the call has no relay header"));
         };
         let to = relay.to;
         let begun = self.passing.lock().unwrap_or_else(PoisonError::into_inner).begin(from, relay);

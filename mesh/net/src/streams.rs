@@ -72,7 +72,7 @@ pub(super) enum StreamError {
     #[error("there is no connection")]
     NotConnected,
     /// Too many streams are being opened.
-    #[error("too many streams are asked for at once")]
+    #[error("too many streams are being opened at once")]
     TooMany,
     /// This node is shutting down.
     #[error("this node is shutting down")]

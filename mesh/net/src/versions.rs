@@ -29,7 +29,7 @@ impl VersionsFile {
         let text = match path.as_deref().map(fs::read_to_string) {
             Some(Ok(text)) => text,
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(%error, "which versions the other nodes read is not remembered");
+                tracing::warn!(%error, "failed to load the peers' protocol versions");
                 String::new()
             }
             _ => String::new(),
@@ -60,7 +60,7 @@ impl VersionsFile {
         let draft = path.with_extension("new");
         let written = fs::write(&draft, versions.to_text()).and_then(|()| fs::rename(&draft, path));
         if let Err(error) = written {
-            tracing::warn!(%error, "which versions the other nodes read can't be stored");
+            tracing::warn!(%error, "failed to save the peers' protocol versions");
         }
     }
 

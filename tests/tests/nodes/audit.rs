@@ -52,7 +52,7 @@ async fn what_is_let_in_declared_run_and_refused_is_written_down_and_a_change_of
     let refused = node.written("refused", |_| true).await;
     assert!(refused["why"].as_str().unwrap().contains("it belongs to another mesh"), "{refused}");
     let told = stranger.written("refused-by-peer", |entry| entry["peer"] == node.id()).await;
-    assert!(told["why"].as_str().unwrap().contains("do not know the same mesh"), "{told}");
+    assert!(told["why"].as_str().unwrap().contains("belong to different meshes"), "{told}");
     let admitted = node.written("admitted", |_| true).await;
     assert_eq!(admitted["node"], friend.id(), "{admitted}");
     node.written("record-taken", |entry| entry["key"] == "app/echo").await;

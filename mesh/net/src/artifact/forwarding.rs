@@ -38,7 +38,7 @@ impl ArtifactForwarder {
         let (status, size) = match patiently(ask(&mut source, digest, holder)).await {
             Ok(answer) => answer,
             Err(error) => {
-                tracing::debug!(%holder, %error, "an artifact was not passed on");
+                tracing::debug!(%holder, %error, "failed to forward an artifact");
                 return refuse(stream, UNREACHABLE).await;
             }
         };
@@ -67,7 +67,7 @@ impl ArtifactForwarder {
         match patiently(async { Ok(open(&commands, holder).await) }).await.ok()? {
             Ok(stream) => Some(stream),
             Err(why) => {
-                tracing::debug!(%holder, why = why.to_string(), "no stream to pass an artifact on");
+                tracing::debug!(%holder, why = why.to_string(), "failed to open a stream to forward an artifact");
                 None
             }
         }

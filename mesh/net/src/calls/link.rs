@@ -90,7 +90,7 @@ impl Drop for InCall {
     fn drop(&mut self) {
         self.server.gone();
         if let Some(inbox) = &self.inbox {
-            inbox.end(Err(CallError::new(ErrorKind::Cancelled, "the call is over")));
+            inbox.end(Err(CallError::new(ErrorKind::Cancelled, "the call has ended")));
         }
     }
 }
@@ -173,7 +173,9 @@ impl Link {
                 under_way.armed = false;
                 outcome
             }
-            Ok(Err(_)) => Err(CallError::new(ErrorKind::Internal, "the call was lost track of")),
+            Ok(Err(_)) => {
+                Err(CallError::new(ErrorKind::Internal, "the call was dropped without a response"))
+            }
             Err(_) => Err(too_late("the callee may still have run")),
         }
     }
@@ -235,7 +237,7 @@ impl Link {
         match self.waiting.fetch_add(1, Ordering::Relaxed) < self.config.limits.calls {
             true => Ok(place),
             false => {
-                let text = format!("too much waits to be sent to {}", self.peer);
+                let text = format!("the send queue to {} is full", self.peer);
                 Err(CallError::unprocessed(ErrorKind::Overloaded, text))
             }
         }
@@ -361,7 +363,7 @@ impl Drop for UnderWay<'_> {
 }
 
 fn too_late(what: &str) -> CallError {
-    CallError::new(ErrorKind::Deadline, format!("no answer in time; {what}"))
+    CallError::new(ErrorKind::Deadline, format!("timed out waiting for a response; {what}"))
 }
 
 /// Sends the body of an outgoing call.

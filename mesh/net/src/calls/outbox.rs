@@ -136,7 +136,7 @@ impl Writing {
             for frame in self.due.drain(..) {
                 // The multiplexer checks sizes before it takes a frame: this can't fail.
                 if let Err(error) = self.encoder.encode(frame, &mut self.bytes) {
-                    tracing::error!(%error, "a frame was not sent");
+                    tracing::error!(%error, "failed to encode a frame");
                 }
             }
         }

@@ -173,7 +173,7 @@ fn take(link: &Arc<Link>, frame: Frame) -> Result<Option<Job>, Violation> {
         }
         Event::Failed { handle, error, .. } => handle.fail(error),
         Event::Cancelled { handle, .. } => drop(handle),
-        Event::Draining => tracing::debug!(peer = %link.peer, "the peer drains"),
+        Event::Draining => tracing::debug!(peer = %link.peer, "the peer is draining"),
         Event::Nothing => {}
     }
     Ok(None)
@@ -192,8 +192,8 @@ fn admit(
     let held = link.held.fetch_add(size, Ordering::Relaxed);
     if held + size > link.config.held_bytes {
         link.held.fetch_sub(size, Ordering::Relaxed);
-        let text = "the arguments of calls from that node fill its share of memory; \
-                    the call was not begun";
+        let text = "calls from that node have reached their memory limit for arguments; the call \
+             was not begun";
         let error = CallError::new(ErrorKind::Overloaded, text);
         // The call may have been cancelled meanwhile.
         let _ = link.mux().fail(call, error);

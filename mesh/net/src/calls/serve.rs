@@ -38,13 +38,13 @@ pub(super) async fn serve(job: Job) {
     let body = inbox
         .map(|inbox| Arriving { link: link.clone(), call, side: Side::Callee, inbox }.into_body());
     if header.hops > CallHeader::MAX_HOPS {
-        let text = format!("the call went over more than {} nodes", CallHeader::MAX_HOPS);
+        let text = format!("the call passed through more than {} nodes", CallHeader::MAX_HOPS);
         return answer.fail(CallError::new(ErrorKind::NotAllowed, text));
     }
     if let Some(relay) = header.relay.as_deref() {
         let asked = Instant::now();
         if let Err(why) = Box::pin(check_path(&link, relay, header.time_left)).await {
-            let text = format!("the call came over {why} (rule: speaker)");
+            let text = format!("the call was relayed through {why} (rule: speaker)");
             return answer.fail(CallError::new(ErrorKind::NotAllowed, text));
         }
         header.time_left = header.time_left.saturating_sub(asked.elapsed());
@@ -61,7 +61,7 @@ pub(super) async fn serve(job: Job) {
     match server.or_over(tokio::time::timeout(time_left, work)).await {
         Err(CallOver) => answer.outcome = Some(Err(ErrorKind::Cancelled)),
         Ok(Err(_)) => {
-            let text = format!("it was not done within {time_left:?}");
+            let text = format!("the call timed out after {time_left:?}");
             answer.fail(CallError::new(ErrorKind::Deadline, text));
         }
         Ok(Ok(Err(error))) => answer.fail(error),
@@ -83,9 +83,7 @@ async fn check_path(link: &Link, relay: &Relay, time_left: Duration) -> Result<(
     match relay.path.iter().find(|node| !registry.is_member(**node, now)) {
         None => Ok(()),
         Some(node) if registry.is_revoked(*node) => Err(format!("{node}, which was revoked")),
-        Some(node) => {
-            Err(format!("{node}, which is no member of this mesh, as far as is known here"))
-        }
+        Some(node) => Err(format!("{node}, which is not a known member of this mesh")),
     }
 }
 
@@ -144,7 +142,7 @@ impl Drop for Answer {
     fn drop(&mut self) {
         self.release();
         if self.outcome.is_none() {
-            let text = "the node that was called dropped the call; see its log";
+            let text = "the called node dropped the call; see its log";
             self.fail(CallError::new(ErrorKind::Internal, text));
         }
         if let Some(outcome) = self.outcome {

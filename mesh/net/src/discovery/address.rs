@@ -39,7 +39,7 @@ enum Host {
 /// An invalid join address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{text}` is no address to join at ({why}); expected HOST:PORT or a multiaddress such as \
+    "`{text}` is not a valid join address ({why}); expected HOST:PORT or a multiaddress such as \
      /ip4/192.0.2.1/udp/4433/quic-v1"
 )]
 pub struct AddressError {
@@ -79,7 +79,7 @@ impl JoinTarget {
                     tokio::time::timeout(RESOLVE_TIMEOUT, lookup).await.map_err(|_| {
                         io::Error::new(
                             io::ErrorKind::TimedOut,
-                            format!("no answer within {RESOLVE_TIMEOUT:?}"),
+                            format!("the DNS lookup timed out after {RESOLVE_TIMEOUT:?}"),
                         )
                     })??;
                 found.into_iter().take(MAX_RESOLVED).collect()
@@ -124,7 +124,7 @@ fn from_host_port(text: &str) -> Result<(Host, u16, Option<NodeId>), &'static st
         && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_'));
     match named {
         true => Ok((Host::Name(name.to_owned()), port, None)),
-        false => Err("its host is neither a name nor an IP address (IPv6 stands in brackets)"),
+        false => Err("its host is neither a name nor an IP address (put IPv6 in brackets)"),
     }
 }
 
@@ -148,13 +148,13 @@ fn from_multiaddr(text: &str) -> Result<(Host, u16, Option<NodeId>), String> {
     let node = match parts.next() {
         None => None,
         Some(Protocol::P2p(peer)) => {
-            Some(node_of(&peer).ok_or("its /p2p part is not that of an Ed25519 key")?)
+            Some(node_of(&peer).ok_or("its /p2p part is not an Ed25519 peer id")?)
         }
-        Some(other) => return Err(format!("`{other}` is not expected in it")),
+        Some(other) => return Err(format!("unexpected `{other}`")),
     };
     match parts.next() {
         None => Ok((host, port, node)),
-        Some(other) => Err(format!("`{other}` is not expected in it")),
+        Some(other) => Err(format!("unexpected `{other}`")),
     }
 }
 

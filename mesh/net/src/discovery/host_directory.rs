@@ -198,7 +198,7 @@ fn private_folder(path: &Path) -> io::Result<()> {
         true => Ok(()),
         false => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
-            "it belongs to another user or is no folder",
+            "it belongs to another user or is not a folder",
         )),
     }
 }

@@ -19,7 +19,7 @@ async fn detached<T: Send + 'static>(
 ) -> io::Result<T> {
     let (done, outcome) = oneshot::channel();
     thread::Builder::new().name(name.into()).spawn(move || done.send(work()))?;
-    outcome.await.unwrap_or_else(|_| Err(io::Error::other("it broke off")))
+    outcome.await.unwrap_or_else(|_| Err(io::Error::other("the lookup was interrupted")))
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ impl PeersFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Content::default(),
             Err(error) => {
                 let path = self.path.display();
-                tracing::warn!(%path, %error, "the remembered peers can't be read; going without");
+                tracing::warn!(%path, %error, "failed to read the saved peers; continuing without them");
                 Content::default()
             }
         };

@@ -79,7 +79,7 @@ pub(crate) async fn remember(
         let known = peers.borrow_and_update().clone();
         let written = tokio::task::spawn_blocking(move || {
             if let Err(error) = file.write(known) {
-                tracing::warn!(%error, "the peers can't be stored for the next start");
+                tracing::warn!(%error, "failed to save the peers for the next start");
             }
             file
         });

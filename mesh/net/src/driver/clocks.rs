@@ -73,7 +73,7 @@ impl Driver {
         let Some(wrong) = wrong else {
             self.clocks.wrong_since = None;
             if std::mem::take(&mut self.clocks.is_logged) {
-                tracing::info!("the clock of this machine is right again");
+                tracing::info!("this machine's clock is correct again");
             }
             return;
         };
@@ -81,8 +81,8 @@ impl Driver {
         let is_certain = before.is_some() || lasted >= self.config.timing.ping * PINGS_UNTIL_LOGGED;
         if is_certain && !std::mem::replace(&mut self.clocks.is_logged, true) {
             tracing::warn!(
-                "{wrong}: set it right (timedatectl). Until then, this node and the others may hold back each \
-                 other's changes, and timers run at the wrong times"
+                "{wrong}: correct it (timedatectl). Until then, this node and the others may hold \
+                 back each other's changes, and timers run at the wrong times"
             );
         }
     }

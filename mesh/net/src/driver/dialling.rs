@@ -45,7 +45,7 @@ impl Dialling {
             match self.resolving.join_next().await? {
                 Ok(resolved) => return Some(resolved),
                 // Its attempt times out in the redial loop.
-                Err(error) => tracing::warn!(%error, "looking up addresses failed"),
+                Err(error) => tracing::warn!(%error, "failed to resolve addresses"),
             }
         }
     }
@@ -70,8 +70,9 @@ impl Dialling {
         {
             tracing::warn!(
                 address,
-                "no node of this mesh has answered at an address that was given with --join; is one running there \
-                 (wattle nodes), and does UDP get through to its port? It is tried again ({error})"
+                "no node of this mesh responded at a --join address; check that one is running \
+                 there (wattle nodes) and that the firewall allows UDP to its port. Retrying \
+                 ({error})"
             );
         }
         Some(target)
@@ -121,7 +122,7 @@ impl Driver {
                     self.metrics.dials.one();
                     self.dialling.attempts.insert(connection, target.clone());
                 }
-                Err(error) => tracing::debug!(?target, %error, "not dialled"),
+                Err(error) => tracing::debug!(?target, %error, "failed to start a dial"),
             }
         }
         if !under_way {
@@ -153,10 +154,10 @@ impl Driver {
     pub(super) fn dial_together(&mut self, node: NodeId, addresses: &[String]) {
         let addresses = parse(addresses);
         let Some(peer) = peer_id(node).filter(|_| !addresses.is_empty()) else { return };
-        tracing::debug!(%node, ?addresses, "dials together with the other side");
+        tracing::debug!(%node, ?addresses, "dialling for hole punching");
         match self.swarm.dial(to_node(peer, addresses)) {
             Ok(()) => self.metrics.dials_together.one(),
-            Err(error) => tracing::debug!(%node, %error, "not dialled"),
+            Err(error) => tracing::debug!(%node, %error, "failed to start a dial"),
         }
     }
 }
@@ -189,7 +190,7 @@ async fn resolve(target: Target, mut texts: Vec<String>) -> Resolved {
         };
         match found {
             Ok(found) => addresses.extend(found),
-            Err(why) => tracing::info!(address = %text, %why, "an address can't be resolved"),
+            Err(why) => tracing::info!(address = %text, %why, "failed to resolve an address"),
         }
     }
     Resolved { target, addresses, node }

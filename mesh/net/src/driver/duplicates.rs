@@ -94,18 +94,18 @@ impl Driver {
         for node in duplicates.difference(told) {
             match *node == self.node {
                 true => tracing::warn!(
-                    "another node runs with the key of this one, and others take the two for one: most likely a disk image \
-                     or a data folder was copied; {REMEDY}"
+                    "another node uses this node's key, so peers treat the two as one: most likely \
+                     a disk image or a data folder was copied; {REMEDY}"
                 ),
                 false => tracing::warn!(
                     %node,
-                    "two nodes run with this key, and are taken for one: most likely a disk image or a data folder was \
-                     copied; {REMEDY}"
+                    "two nodes use this key, and are treated as one: most likely a disk image or a \
+                     data folder was copied; {REMEDY}"
                 ),
             }
         }
         for node in told.difference(&duplicates) {
-            tracing::info!(%node, "only one node runs with this key any more");
+            tracing::info!(%node, "this key is used by only one node again");
         }
         *told = duplicates;
         self.is_view_stale = true;

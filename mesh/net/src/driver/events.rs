@@ -42,7 +42,7 @@ impl Driver {
                 self.on_dial_failed(connection_id, &error);
             }
             SwarmEvent::IncomingConnectionError { send_back_addr, error, .. } => {
-                tracing::debug!(from = %send_back_addr, %error, "a connection was not taken");
+                tracing::debug!(from = %send_back_addr, %error, "an inbound connection failed");
                 self.on_own_key_accepted(&error);
                 let from = texts([&send_back_addr]);
                 if let Some(node) = from.first().and_then(|at| self.machine.addresses().node_at(at))
@@ -70,7 +70,7 @@ impl Driver {
                 self.on_addresses();
             }
             SwarmEvent::ListenerError { error, .. } => {
-                tracing::warn!(%error, "a listener met an error");
+                tracing::warn!(%error, "a listener reported an error");
             }
             _ => {}
         }
@@ -162,7 +162,7 @@ impl Driver {
                 self.on_stream_opened(connection, (kind, version), stream);
             }
             streams::Event::Failed { peer, connection, kind, why } => {
-                tracing::warn!(%peer, ?kind, why, "a stream can't be opened; closing");
+                tracing::warn!(%peer, ?kind, why, "failed to open a stream; closing the connection");
                 self.swarm.close_connection(connection);
             }
         }
@@ -189,7 +189,7 @@ impl Driver {
             }
             Kind::Control | Kind::Calls => {
                 self.metrics.malformed_streams.one();
-                tracing::warn!(%node, ?kind, "a second stream where one belongs; closing");
+                tracing::warn!(%node, ?kind, "the peer opened a duplicate stream; closing the connection");
                 self.swarm.close_connection(id);
                 return;
             }
@@ -238,7 +238,7 @@ impl Driver {
             Ok(StreamEnd::Control(id, end)) => (id, "control", end.to_string(), end.is_fault()),
             Ok(StreamEnd::Calls(id, end)) => (id, "call", end.to_string(), end.is_fault()),
             Err(error) => {
-                tracing::error!(%error, "the task of a stream failed");
+                tracing::error!(%error, "a stream's task failed");
                 return;
             }
         };

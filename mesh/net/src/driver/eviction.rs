@@ -32,14 +32,14 @@ impl Driver {
             if let Some(successor) = self.registry.rights().successor(self.node) {
                 tracing::error!(
                     %successor,
-                    "this node has another key now, and runs under it elsewhere: the others cut this one \
-                     off. If that is not so, an admin revokes the successor, and that alone: wattle revoke \
-                     {successor} --only-this-key --keep-nothing"
+                    "this node has another key now, and runs with it elsewhere, so the other nodes \
+                     evict this one. If that is wrong, an admin must revoke only the successor \
+                     key: wattle revoke {successor} --only-this-key --keep-nothing"
                 );
             } else if self.registry.is_revoked(self.node) {
                 tracing::error!(
-                    "this node was revoked, and the others cut it off: to come back it needs another \
-                     data folder and another invitation"
+                    "this node was revoked, and the other nodes evict it: to rejoin, it needs a \
+                     new data folder and a new invitation"
                 );
             }
         }
@@ -69,7 +69,7 @@ impl Driver {
 
     fn evict(&mut self, node: NodeId, why: &MembershipEnded) {
         if self.eviction.evicted.insert(node) {
-            tracing::warn!(%node, %why, "cut off a peer that does not belong any more");
+            tracing::warn!(%node, %why, "evicted a peer that is no longer a member");
             self.metrics.cut_off.one();
             self.config.audit.note(AuditEvent::CutOff { node, why: why.to_string() });
         }

@@ -55,7 +55,7 @@ impl Driver {
             }
             Output::Publish(report) => match self.publisher.sign(Topic::Reach, &report) {
                 Ok(said) => self.publish(said),
-                Err(size) => tracing::warn!(size, "the report of who is reached is too long"),
+                Err(size) => tracing::warn!(size, "the reachability report is too long to publish"),
             },
             Output::Remember(known) => {
                 let known: Vec<(NodeId, Vec<Multiaddr>)> =
@@ -68,8 +68,8 @@ impl Driver {
                 self.metrics.summaries_refused.one();
                 tracing::warn!(
                     %cell, %writer,
-                    "a node that is not in that cell has written its summary; what was known of the \
-                     cell before still counts. See what runs on that node"
+                    "ignored a cell's summary that was written by a node outside that cell; the \
+                     previous summary still applies. Check what runs on that node"
                 );
             }
             // The resulting changes are reported at the end, by `Output::Changed`.
@@ -129,13 +129,13 @@ impl Driver {
                 self.metrics.ambassador_terms.one();
                 tracing::info!(%cell, "this node is a bridge of its cell");
             }
-            (true, false) => tracing::info!(%cell, "this node is no bridge any more"),
+            (true, false) => tracing::info!(%cell, "this node is no longer a bridge"),
             _ => {}
         }
         for (cell, is_reached) in &plan.cells {
             match (before.cells.get(cell).unwrap_or(&false), is_reached) {
-                (false, true) => tracing::info!(%cell, "another cell is reached"),
-                (true, false) => tracing::warn!(%cell, "another cell is not reached any more"),
+                (false, true) => tracing::info!(%cell, "another cell is reachable"),
+                (true, false) => tracing::warn!(%cell, "another cell is no longer reachable"),
                 _ => {}
             }
         }

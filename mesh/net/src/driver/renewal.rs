@@ -97,24 +97,25 @@ impl Driver {
         if left.is_zero() {
             tracing::error!(
                 renewers,
-                "this node's certificate has expired, by its clock. It goes on serving its apps, but other nodes \
-                 may refuse it. If the clock is right and no renewer renews it, the holder of the mesh's key \
-                 issues a new one: wattle mesh renew {node}"
+                "this node's certificate has expired, according to its clock. It keeps serving its \
+                 apps, but other nodes may refuse it. If the clock is correct and no renewer \
+                 renews it, the holder of the mesh's key must issue a new one: wattle mesh renew \
+                 {node}"
             );
         } else if renewers.is_empty() {
             tracing::warn!(
                 ?left,
-                "this node's certificate expires soon, and no node may renew it. The holder of the mesh's \
-                 key gives a new one (wattle mesh renew {node}), or lets a node do so from now on \
+                "this node's certificate expires soon, and no node may renew it. The holder of the \
+                 mesh's key can issue a new one (wattle mesh renew {node}), or appoint a renewer \
                  (wattle mesh renewer)"
             );
         } else {
             tracing::warn!(
                 ?left,
                 renewers,
-                "this node's certificate expires soon, and none of those that may renew it has: is one of \
-                 them up, and connected? Else the holder of the mesh's key issues a new one: wattle \
-                 mesh renew {node}"
+                "this node's certificate expires soon, and no renewer has renewed it: check that \
+                 one is running and connected. Otherwise the holder of the mesh's key must issue a \
+                 new one: wattle mesh renew {node}"
             );
         }
     }

@@ -72,7 +72,7 @@ pub(crate) async fn start(
         return Err(MeshError::NoAddress);
     }
     if let Some(address) = config.advertise.iter().find(|address| canonical(address).is_none()) {
-        let (address, why) = (address.clone(), "it is to be advertised, and can't be dialled");
+        let (address, why) = (address.clone(), "an advertised address must be dialable");
         return Err(MeshError::Listen { address, why: why.into() });
     }
     let metrics = Arc::new(Metrics::default());
@@ -230,7 +230,7 @@ fn host_files(config: &MeshConfig) -> Result<Option<HostFiles>, MeshError> {
     let place = &config.host_directory;
     match HostFiles::open(place, config.mesh(), config.node()) {
         Err(error) if *place == HostDirectory::Default => {
-            tracing::warn!(%error, "nodes on this machine won't find each other by themselves");
+            tracing::warn!(%error, "nodes on this machine won't discover each other automatically");
             Ok(None)
         }
         opened => opened,
@@ -299,7 +299,7 @@ impl Driver {
                     if why.contains("AddrInUse") {
                         return Err(MeshError::PortInUse { address });
                     }
-                    tracing::warn!(%address, %error, "can't listen there");
+                    tracing::warn!(%address, %error, "failed to listen on an address");
                     refusal = Some(MeshError::Listen { address, why: cause(&error) });
                 }
             }

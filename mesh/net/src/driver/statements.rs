@@ -20,7 +20,7 @@ impl Driver {
         self.machine.handle_statement(now, said.statement.clone());
         if self.says.try_send(GossipCommand::SignedStatement(said)).is_err() {
             // The statement is published again at its next change.
-            tracing::warn!("gossip is busy; others hear later what this node says of itself");
+            tracing::warn!("gossip is busy; this node's statement will be published later");
         }
     }
 

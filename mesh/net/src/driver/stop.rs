@@ -22,7 +22,7 @@ impl Driver {
     pub(super) async fn say_goodbye(&mut self) {
         let statement = match self.publisher.sign(Topic::Left, &()) {
             Ok(said) => said.statement,
-            Err(size) => return tracing::error!(size, "a goodbye can't be that long"),
+            Err(size) => return tracing::error!(size, "the leave message is too long"),
         };
         let mut told = BTreeSet::new();
         let until = Instant::now() + OPENING_GRACE_TIME;
@@ -59,7 +59,7 @@ impl Driver {
             return tracing::debug!(peer = %from, "ignored an invalid leave message");
         }
         if node == from {
-            tracing::info!(%node, "a node leaves");
+            tracing::info!(%node, "a node is leaving");
             for connection in self.machine.connections_to(node) {
                 self.on_closing(connection);
             }

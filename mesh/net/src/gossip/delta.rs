@@ -66,8 +66,7 @@ fn inflated(mut bytes: &[u8]) -> Result<(Vec<u8>, &[u8]), GossipError> {
     let mut news = Vec::new();
     let mut buffer = Vec::new();
     for _ in 0..=MAX_BLOCKS {
-        let (kind, rest) =
-            bytes.split_first().ok_or(GossipError::Malformed("news that are cut short"))?;
+        let (kind, rest) = bytes.split_first().ok_or(GossipError::Malformed("truncated delta"))?;
         bytes = rest;
         if *kind == NO_MORE_BLOCKS {
             return Ok((news, bytes));
@@ -75,7 +74,7 @@ fn inflated(mut bytes: &[u8]) -> Result<(Vec<u8>, &[u8]), GossipError> {
         let length = u16::deserialize(&mut bytes).map_err(GossipError::Decode)?;
         let (block, rest) = bytes
             .split_at_checked(usize::from(length))
-            .ok_or(GossipError::Malformed("a block that is cut short"))?;
+            .ok_or(GossipError::Malformed("truncated block"))?;
         bytes = rest;
         match *kind {
             UNCOMPRESSED => news.extend_from_slice(block),
@@ -85,7 +84,7 @@ fn inflated(mut bytes: &[u8]) -> Result<(Vec<u8>, &[u8]), GossipError> {
                     .map_err(GossipError::Decompress)?;
                 news.extend_from_slice(buffer.get(..length).unwrap_or_default());
             }
-            _ => return Err(GossipError::Malformed("news in an unknown form")),
+            _ => return Err(GossipError::Malformed("unknown block type")),
         }
     }
     Err(GossipError::TooManyBlocks)
@@ -107,7 +106,9 @@ fn parts<'a>(news: &'a [u8], own: &str) -> Result<Vec<Part<'a>>, GossipError> {
                 parts.push(Part { bytes: &[], is_believable, latest: 0 });
             }),
             KEY_VALUE => key_value(&mut after).and_then(|said| {
-                let part = parts.last_mut().ok_or_else(|| anyhow::anyhow!("news of nobody"))?;
+                let part = parts
+                    .last_mut()
+                    .ok_or_else(|| anyhow::anyhow!("delta entry without a node"))?;
                 let follows = said.is_some_and(|version| version > part.latest);
                 part.is_believable &= follows;
                 part.latest = said.unwrap_or(part.latest);
@@ -115,11 +116,13 @@ fn parts<'a>(news: &'a [u8], own: &str) -> Result<Vec<Part<'a>>, GossipError> {
             }),
             SET_MAX_VERSION => Version::deserialize(&mut after).and_then(|_| {
                 // Only sent after values were deleted, which never happens here.
-                let part = parts.last_mut().ok_or_else(|| anyhow::anyhow!("news of nobody"))?;
+                let part = parts
+                    .last_mut()
+                    .ok_or_else(|| anyhow::anyhow!("delta entry without a node"))?;
                 part.is_believable = false;
                 Ok(())
             }),
-            _ => return Err(GossipError::Malformed("news of an unknown kind")),
+            _ => return Err(GossipError::Malformed("unknown delta operation")),
         };
         read.map_err(GossipError::Decode)?;
         // Extend the current part to cover this operation.

@@ -4,13 +4,13 @@
 #[derive(Debug, thiserror::Error)]
 pub enum GossipError {
     /// The message has this many bytes, which is too many.
-    #[error("{0} bytes are more than a message has")]
+    #[error("the message is too large ({0} bytes)")]
     TooLarge(usize),
     /// The delta has too many blocks.
-    #[error("news in more than {} blocks", super::delta::MAX_BLOCKS)]
+    #[error("the delta has more than {} blocks", super::delta::MAX_BLOCKS)]
     TooManyBlocks,
     /// A block can't be decompressed.
-    #[error("a block that can't be decompressed: {0}")]
+    #[error("failed to decompress a block: {0}")]
     Decompress(std::io::Error),
     /// The message is truncated, or has a field that no honest peer sends.
     #[error("{0}")]

@@ -87,10 +87,8 @@ struct Named {
 impl Named {
     fn read(bytes: &mut &[u8]) -> Result<Self, GossipError> {
         let id = ChitchatId::deserialize(bytes).map_err(GossipError::Decode)?;
-        let mut number = || {
-            u64::deserialize(bytes)
-                .map_err(|_| GossipError::Malformed("a digest that is cut short"))
-        };
+        let mut number =
+            || u64::deserialize(bytes).map_err(|_| GossipError::Malformed("truncated digest"));
         Ok(Self { id, heartbeat: number()?, collected: number()?, version: number()? })
     }
 
@@ -144,15 +142,15 @@ impl GossipFilter {
         }
         let body = message
             .strip_prefix(PROLOGUE.as_slice())
-            .ok_or(GossipError::Malformed("not a message of gossip"))?;
+            .ok_or(GossipError::Malformed("not a gossip message"))?;
         let Some((kind, body)) = body.split_first() else {
-            return Err(GossipError::Malformed("a message without a kind"));
+            return Err(GossipError::Malformed("missing message kind"));
         };
         let (digest, rest) = match *kind {
             SYN | SYN_ACK => self.digest(body)?,
             ACK => (None, body),
             BAD_CLUSTER => return Ok(Cow::Borrowed(message)),
-            _ => return Err(GossipError::Malformed("a message of an unknown kind")),
+            _ => return Err(GossipError::Malformed("unknown message kind")),
         };
         let news = match *kind {
             SYN => None,
@@ -198,7 +196,7 @@ impl GossipFilter {
             return Ok((None, rest));
         }
         let count = u16::try_from(named.len())
-            .map_err(|_| GossipError::Malformed("a digest of too many"))?;
+            .map_err(|_| GossipError::Malformed("too many ids in the digest"))?;
         let mut bytes = Vec::new();
         count.serialize(&mut bytes);
         named.iter().for_each(|one| one.write(&mut bytes));
@@ -222,9 +220,9 @@ impl GossipFilter {
         let node: NodeId = id
             .node_id
             .parse()
-            .map_err(|_| GossipError::Malformed("a digest with a wrong node id"))?;
+            .map_err(|_| GossipError::Malformed("invalid node id in the digest"))?;
         if id.gossip_advertise_addr != synthetic(node) {
-            return Err(GossipError::Malformed("a digest with an address that is not the node's"));
+            return Err(GossipError::Malformed("an address in the digest does not match its node"));
         }
         if !(self.belongs.0)(node) {
             return Ok(false);

@@ -34,12 +34,12 @@ impl SequenceFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return 0,
             Err(error) => {
                 let path = self.path.display();
-                tracing::warn!(%path, %error, "can't be read; going by the clock");
+                tracing::warn!(%path, %error, "failed to read the statement number; using the clock");
                 return 0;
             }
         };
         text.trim().parse().unwrap_or_else(|_| {
-            tracing::warn!(path = %self.path.display(), "is damaged; going by the clock");
+            tracing::warn!(path = %self.path.display(), "the statement number is damaged; using the clock");
             0
         })
     }

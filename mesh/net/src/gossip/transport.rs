@@ -150,7 +150,7 @@ impl Socket for Carrier {
                 .cell_directory
                 .is_near(from)
                 .then_some(())
-                .ok_or("it is of another cell".to_owned());
+                .ok_or("the sender is in another cell".to_owned());
             let message = near
                 .and_then(|()| self.filter.pass(&bytes).map_err(|why| why.to_string()))
                 .and_then(|bytes| {
@@ -160,7 +160,7 @@ impl Socket for Carrier {
                 Ok(message) => return Ok((synthetic(from), message)),
                 Err(why) => {
                     self.metrics.gossip_refused.one();
-                    tracing::debug!(peer = %from, %why, "a message of gossip was refused");
+                    tracing::debug!(peer = %from, %why, "refused a gossip message");
                 }
             }
         }

@@ -51,7 +51,7 @@ impl Messenger {
         // Update this first, so that a failed write is not retried on every step.
         *self.inner.noted.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = note.time;
         if let Err(error) = self.inner.store.note_clock(note).await {
-            tracing::warn!(%error, "can't store how old messages are; they are kept longer");
+            tracing::warn!(%error, "failed to save the age of messages; they will be kept longer");
         }
     }
 }

@@ -36,28 +36,27 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Durable messages taken from publishers.
+    /// Durable messages accepted from publishers.
     published,
-    /// Messages refused because there was no room.
+    /// Messages refused because a queue was full.
     refused_full,
     /// Durable messages of this node that a group acknowledged.
     acknowledged,
-    /// Durable messages of this node that became too old for a group.
+    /// Durable messages of this node that expired for a group.
     expired,
     /// Durable messages of this node that were parked.
     parked,
     /// Durable messages that components of this node handled.
     handled,
-    /// Durable messages that came again after they were handled.
+    /// Durable messages that were redelivered after they were handled.
     repeated,
     /// Durable messages that components of this node failed to handle.
     failed,
-    /// Deliveries to this node, and answers to those of it, that were not from the node that they
-    /// named.
+    /// Deliveries and receipts that were not from the node that they named.
     forged,
-    /// Live messages taken from publishers.
+    /// Live messages accepted from publishers.
     live_published,
-    /// Live messages that nobody could be given, or that failed.
+    /// Live messages that could not be delivered, or whose handler failed.
     live_lost,
 }
 

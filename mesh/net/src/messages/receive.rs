@@ -78,15 +78,15 @@ impl Messenger {
         let count = self.inner.counters.forged.fetch_add(1, Ordering::Relaxed) + 1;
         // Don't let a flood of forgeries flood the log.
         if count.is_power_of_two() {
-            tracing::warn!(node = %named, what, count, "refused what is not shown to be that node's");
+            tracing::warn!(node = %named, what, count, "refused data that is not proven to come from that node");
         }
     }
 
     fn refuse_forged(&self, from: NodeId, publisher: NodeId) -> CallError {
-        self.count_forged(publisher, &format!("a delivery that {from} brought"));
+        self.count_forged(publisher, &format!("a delivery received from {from}"));
         let me = self.me().short();
         let message = format!(
-            "node {me} does not take these messages from {from}: nothing shows that they are of \
+            "node {me} refuses these messages from {from}: there is no proof that they come from \
              {publisher}"
         );
         CallError::new(ErrorKind::NotAllowed, message)
@@ -106,7 +106,7 @@ impl Messenger {
         let work = async move { messenger.handle_all(&component, delivery, trace, &flag).await };
         tokio::spawn(work).await.unwrap_or_else(|error| DeliveryReply {
             handled: 0,
-            stopped: Some(DeliveryStop::Failed(format!("the handling broke off: {error}"))),
+            stopped: Some(DeliveryStop::Failed(format!("the handler was interrupted: {error}"))),
         })
     }
 

@@ -55,7 +55,7 @@ impl Messenger {
                     let messenger = self.clone();
                     tokio::spawn(async move {
                         if let Err(error) = messenger.inner.store.assign(&group, node).await {
-                            tracing::warn!(%group, %error, "can't store where messages go");
+                            tracing::warn!(%group, %error, "failed to save the node that receives a group's messages");
                         }
                     });
                 }
@@ -73,7 +73,7 @@ impl Messenger {
             Settled::Handled => one_more(&counters.acknowledged),
             Settled::Expired => {
                 one_more(&counters.expired);
-                tracing::warn!(%group, sequence, "a message became too old, and was given up");
+                tracing::warn!(%group, sequence, "a message expired, and was dropped");
             }
             Settled::Parked(why) => {
                 one_more(&counters.parked);
@@ -88,7 +88,7 @@ impl Messenger {
     /// Persists settled messages, retrying until the disk accepts the write.
     pub(super) async fn settle(&self, settled: Vec<(Group, u64, Settled)>) {
         while let Err(error) = self.inner.store.settle(settled.clone()).await {
-            tracing::warn!(%error, "can't store which messages are settled; trying again");
+            tracing::warn!(%error, "failed to save settled messages; retrying");
             tokio::time::sleep(DISK_RETRY_DELAY).await;
         }
         for (group, sequence, how) in settled {
@@ -159,8 +159,8 @@ impl Messenger {
                 Outcome::Answered(receipt.reply)
             }
             Ok(_) => {
-                self.count_forged(to, "an answer");
-                lost(&"nothing shows that the answer, which another node passed on, is its own")
+                self.count_forged(to, "a receipt");
+                lost(&"the relayed response is not signed by that node")
             }
             Err(error) => lost(&error),
         }
@@ -174,7 +174,7 @@ impl Messenger {
         let found = found.map_while(|(sequence, body)| Some((sequence, body?)));
         let found: Vec<_> = found.collect();
         match found.is_empty() {
-            true => Err("its body is not on this node's disk any more".into()),
+            true => Err("its body is no longer on this node's disk".into()),
             false => Ok(found),
         }
     }

@@ -22,7 +22,7 @@ pub(super) type Handshake = BoxFuture<'static, io::Result<(PeerId, Connection)>>
 pub(super) fn handshake(connecting: Connecting, limit: Duration) -> Handshake {
     Box::pin(async move {
         let Ok(connected) = tokio::time::timeout(limit, connecting).await else {
-            let why = format!("no handshake within {limit:?}");
+            let why = format!("the handshake timed out after {limit:?}");
             return Err(io::Error::new(io::ErrorKind::TimedOut, why));
         };
         let connection = connected?;
@@ -30,7 +30,7 @@ pub(super) fn handshake(connecting: Connecting, limit: Duration) -> Handshake {
         let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'_>>>().ok());
         let peer = match shown.as_deref().map(Vec::as_slice) {
             Some([shown]) => certificate::owner(shown).map_err(io::Error::other)?,
-            _ => return Err(io::Error::other("the other side has shown no certificate")),
+            _ => return Err(io::Error::other("the peer presented no certificate")),
         };
         Ok((peer, Connection::new(connection)))
     })

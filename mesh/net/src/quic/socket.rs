@@ -24,8 +24,9 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     match enlarge(&socket) {
         Ok(size) if size < WANTED_BUFFER_BYTES => ADVICE.call_once(|| {
             tracing::info!(
-                "the system gives UDP sockets buffers of {} KiB, and packets get lost when much arrives at once; \
-                 for fast links: sysctl -w net.core.rmem_max={WANTED_BUFFER_BYTES} net.core.wmem_max={WANTED_BUFFER_BYTES}",
+                "the system limits UDP socket buffers to {} KiB, so bursts of traffic lose \
+                 packets; for fast links, run: sysctl -w net.core.rmem_max={WANTED_BUFFER_BYTES} \
+                 net.core.wmem_max={WANTED_BUFFER_BYTES}",
                 size >> 10
             );
         }),

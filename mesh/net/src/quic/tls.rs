@@ -91,7 +91,7 @@ struct Verifier;
 fn check_chain(own: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Result<(), Error> {
     match issuers {
         [] => owner(own).map(drop),
-        _ => Err(Error::General("a node shows one certificate, and no chain".into())),
+        _ => Err(Error::General("expected a single certificate, not a chain".into())),
     }
 }
 

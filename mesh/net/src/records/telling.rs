@@ -35,7 +35,7 @@ impl Driver {
         {
             self.metrics.records_voided.one();
             let writer = previous.version.writer;
-            tracing::warn!(%key, %writer, "a record does not count any more: its writer may not say it");
+            tracing::warn!(%key, %writer, "dropped a record: its writer is not authorized to write it");
         }
     }
 
@@ -56,7 +56,8 @@ impl Driver {
             MAX_WARNINGS => tracing::warn!(
                 from,
                 %reason,
-                "a record was refused; more in the next minute are only counted (records_refused)"
+                "a record was refused; further refusals in the next minute are only counted \
+                 (records_refused)"
             ),
             _ => tracing::debug!(from, %reason, "a record was refused"),
         }

@@ -122,7 +122,7 @@ async fn nobody_delivers_in_the_name_of_another() {
         for path in [None, Some(publisher_id)] {
             let error = deliver(&other, &receiver, path, forged).await.unwrap_err();
             assert_eq!(error.kind, ErrorKind::NotAllowed, "{error}");
-            assert!(error.message.contains("nothing shows that they are of"), "{error}");
+            assert!(error.message.contains("no proof that they come from"), "{error}");
             refused += 1;
             assert_eq!(post.counts().forged, refused);
         }
@@ -160,7 +160,7 @@ async fn messages_that_go_through_a_common_neighbour_are_signed_and_taken() {
     let status = sender.status();
     assert_eq!((status[0].waiting, sender.counts().acknowledged), (1, 0));
     let problem = status[0].problem.clone().unwrap();
-    assert!(problem.contains("nothing shows that the answer"), "{problem}");
+    assert!(problem.contains("the relayed response is not signed"), "{problem}");
     desk.lies.store(false, Ordering::Relaxed);
     for number in 2..=20 {
         publish(&sender, "a", &number.to_string()).await;

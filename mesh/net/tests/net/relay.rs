@@ -162,7 +162,7 @@ async fn nobody_calls_in_the_name_of_another() {
     // That node was never admitted, so its calls are refused whatever it signs.
     let error = bring(sign(&victim_key, 1, b"a"), "a").await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::NotAllowed, "{error}");
-    assert!(error.message.contains("no member of this mesh"), "{error}");
+    assert!(error.message.contains("not a known member of this mesh"), "{error}");
     let now = WallClock::default().now().0;
     let _in = Raw::admitted(9, &two, certificate(&world.authority, victim, now, None)).await;
     for (relay, payload) in forged {
