@@ -148,7 +148,10 @@ impl Actor {
         // Boxed, because the node handles HTTP requests in the same future, which is moved several times.
         Box::pin(self.run(context, export, &arguments, results)).await?;
         signature.encode_results(results).map_err(|error| {
-            let message = format!("{} answered {contract}#{function} badly: {error}", self.id());
+            let message = format!(
+                "{} returned an invalid result from {contract}#{function}: {error}",
+                self.id()
+            );
             CallError::new(ErrorKind::Internal, message)
         })
     }
@@ -200,7 +203,7 @@ impl Actor {
         self.count_fuel(&seat);
         match made {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(trap::failure(seat.store.data(), "its start", &error)),
+            Ok(Err(error)) => Err(trap::failure(seat.store.data(), "its initialization", &error)),
             Err(_) => Err(self.shared.too_late()),
         }
     }
@@ -270,8 +273,8 @@ impl Actor {
         context.depth += 1;
         if context.depth > CallContext::MAX_DEPTH {
             let message = format!(
-                "{} calls {contract}#{function} of {}: that would be more than {} components of \
-                 this node calling each other; do they go round in circles?",
+                "{} calls {contract}#{function} of {}: that would nest more than {} calls between \
+                 components of this node; check the links for a cycle",
                 caller.id,
                 self.id(),
                 CallContext::MAX_DEPTH
@@ -312,7 +315,7 @@ impl Actor {
             let instance = seat.instance(self.instances.pre()).await?;
             let function = instance
                 .get_func(&mut seat.store, export.index)
-                .ok_or_else(|| wasmtime::format_err!("the function is gone"))?;
+                .ok_or_else(|| wasmtime::format_err!("the exported function is missing"))?;
             function.call_async(&mut seat.store, arguments, results).await
         });
         let called = called.await;

@@ -84,9 +84,10 @@ pub enum LoadError {
     },
     /// It targets WASI 0.3, whose functions are asynchronous, and this build has no engine for that.
     #[error(
-        "the component is built for WASI 0.3 (it has `{interface}`), and this `wattle` runs WASI 0.2: build it for that, \
-         with `spin-sdk` 5 in the place of a later one, or with a template of wasmCloud 1; or build `wattle` from source \
-         with `--features wasi-0-3`, for each node that is to run it"
+        "the component is built for WASI 0.3 (it has `{interface}`), but this `wattle` runs WASI \
+         0.2: build it for 0.2, with `spin-sdk` 5 instead of a later version or with a wasmCloud 1 \
+         template; or build `wattle` from source with `--features wasi-0-3` for each node that \
+         will run it"
     )]
     Wasi3 {
         /// A WASI 0.3 interface that the component imports or exports.
@@ -94,12 +95,12 @@ pub enum LoadError {
     },
     /// It has asynchronous functions, which rehearsals can't drive.
     #[error(
-        "the component has asynchronous functions, as those for WASI 0.3, and a rehearsal runs none of them: leave out \
-         `--wasm`"
+        "the component has asynchronous functions, as in WASI 0.3, which a rehearsal can't run: \
+         omit `--wasm`"
     )]
     Rehearsal,
     /// The engine for its functions or its memory can't be started.
-    #[error("the component needs an engine of its own: {0}")]
+    #[error("failed to start the separate engine that the component needs: {0}")]
     Engine(EngineError),
     /// Its bundled files are not a valid folder.
     #[error("the component's files can't be used: {0}")]

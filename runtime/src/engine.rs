@@ -143,7 +143,7 @@ pub enum EngineError {
         error: std::io::Error,
     },
     /// I/O on the pipes of the compiler process failed.
-    #[error("the process that compiles can't read or answer: {0}")]
+    #[error("the compiler process can't read its input or write its output: {0}")]
     Compiler(std::io::Error),
     /// The epoch ticker thread can't be started.
     #[error("can't start the thread that interrupts components: {0}")]

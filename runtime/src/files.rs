@@ -48,13 +48,13 @@ pub(crate) enum NotFound {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilesError {
     /// It has this many files, which is too many.
-    #[error("they are {0}, more than the {max} that are accepted", max = MAX_FILES)]
+    #[error("there are {0} files, but at most {max} are accepted", max = MAX_FILES)]
     TooMany(usize),
     /// This path is invalid, or conflicts with another.
-    #[error("{0:?} is no path that a file among them can have")]
+    #[error("{0:?} is not a valid path, or conflicts with another file")]
     Path(String),
     /// The component has several folders.
-    #[error("it has more than one folder of them")]
+    #[error("it has more than one folder of files")]
     SeveralFolders,
 }
 
@@ -186,7 +186,10 @@ mod tests {
         let too_deep = deep(MAX_DEPTH + 1);
         let all: [&[&str]; 6] = [&[""], &["/a"], &["a/../b"], &["a/"], &["a", "a/b"], &[&too_deep]];
         for paths in all {
-            assert!(files(paths).unwrap_err().to_string().contains("is no path"), "{paths:?}");
+            assert!(
+                files(paths).unwrap_err().to_string().contains("is not a valid path"),
+                "{paths:?}"
+            );
         }
     }
 

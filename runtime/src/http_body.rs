@@ -71,7 +71,7 @@ impl fmt::Debug for HttpBody {
 
 /// Why a body ended before it was complete.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the body broke off: {0}")]
+#[error("the body was interrupted: {0}")]
 pub struct BodyError(pub HttpOutError);
 
 impl BodyError {

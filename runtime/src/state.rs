@@ -73,7 +73,7 @@ impl Call {
     pub(crate) fn outbound(&mut self) -> Result<CallContext, CallError> {
         let Some(left) = self.outbound_left.checked_sub(1) else {
             let message = format!(
-                "{} made more than {} calls for one call to it, its limit",
+                "{} exceeded its limit of {} outbound calls per call",
                 self.actor.id, self.actor.limits.outbound
             );
             return Err(CallError::new(ErrorKind::Trapped, message));
@@ -172,10 +172,8 @@ impl State {
         if u128::from(*host_calls) * 1000 <= u128::from(rate) * seconds.as_millis() {
             return None;
         }
-        let message = format!(
-            "{} called functions of the host more than {rate} times a second, its limit",
-            actor.id
-        );
+        let message =
+            format!("{} exceeded its limit of {rate} host function calls per second", actor.id);
         Some(CallError::new(ErrorKind::Trapped, message))
     }
 

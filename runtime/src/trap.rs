@@ -28,7 +28,7 @@ pub(crate) fn failure(state: &State, function: &str, error: &wasmtime::Error) ->
     }
     let mut message = format!("{id} failed in {function}: ");
     if let Some(I32Exit(status)) = error.downcast_ref() {
-        let _ = write!(message, "it ended itself with exit status {status}");
+        let _ = write!(message, "it exited with status {status}");
     } else if let Some(trap) = error.downcast_ref::<Trap>() {
         let _ = write!(message, "{trap}");
     } else {
@@ -36,21 +36,21 @@ pub(crate) fn failure(state: &State, function: &str, error: &wasmtime::Error) ->
     }
     if message.contains("fuel allocated for hostcalls") {
         let limit = state.actor().limits.output >> 20;
-        let _ = write!(message, "; it may hand out {limit} MiB at once, its limit");
+        let _ = write!(message, "; its limit for arguments and results is {limit} MiB at once");
     }
     if message.contains(TABLE_FULL) {
         let _ = write!(
             message,
-            "; it may hold {MAX_RESOURCES} streams, pollables, headers and other resources of the \
-             host at a time, its limit"
+            "; its limit is {MAX_RESOURCES} streams, pollables, headers and other host resources \
+             at a time"
         );
     }
     if state.memory_refused() {
         let limit = state.actor().limits.memory >> 20;
         let _ = write!(
             message,
-            "; it had been refused memory over its limit of {limit} MiB, or what all of its instances may \
-             have together"
+            "; it had been refused memory over its limit of {limit} MiB, or over the total limit \
+             for all its instances"
         );
     }
     if let Some(backtrace) = error.downcast_ref::<WasmBacktrace>() {

@@ -123,7 +123,7 @@ async fn a_huge_list_and_a_flood_of_lines_end_where_they_are_to_end() {
     // 32 MB there, and many times that here.
     let error = node.call("bad/hostile", "list", "").await.unwrap_err();
     assert_eq!(error.kind, "trapped", "{error:?}");
-    assert!(error.error.contains("at once, its limit"), "{error:?}");
+    assert!(error.error.contains("its limit for arguments and results"), "{error:?}");
 
     // The last second may end before it is full, and the log is short: it is asked again then.
     for attempt in 1.. {
@@ -133,7 +133,7 @@ async fn a_huge_list_and_a_flood_of_lines_end_where_they_are_to_end() {
         assert!(["deadline", "trapped"].contains(&&*error.kind), "{error:?}");
         assert!(longest < SERVED, "{longest:?}");
         let log = node.verb(["logs", "bad/hostile", "--lines", "2000"]).await.ok();
-        if log.contains("lines in a second, its limit") {
+        if log.contains("log lines per second") {
             break;
         }
         assert!(attempt < 5, "{} bytes of log", log.len());

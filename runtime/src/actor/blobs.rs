@@ -146,7 +146,11 @@ impl Guest {
                 self.write(value, data).await.map(done)?
             }
             // A component's listing has no pages, so this one began when the link had another target.
-            _ => return Err(Failure::Said("the provider has changed meanwhile: ask again".into())),
+            _ => {
+                return Err(Failure::Said(
+                    "the provider changed during the request: try again".into(),
+                ));
+            }
         };
         Ok((reply, None))
     }
@@ -168,7 +172,7 @@ impl Guest {
     async fn write(&mut self, value: ResourceAny, mut data: BlobData) -> Result<(), Failure> {
         let body = (&*TYPES, "[method]outgoing-value.outgoing-value-write-body");
         let stream: Result<ResourceAny, ()> = self.session.call(body, (value,)).await?;
-        let stream = stream.map_err(|()| self.says("has no stream for the object"))?;
+        let stream = stream.map_err(|()| self.says("returned no stream for the object"))?;
         let mut output = Output::take(self, stream).await?;
         loop {
             let part = data.try_next().await;

@@ -47,8 +47,8 @@ impl Actor {
     ) -> Result<CommandEvents, CallError> {
         let export = self.exports.command().ok_or_else(|| {
             let message = format!(
-                "{} is no command-line component: it does not export wasi:cli/run; it has {}, \
-                 which `wattle call` calls",
+                "{} is not a command-line component: it does not export wasi:cli/run; it has {}, \
+                 which you can call with `wattle call`",
                 self.id(),
                 self.exports
             );
@@ -86,10 +86,11 @@ impl Actor {
             output.end(outcome.map_err(|error| match error.kind {
                 ErrorKind::Deadline if Instant::now() >= deadline => {
                     let micros = (deadline - begun).as_micros();
-                    let time = Duration::from_millis(micros.div_ceil(1000).try_into().unwrap_or(u64::MAX));
+                    let time =
+                        Duration::from_millis(micros.div_ceil(1000).try_into().unwrap_or(u64::MAX));
                     let message = format!(
-                        "{} did not end within {time:?}: `limits = {{ time = … }}` in its manifest and \
-                         --timeout say how long it may take",
+                        "{} did not end within {time:?}: set the timeout with `limits = {{ time = \
+                         … }}` in its manifest and with --timeout",
                         shared.id
                     );
                     shared.failed(trace, "wattle", CallError::new(ErrorKind::Deadline, message))

@@ -137,7 +137,7 @@ impl Actor {
         }
         let (set, head) = oneshot::channel::<Head>();
         let accepted = handler.accept(seat.store.data_mut(), request, set).map_err(|error| {
-            let message = format!("the request can't be given to {}: {error:#}", self.id());
+            let message = format!("failed to pass the request to {}: {error:#}", self.id());
             CallError::new(ErrorKind::Internal, message)
         })?;
 
@@ -196,7 +196,7 @@ enum Event {
 impl Shared {
     fn response(&self, head: Head) -> Result<Response<HyperOutgoingBody>, CallError> {
         head.map_err(|code| {
-            let message = format!("{} answered with the error {code:?}", self.id);
+            let message = format!("{} responded with the error {code:?}", self.id);
             CallError::new(ErrorKind::Trapped, message)
         })
     }

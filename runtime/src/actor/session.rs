@@ -31,8 +31,8 @@ impl Session {
         if context.depth > CallContext::MAX_DEPTH {
             let (id, most) = (actor.id(), CallContext::MAX_DEPTH);
             let message = format!(
-                "{id} would be one of more than {most} components of this node that call each other; do their links go \
-                 round in circles?"
+                "calling {id} would nest more than {most} calls between components of this node; \
+                 check their links for a cycle"
             );
             return Err(CallError::new(ErrorKind::NotAllowed, message));
         }
@@ -104,7 +104,10 @@ impl Session {
     {
         let actor = &self.actor;
         let mut seat = self.seat.take().ok_or_else(|| {
-            CallError::new(ErrorKind::Trapped, format!("{} has failed before {name}", actor.id()))
+            CallError::new(
+                ErrorKind::Trapped,
+                format!("{} had already failed before {name}", actor.id()),
+            )
         })?;
         let deadline = seat.store.data().deadline();
         let done = actor.in_time(deadline, async {

@@ -79,8 +79,9 @@ impl Shared {
         if before < most {
             self.host_services.log(&self.id, trace, level, context, message);
         } else if before == most {
-            let told =
-                format!("more than {most} lines in a second, its limit: the rest is left out");
+            let told = format!(
+                "exceeded the limit of {most} log lines per second: further lines are dropped"
+            );
             self.host_services.log(&self.id, trace, LogLevel::Warn, "wattle", &told);
         }
     }
@@ -112,7 +113,8 @@ impl Shared {
         }
         self.calls.refused();
         let message = format!(
-            "{} is busy with {} calls, its limit; try again later, or raise the limit",
+            "{} is busy with {} calls, which is its concurrency limit; try again later, or raise \
+             the limit",
             self.id, self.limits.concurrency
         );
         Err(CallError::new(ErrorKind::Overloaded, message))
@@ -130,7 +132,7 @@ impl Shared {
     }
 
     pub(super) fn too_late(&self) -> CallError {
-        CallError::new(ErrorKind::Deadline, format!("{} did not answer in time", self.id))
+        CallError::new(ErrorKind::Deadline, format!("{} did not respond in time", self.id))
     }
 }
 

@@ -101,7 +101,7 @@ impl CallCounter {
     pub(super) fn answered(&self, status: StatusCode) {
         if status.is_server_error() {
             self.server_errors.fetch_add(1, Ordering::Relaxed);
-            self.note(format!("it answered an HTTP request with {status}"));
+            self.note(format!("it responded to an HTTP request with {status}"));
         }
     }
 

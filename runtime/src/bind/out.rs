@@ -91,10 +91,9 @@ async fn call(
                 .encode_arguments(arguments)
                 .map_err(|error| import.error(&caller.id, error))?;
             let bytes = remote.call(context, &caller.id, contract, function, arguments).await?;
-            import
-                .signature
-                .decode_results_into(&bytes, results)
-                .map_err(|error| import.error(&caller.id, format_args!("the answer: {error}")))
+            import.signature.decode_results_into(&bytes, results).map_err(|error| {
+                import.error(&caller.id, format_args!("invalid response: {error}"))
+            })
         }
     }
 }
@@ -113,8 +112,9 @@ async fn call_plain<P: PlainList, R: PlainList>(
             let (contract, function) = (&import.contract, &import.function);
             let arguments = import.signature.encode_plain_arguments(&arguments);
             let bytes = remote.call(context, &caller.id, contract, function, arguments).await?;
-            decode_plain(&bytes)
-                .map_err(|error| import.error(&caller.id, format_args!("the answer: {error}")))
+            decode_plain(&bytes).map_err(|error| {
+                import.error(&caller.id, format_args!("invalid response: {error}"))
+            })
         }
     }
 }

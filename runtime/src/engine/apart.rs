@@ -58,18 +58,19 @@ pub struct CompilerProcess {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CompileError {
     #[error(
-        "compiling it took longer than {0:?} and was given up; start this node with more \
-         (wattle up --compile-time SECONDS), or apply it on a faster one"
+        "compiling it took longer than {0:?} and was aborted; raise this node's limit (wattle up \
+         --compile-time SECONDS), or apply it on a faster node"
     )]
     Time(Duration),
     #[error(
-        "compiling it takes more than {} MiB of memory and was given up; free some on this node, start \
-         it with more (wattle up --compile-memory MIB), or apply it on a larger one", .0 >> 20
+        "compiling it takes more than {} MiB of memory and was aborted; free some memory on this \
+         node, raise its limit (wattle up --compile-memory MIB), or apply it on a larger node",
+        .0 >> 20
     )]
     Memory(u64),
     #[error("{0}")]
     Invalid(String),
-    #[error("the process that compiles failed: {0}")]
+    #[error("the compiler process failed: {0}")]
     Process(io::Error),
 }
 
@@ -105,7 +106,7 @@ impl CompilerProcess {
             Some((&ERROR, why)) => {
                 Err(CompileError::Invalid(String::from_utf8_lossy(why).into_owned()))
             }
-            _ => Err(CompileError::Process(io::Error::other("it answered nothing"))),
+            _ => Err(CompileError::Process(io::Error::other("it produced no output"))),
         }
     }
 
@@ -159,7 +160,7 @@ impl CompilerProcess {
             // A failed allocation, or the kernel's OOM killer.
             Some(Signal::ABORT | Signal::KILL) => CompileError::Memory(memory),
             _ if ended.code() == Some(OUT_OF_MEMORY.into()) => CompileError::Memory(memory),
-            _ => CompileError::Process(io::Error::other(format!("it ended with {ended}"))),
+            _ => CompileError::Process(io::Error::other(format!("it exited with {ended}"))),
         }
     }
 }

@@ -102,7 +102,7 @@ impl Cache {
             .and_then(|code| self.write(digest, &code));
         if let Err(error) = stored {
             let directory = self.directory.display();
-            tracing::warn!(%digest, %directory, %error, "compiled code is not kept");
+            tracing::warn!(%digest, %directory, %error, "failed to cache compiled code");
         }
     }
 

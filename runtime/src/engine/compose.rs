@@ -81,7 +81,7 @@ fn put_around(
     let called: Vec<(&String, &String)> = called.collect();
     if called.is_empty() {
         let exports = own.exports.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-        wasmtime::bail!("its adapter for {exports} is of no use: it imports none of that");
+        wasmtime::bail!("its adapter for {exports} is unused: it imports none of these interfaces");
     }
     for (import, export) in called {
         let called = graph.alias_instance_export(instance, export)?;

@@ -73,7 +73,7 @@ impl<'a> Parts<'a> {
         let Some(mut rest) = bytes.strip_prefix(ADAPTED) else {
             return Ok(Self { component: bytes, adapters: Vec::new() });
         };
-        let cut_short = || wasmtime::format_err!("the files to be compiled came cut short");
+        let cut_short = || wasmtime::format_err!("the compiler's input is truncated");
         let mut adapters = Vec::new();
         for _ in 0..number(&mut rest).ok_or_else(cut_short)? {
             let length = number(&mut rest).ok_or_else(cut_short)?;

@@ -58,8 +58,8 @@ pub struct Container(Arc<str>);
 type Outcome<T> = wasmtime::Result<Result<T, String>>;
 
 /// The error when a call has too many concurrent transfers, in either direction.
-const TOO_MANY: &str =
-    "too many objects and HTTP requests are under way for this call: finish or drop some first";
+const TOO_MANY: &str = "too many object transfers and HTTP requests are in progress for this call: \
+     finish or drop some first";
 
 impl State {
     /// Executes `operation` on a container.
@@ -103,7 +103,7 @@ impl State {
 }
 
 fn no_fit() -> String {
-    "internal: the answer does not fit the question".into()
+    "internal: the response does not match the request".into()
 }
 
 fn done(reply: BlobReply) -> Option<()> {

@@ -88,7 +88,7 @@ fn result<T>(
         KeyValueReply::AccessDenied => Err(KeyValueError::AccessDenied),
         // Don't include the reply in the error, because another node can make it arbitrarily long.
         reply => read(reply).ok_or_else(|| {
-            KeyValueError::Other("internal: the store's answer does not fit the question".into())
+            KeyValueError::Other("internal: the store's response does not match the request".into())
         }),
     }
 }

@@ -75,7 +75,7 @@ impl producer::Host for State {
             Ok(Some(id)) => {
                 Ok(types::MessageId { publisher: id.publisher.to_string(), sequence: id.sequence })
             }
-            Ok(None) => Err(types::Error::Other("the message got no name".into())),
+            Ok(None) => Err(types::Error::Other("the message was not assigned an id".into())),
             Err(error) => Err(error.into()),
         })
     }

@@ -121,7 +121,7 @@ fn result<T>(
         reply => reply,
     };
     read(reply).ok_or_else(|| {
-        database::Error::Other("internal: the answer does not fit the question".into())
+        database::Error::Other("internal: the response does not match the request".into())
     })
 }
 

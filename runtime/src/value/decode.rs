@@ -16,16 +16,16 @@ const NAME_COST: usize = size_of::<String>();
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The input is truncated.
-    #[error("the values end too early")]
+    #[error("the encoded values are truncated")]
     Short,
     /// There are bytes after the last value.
-    #[error("something follows after the last value")]
+    #[error("there are trailing bytes after the last value")]
     Trailing,
     /// The values were encoded for another definition of the function.
     #[error("the caller was built against another definition of this function")]
     OtherSignature,
     /// A part is out of its range.
-    #[error("{0} is out of its range")]
+    #[error("{0} is out of range")]
     Range(&'static str),
     /// The values would exceed the memory budget.
     #[error("the values would take more than {} MiB of memory", DECODE_BUDGET >> 20)]
@@ -135,7 +135,7 @@ impl<'a> Reader<'a> {
 
     pub(super) fn case<'s, T>(&mut self, cases: &'s [T]) -> Result<&'s T, DecodeError> {
         let index = usize::try_from(self.unsigned()?).ok();
-        index.and_then(|index| cases.get(index)).ok_or(DecodeError::Range("the number of a case"))
+        index.and_then(|index| cases.get(index)).ok_or(DecodeError::Range("a case index"))
     }
 
     fn flags(&mut self, names: &[Box<str>]) -> Result<Val, DecodeError> {
@@ -208,7 +208,7 @@ impl<'a> Reader<'a> {
         match self.byte()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(DecodeError::Range("a yes or no")),
+            _ => Err(DecodeError::Range("a boolean")),
         }
     }
 

@@ -8,7 +8,7 @@ use super::Shape;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// The number of values is not the number of parameters or results.
-    #[error("there are {found} values where the function has {expected}")]
+    #[error("found {found} values, but the function has {expected}")]
     Count {
         /// The number that the function declares.
         expected: usize,

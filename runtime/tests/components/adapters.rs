@@ -107,7 +107,7 @@ async fn a_topic_of_spin_is_a_subject_and_at_least_once_is_durable() {
     // This node keeps no durable messages.
     assert_eq!(
         said,
-        ["publish: Ok(())", r#"publish: Err(Error::Other("the message got no name"))"#]
+        ["publish: Ok(())", r#"publish: Err(Error::Other("the message was not assigned an id"))"#]
     );
     assert_eq!(node.published.lock().unwrap()[0], ("hall.1.heat".into(), b"21".to_vec()));
 }
@@ -242,7 +242,7 @@ fn an_adapter_that_does_not_fit_is_refused_with_what_is_wrong() {
     let error = load(&importing("(func (param \"x\" u8))"), adapter("a:b/c@1.0.0")).unwrap_err();
     assert!(error.contains("`a:b/c@1.0.0` does not fit"), "{error}");
     let error = load(&fits, adapter("d:e/f")).unwrap_err();
-    assert!(error.contains("d:e/f is of no use"), "{error}");
+    assert!(error.contains("d:e/f is unused"), "{error}");
 }
 
 #[test]

@@ -137,7 +137,7 @@ async fn resources_of_the_host_end_where_they_are_to_end() {
     for _ in 0..2 {
         let error = hold("1001").await.unwrap_err();
         assert_eq!(error.kind, ErrorKind::Trapped);
-        assert!(error.message.contains("it may hold 1000 streams"), "{error}");
+        assert!(error.message.contains("its limit is 1000 streams"), "{error}");
     }
     assert_eq!(engine.live_instances(), Some(0));
     hold("400").await.unwrap();

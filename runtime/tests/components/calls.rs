@@ -71,7 +71,7 @@ async fn components_that_call_each_other_in_circles_are_stopped() {
     let error = circle.call_values(context(), &contract("t:a/a"), "next", &[Val::U32(1)]).await;
     let error = error.unwrap_err();
     assert_eq!(error.kind, ErrorKind::NotAllowed);
-    assert!(error.message.contains("circles"), "{error}");
+    assert!(error.message.contains("for a cycle"), "{error}");
     assert_eq!(circle.in_flight(), 0);
     assert_eq!(engine.live_instances(), Some(0));
 }
@@ -86,7 +86,7 @@ async fn a_call_may_make_only_so_many_calls() {
     let error = greedy.call_values(context(), &contract("t:a/a"), "next", &[Val::U32(1)]).await;
     let error = error.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Trapped);
-    assert!(error.message.contains("more than 5 calls"), "{error}");
+    assert!(error.message.contains("limit of 5 outbound calls"), "{error}");
 }
 
 #[tokio::test]

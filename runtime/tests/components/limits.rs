@@ -154,7 +154,7 @@ async fn all_instances_of_a_component_together_have_no_more_than_its_share() {
     let (spun, other) = tokio::join!(spin, other);
     assert_eq!(spun.unwrap_err().kind, ErrorKind::Deadline);
     let error = other.unwrap_err();
-    assert!(error.message.contains("what all of its instances may have together"), "{error}");
+    assert!(error.message.contains("the total limit for all its instances"), "{error}");
     // A dropped instance releases its memory.
     for _ in 0..3 {
         fine().await.unwrap();
@@ -235,7 +235,10 @@ async fn a_huge_list_is_not_taken_over_by_the_host() {
     assert!(matches!(&get(1_000).await.unwrap()[..], [Val::List(all)] if all.len() == 1_000));
     let error = get(1_000_000).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Trapped);
-    assert!(error.message.contains("1 MiB at once, its limit"), "{error}");
+    assert!(
+        error.message.contains("its limit for arguments and results is 1 MiB at once"),
+        "{error}"
+    );
     assert_eq!(get(5).await.unwrap().len(), 1);
 }
 
@@ -249,7 +252,7 @@ async fn a_flood_of_host_calls_ends_and_is_named() {
     ask(500).await.unwrap();
     let error = ask(u32::MAX).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Trapped);
-    assert!(error.message.contains("more than 1000 times a second"), "{error}");
+    assert!(error.message.contains("limit of 1000 host function calls per second"), "{error}");
     ask(500).await.unwrap();
 }
 

@@ -146,7 +146,7 @@ async fn components_call_each_other_with_async_functions_within_their_limits() {
     }
     let few = Limits { outstanding: 0, ..Limits::default() };
     let crowded = ask(&actor_with(&caller, "t/few", &node, few).unwrap()).await.unwrap_err();
-    assert!(crowded.message.contains("under way"), "{crowded}");
+    assert!(crowded.message.contains("limit of 0 concurrent calls"), "{crowded}");
 
     let rehearsal = EngineConfig { deterministic: true, ..EngineConfig::default() };
     let bytes = ::wat::parse_str(CALLER).unwrap();

@@ -61,7 +61,7 @@ impl Flow {
                 let part = input.read(guest, left).await?;
                 let left = left.checked_sub(part.len() as u64);
                 let left =
-                    left.ok_or_else(|| guest.says("gives more of the object than it has"))?;
+                    left.ok_or_else(|| guest.says("returned more data than the object's size"))?;
                 *self = Self::Bytes(input, left);
                 Ok(Some(part))
             }
@@ -70,7 +70,9 @@ impl Flow {
                 let (some, is_at_end): (Vec<String>, bool) =
                     guest.ask(read, (names, NAMES_AT_ONCE)).await?;
                 if some.is_empty() && !is_at_end {
-                    return Err(guest.says("lists no more objects, and has not come to the end"));
+                    return Err(
+                        guest.says("returned no object names before the end of the listing")
+                    );
                 }
                 if !is_at_end {
                     *self = Self::Names(names);

@@ -65,7 +65,7 @@ impl Input {
             }
         };
         match part.is_empty() {
-            true => Err(guest.says("has ended the object before its last byte")),
+            true => Err(guest.says("ended the object before its last byte")),
             false => Ok(part),
         }
     }
@@ -137,4 +137,4 @@ impl Guest {
     }
 }
 
-const CLOSED: &str = "has closed the stream of the object before its end";
+const CLOSED: &str = "closed the object's stream before its end";

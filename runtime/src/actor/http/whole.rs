@@ -110,7 +110,7 @@ impl Gathering {
             match Pin::new(response.body_mut()).poll_frame(&mut context) {
                 Poll::Pending | Poll::Ready(None) => break,
                 Poll::Ready(Some(Err(error))) => {
-                    let message = format!("{} broke its response off: {error}", actor.id);
+                    let message = format!("{} aborted its response: {error}", actor.id);
                     return Err(CallError::new(ErrorKind::Trapped, message));
                 }
                 Poll::Ready(Some(Ok(frame))) => {
@@ -120,7 +120,7 @@ impl Gathering {
             }
             if bytes.len() > self.most {
                 let (id, most) = (&actor.id, self.most);
-                let message = format!("{id} answered with a body of more than {most} bytes");
+                let message = format!("{id} responded with a body of more than {most} bytes");
                 return Err(CallError::new(ErrorKind::Internal, message));
             }
         }

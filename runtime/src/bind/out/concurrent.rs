@@ -50,7 +50,7 @@ async fn in_task(
     match task.join_next().await {
         Some(Ok(answer)) => answer,
         ended => {
-            let message = format!("the call of `{}` broke off: {ended:?}", import.function);
+            let message = format!("the call of `{}` was interrupted: {ended:?}", import.function);
             Err(CallError::new(ErrorKind::Internal, message))
         }
     }
@@ -58,7 +58,7 @@ async fn in_task(
 
 fn crowded((_, caller): &Begun) -> CallError {
     let message = format!(
-        "{} has more than {} calls, HTTP requests and objects under way for one call to it, its limit",
+        "{} exceeded its limit of {} concurrent calls, HTTP requests and object transfers per call",
         caller.id, caller.limits.outstanding
     );
     CallError::new(ErrorKind::Trapped, message)

@@ -36,7 +36,7 @@ impl IncomingValue {
     pub(super) async fn whole(mut self) -> Result<Vec<u8>, String> {
         let too_much = |size: u64| {
             format!(
-                "the data has {size} bytes, and at most {MAX_WHOLE} come at once: use \
+                "the data has {size} bytes, but at most {MAX_WHOLE} can be read at once: use \
                  incoming-value-consume-async, or read it in parts"
             )
         };

@@ -51,7 +51,7 @@ impl OutgoingValue {
         request: BlobRequest,
     ) -> Result<(), String> {
         if self.upload.is_some() {
-            return Err("this value is written to an object already: make another one".into());
+            return Err("this value is already being written to an object: create a new one".into());
         }
         let pipe = Arc::clone(&self.pipe.0);
         let data = pipe.read();
@@ -76,12 +76,12 @@ impl OutgoingValue {
     pub(super) async fn finish(self) -> Result<(), String> {
         let Self { pipe, upload, .. } = self;
         let Some(mut upload) = upload else {
-            return Err("this value goes to no object: call container.write-data first".into());
+            return Err("this value has no target object: call container.write-data first".into());
         };
         pipe.0.finish();
         match (&mut *upload).await {
             Ok(outcome) => outcome,
-            Err(_) => Err("internal: the writing of the object was given up".into()),
+            Err(_) => Err("internal: the upload of the object was cancelled".into()),
         }
     }
 }
@@ -92,7 +92,7 @@ struct WrittenPipe(Arc<Pipe>);
 
 impl Drop for WrittenPipe {
     fn drop(&mut self) {
-        self.0.close("the value that it belongs to is gone");
+        self.0.close("the stream's outgoing-value was dropped");
     }
 }
 
@@ -170,7 +170,7 @@ struct ObjectWriter {
 impl OutputStream for ObjectWriter {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
         if bytes.len() > self.check_write()? {
-            return Err(StreamError::trap("a write of more than check-write has allowed"));
+            return Err(StreamError::trap("the write is larger than check-write allowed"));
         }
         self.pipe.state().waiting.extend_from_slice(&bytes);
         self.pipe.more.notify_one();
@@ -192,7 +192,7 @@ impl OutputStream for ObjectWriter {
         }
         if state.is_stuck && !state.is_read {
             return Err(failed(
-                "nothing takes more of this value: call container.write-data before all of it is written",
+                "this value's buffer is full: call container.write-data before writing all of it",
             ));
         }
         Ok(MAX_WAITING.saturating_sub(state.waiting.len()).min(MAX_WRITE))
@@ -254,7 +254,7 @@ mod tests {
         }
         let error = stream.write_ready().await.unwrap_err().to_string();
         assert!(error.contains("container.write-data"), "{error}");
-        assert!(value.finish().await.unwrap_err().contains("goes to no object"));
-        assert!(stream.write_ready().await.unwrap_err().to_string().contains("is gone"));
+        assert!(value.finish().await.unwrap_err().contains("has no target object"));
+        assert!(stream.write_ready().await.unwrap_err().to_string().contains("was dropped"));
     }
 }

@@ -56,6 +56,6 @@ async fn a_component_has_no_files_and_no_environment_but_what_is_declared() {
 #[test]
 fn files_that_are_no_single_folder_are_refused() {
     let why = |folders| probe(folders, &[]).err().unwrap().to_string();
-    assert!(why(vec![folder(&[("../a", "")])]).contains("is no path"));
+    assert!(why(vec![folder(&[("../a", "")])]).contains("is not a valid path"));
     assert!(why(vec![folder(&[]), folder(&[("a", "")])]).contains("more than one folder"));
 }

@@ -50,7 +50,7 @@ fn a_new_version_that_does_not_answer_its_probe_or_does_not_start_goes_back() {
 
     let (why, _) = updated("counter", "limits = { memory = \"64KiB\" }", "");
     let why = why.unwrap();
-    assert!(why.contains("a/web failed in its start") && why.contains("memory"), "{why}");
+    assert!(why.contains("a/web failed in its initialization") && why.contains("memory"), "{why}");
 }
 
 #[test]
