@@ -358,9 +358,10 @@ impl Actor {
         deadline: Instant,
         call: impl Future<Output = T>,
     ) -> Result<T, Elapsed> {
-        match self.component.engine().is_deterministic() {
-            true => Ok(call.await),
-            false => timeout_at(deadline, call).await,
+        if self.component.engine().is_deterministic() {
+            Ok(call.await)
+        } else {
+            timeout_at(deadline, call).await
         }
     }
 

@@ -18,11 +18,11 @@ pub fn open_plain(path: &Path, limit: u64) -> io::Result<(u64, File)> {
     }
     let file = options.open(path)?;
     let metadata = file.metadata()?;
-    match metadata.is_file() {
-        false => Err(io::Error::other("it is not a regular file")),
-        true if metadata.len() > limit => {
-            Err(io::Error::other(format!("it has more than {limit} bytes")))
-        }
-        true => Ok((metadata.len(), file)),
+    if !metadata.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
     }
+    if metadata.len() > limit {
+        return Err(io::Error::other(format!("it has more than {limit} bytes")));
+    }
+    Ok((metadata.len(), file))
 }

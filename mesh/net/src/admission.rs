@@ -131,13 +131,16 @@ impl AdmissionHandler {
             // Incoming data is buffered per stream until it is read, so a peer is limited to this
             // one stream until it has presented a valid certificate.
             let is_good = AtomicBool::new(false);
-            let another = poll_fn(|cx| match is_good.load(Ordering::Relaxed) {
-                true => Poll::Pending,
-                // A lost connection is reported by the stream.
-                false => match connection.poll_inbound_unpin(cx) {
-                    Poll::Ready(Ok(_)) => Poll::Ready(()),
-                    Poll::Ready(Err(_)) | Poll::Pending => Poll::Pending,
-                },
+            let another = poll_fn(|cx| {
+                if is_good.load(Ordering::Relaxed) {
+                    Poll::Pending
+                } else {
+                    // A lost connection is reported by the stream.
+                    match connection.poll_inbound_unpin(cx) {
+                        Poll::Ready(Ok(_)) => Poll::Ready(()),
+                        Poll::Ready(Err(_)) | Poll::Pending => Poll::Pending,
+                    }
+                }
             });
             tokio::select! {
                 biased;
@@ -255,18 +258,20 @@ impl AdmissionHandler {
                 self.audit
                     .note(AuditEvent::Refused { peer: peer.to_string(), why: why.to_string() });
                 self.metrics.papers_refused.one();
-                match self.is_news(*peer) {
-                    true => tracing::warn!(expected = %self.mesh, "{error}"),
-                    false => tracing::debug!(expected = %self.mesh, "{error}"),
+                if self.is_news(*peer) {
+                    tracing::warn!(expected = %self.mesh, "{error}");
+                } else {
+                    tracing::debug!(expected = %self.mesh, "{error}");
                 }
             }
             AdmissionError::RefusedByPeer { peer, reason, .. } => {
                 let (peer_named, why) = (peer.to_string(), reason.clone());
                 self.audit.note(AuditEvent::RefusedByPeer { peer: peer_named, why });
                 self.metrics.refused_by_peers.one();
-                match self.is_news(*peer) {
-                    true => tracing::warn!(shown = %self.mesh, "{error}"),
-                    false => tracing::debug!(shown = %self.mesh, "{error}"),
+                if self.is_news(*peer) {
+                    tracing::warn!(shown = %self.mesh, "{error}");
+                } else {
+                    tracing::debug!(shown = %self.mesh, "{error}");
                 }
             }
             AdmissionError::TooSlow { .. } | AdmissionError::BrokeOff { .. } => {

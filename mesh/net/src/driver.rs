@@ -243,9 +243,10 @@ impl Driver {
 
     /// The addresses advertised to other nodes.
     fn reachable_at(&self) -> Vec<Multiaddr> {
-        match self.config.advertise.is_empty() {
-            true => self.listening.borrow().iter().filter_map(canonical).collect(),
-            false => self.config.advertise.clone(),
+        if self.config.advertise.is_empty() {
+            self.listening.borrow().iter().filter_map(canonical).collect()
+        } else {
+            self.config.advertise.clone()
         }
     }
 

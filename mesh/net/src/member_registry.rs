@@ -232,9 +232,8 @@ impl MemberRegistry {
 
     /// Checks that a peer is still a member. If no certificate is known, only revocation is checked.
     pub(super) fn check(&self, node: NodeId, now: UnixMillis) -> Result<(), MembershipEnded> {
-        self.status(node, now).unwrap_or_else(|| match self.is_revoked(node) {
-            true => Err(NotAMember::Revoked.into()),
-            false => Ok(()),
+        self.status(node, now).unwrap_or_else(|| {
+            if self.is_revoked(node) { Err(NotAMember::Revoked.into()) } else { Ok(()) }
         })
     }
 
@@ -278,10 +277,8 @@ impl MemberRegistry {
 
     /// The membership record of `node`, if it still needs to be written.
     pub(super) fn unwritten(&self, node: NodeId) -> Option<MembershipRecord> {
-        let certificate = match node == self.me {
-            true => self.own(),
-            false => self.shown().get(&node)?.0.clone(),
-        };
+        let certificate =
+            if node == self.me { self.own() } else { self.shown().get(&node)?.0.clone() };
         let rights = self.rights();
         let known =
             rights.admitted(certificate.body.node).map(|admitted| &admitted.first_certificate);
@@ -322,9 +319,10 @@ impl MemberRegistry {
         if known != node {
             return known;
         }
-        let shown = match node == self.me {
-            true => Some(self.own()),
-            false => self.shown().get(&node).map(|(certificate, _)| certificate.clone()),
+        let shown = if node == self.me {
+            Some(self.own())
+        } else {
+            self.shown().get(&node).map(|(certificate, _)| certificate.clone())
         };
         let succeeded = shown.filter(|certificate| !certificate.node_key_rotations.is_empty());
         succeeded.map_or(node, |certificate| rights.first(certificate.body.node))

@@ -283,10 +283,11 @@ impl Mesh {
     /// The members that are too old for records that need this protocol version, and so block them.
     pub fn behind(&self, version: u16, now: UnixMillis) -> Vec<NodeId> {
         let registry = &self.inner.registry;
-        match registry.needs() >= version {
+        if registry.needs() >= version {
             // Older nodes can no longer join.
-            true => Vec::new(),
-            false => registry.behind(version, now),
+            Vec::new()
+        } else {
+            registry.behind(version, now)
         }
     }
 

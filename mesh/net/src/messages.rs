@@ -346,8 +346,5 @@ impl std::fmt::Debug for Messenger {
 }
 
 fn check_size(body: &[u8]) -> Result<(), PublishError> {
-    match body.len() > MAX_BODY {
-        true => Err(PublishError::TooLarge { size: body.len() }),
-        false => Ok(()),
-    }
+    if body.len() > MAX_BODY { Err(PublishError::TooLarge { size: body.len() }) } else { Ok(()) }
 }

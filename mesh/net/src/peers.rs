@@ -201,9 +201,10 @@ impl Peers {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         match peer {
             Some(peer) => {
-                match peer.near {
-                    true => drop(table.gossip.insert(synthetic(node), node)),
-                    false => drop(table.gossip.remove(&synthetic(node))),
+                if peer.near {
+                    table.gossip.insert(synthetic(node), node);
+                } else {
+                    table.gossip.remove(&synthetic(node));
                 }
                 table.peers.insert(node, peer);
             }
@@ -227,10 +228,11 @@ impl Peers {
 
     pub(super) fn set_dialling(&self, node: NodeId, dialling: bool) {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        match dialling {
-            true => table.dialling.insert(node),
-            false => table.dialling.remove(&node),
-        };
+        if dialling {
+            table.dialling.insert(node);
+        } else {
+            table.dialling.remove(&node);
+        }
         drop(table);
         self.changed();
     }

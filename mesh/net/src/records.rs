@@ -226,10 +226,11 @@ impl Driver {
             for key in changed {
                 shown.note_change(key.clone());
                 let lost: Vec<_> = set.lost_of(&key).cloned().collect();
-                match lost.is_empty() {
-                    true => shown.lost.remove(&key),
-                    false => shown.lost.insert(key.clone(), lost),
-                };
+                if lost.is_empty() {
+                    shown.lost.remove(&key);
+                } else {
+                    shown.lost.insert(key.clone(), lost);
+                }
                 match set.get(&key) {
                     Some(record) => shown.by_key.insert(key, record.clone()),
                     None => shown.by_key.remove(&key),

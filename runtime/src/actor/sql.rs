@@ -97,10 +97,8 @@ impl ComponentTransaction {
     pub async fn end(self, commit: bool) -> Outcome<()> {
         let Self { mut session, connection, transaction } = self;
         session.renew();
-        let function = match commit {
-            true => "[static]transaction.commit",
-            false => "[static]transaction.roll-back",
-        };
+        let function =
+            if commit { "[static]transaction.commit" } else { "[static]transaction.roll-back" };
         let ended: Result<(), Error> = session.call((&DATABASE, function), (transaction,)).await?;
         close(session, connection).await;
         Ok(ended.map_err(Into::into))

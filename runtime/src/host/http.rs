@@ -160,10 +160,11 @@ impl WasiHttpHooks for Call {
                 request.map(HttpBody::new),
                 timeouts,
             );
-            let response = match is_rehearsed {
+            let response = if is_rehearsed {
                 // Rehearsals don't use real time.
-                true => sent.await?,
-                false => deadline.limit(sent).await.map_err(|_| Error::HttpResponseTimeout)??,
+                sent.await?
+            } else {
+                deadline.limit(sent).await.map_err(|_| Error::HttpResponseTimeout)??
             };
             let response = response.map(|body| {
                 // The request stays outstanding until its body is read or dropped.

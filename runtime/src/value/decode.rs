@@ -115,13 +115,13 @@ impl<'a> Reader<'a> {
                 let name = self.case(names)?;
                 Val::Enum(self.name(name)?)
             }
-            Shape::Option(shape) => Val::Option(match self.flag()? {
-                false => None,
-                true => self.payload(Some(shape))?,
-            }),
-            Shape::Result(sides) => Val::Result(match self.flag()? {
-                false => Ok(self.payload(sides.0.as_ref())?),
-                true => Err(self.payload(sides.1.as_ref())?),
+            Shape::Option(shape) => {
+                Val::Option(if self.flag()? { self.payload(Some(shape))? } else { None })
+            }
+            Shape::Result(sides) => Val::Result(if self.flag()? {
+                Err(self.payload(sides.1.as_ref())?)
+            } else {
+                Ok(self.payload(sides.0.as_ref())?)
             }),
             Shape::Flags(names) => self.flags(names)?,
         })

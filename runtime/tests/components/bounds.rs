@@ -43,10 +43,8 @@ async fn more_tables_memories_or_core_instances_than_there_may_be_are_refused_an
     for (part, most, what) in
         [("(table 1 funcref)", 8, "table"), ("(memory 1)", 4, "memor"), ("", 64, "instance")]
     {
-        let with = |count: usize| match part.is_empty() {
-            true => of("", count),
-            false => of(&part.repeat(count), 1),
-        };
+        let with =
+            |count: usize| if part.is_empty() { of("", count) } else { of(&part.repeat(count), 1) };
         let most_of_it = with(most);
         assert_eq!(
             f(&actor(&component(&engine, &most_of_it), "t/t", &node), context()).await.unwrap(),

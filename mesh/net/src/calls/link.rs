@@ -234,12 +234,11 @@ impl Link {
             }
         }
         let place = Place(&self.waiting);
-        match self.waiting.fetch_add(1, Ordering::Relaxed) < self.config.limits.calls {
-            true => Ok(place),
-            false => {
-                let text = format!("the send queue to {} is full", self.peer);
-                Err(CallError::unprocessed(ErrorKind::Overloaded, text))
-            }
+        if self.waiting.fetch_add(1, Ordering::Relaxed) < self.config.limits.calls {
+            Ok(place)
+        } else {
+            let text = format!("the send queue to {} is full", self.peer);
+            Err(CallError::unprocessed(ErrorKind::Overloaded, text))
         }
     }
 

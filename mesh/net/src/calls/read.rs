@@ -58,10 +58,7 @@ pub(super) async fn run(link: &Arc<Link>) -> Ended {
             Err(error) => return Ended::Lost(error),
         };
         if read == 0 {
-            return match decoder.is_between_frames() {
-                true => Ended::Closed,
-                false => Ended::CutShort,
-            };
+            return if decoder.is_between_frames() { Ended::Closed } else { Ended::CutShort };
         }
         decoder.buffer().extend_from_slice(scratch.get(..read).unwrap_or_default());
         if let Err(ended) = take_all(link, &mut decoder, &mut jobs) {

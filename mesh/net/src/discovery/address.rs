@@ -97,9 +97,10 @@ impl FromStr for JoinTarget {
             text: text.chars().take(120).collect(),
             why: why.to_owned(),
         };
-        let (host, port, node) = match text.starts_with('/') {
-            true => from_multiaddr(text).map_err(|why| error(&why))?,
-            false => from_host_port(text).map_err(error)?,
+        let (host, port, node) = if text.starts_with('/') {
+            from_multiaddr(text).map_err(|why| error(&why))?
+        } else {
+            from_host_port(text).map_err(error)?
         };
         if port == 0 {
             return Err(error("its port is 0"));
@@ -122,9 +123,10 @@ fn from_host_port(text: &str) -> Result<(Host, u16, Option<NodeId>), &'static st
     let port = port.parse().map_err(|_| "its port is not a number up to 65535")?;
     let named = !name.is_empty()
         && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_'));
-    match named {
-        true => Ok((Host::Name(name.to_owned()), port, None)),
-        false => Err("its host is neither a name nor an IP address (put IPv6 in brackets)"),
+    if named {
+        Ok((Host::Name(name.to_owned()), port, None))
+    } else {
+        Err("its host is neither a name nor an IP address (put IPv6 in brackets)")
     }
 }
 

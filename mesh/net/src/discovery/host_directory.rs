@@ -194,12 +194,13 @@ fn private_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let metadata = fs::symlink_metadata(path)?;
     let own = metadata.uid() == rustix::process::getuid().as_raw();
-    match metadata.is_dir() && own {
-        true => Ok(()),
-        false => Err(io::Error::new(
+    if metadata.is_dir() && own {
+        Ok(())
+    } else {
+        Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
             "it belongs to another user or is not a folder",
-        )),
+        ))
     }
 }
 

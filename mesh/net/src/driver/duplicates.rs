@@ -92,16 +92,17 @@ impl Driver {
             return;
         }
         for node in duplicates.difference(told) {
-            match *node == self.node {
-                true => tracing::warn!(
+            if *node == self.node {
+                tracing::warn!(
                     "another node uses this node's key, so peers treat the two as one: most likely \
                      a disk image or a data folder was copied; {REMEDY}"
-                ),
-                false => tracing::warn!(
+                );
+            } else {
+                tracing::warn!(
                     %node,
                     "two nodes use this key, and are treated as one: most likely a disk image or a \
                      data folder was copied; {REMEDY}"
-                ),
+                );
             }
         }
         for node in told.difference(&duplicates) {

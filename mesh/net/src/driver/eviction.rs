@@ -95,9 +95,10 @@ impl Driver {
         let wall = self.config.clock.now();
         view.nodes.retain(|node, _| self.registry.is_member(*node, wall));
         for (id, node) in &mut view.nodes {
-            let labels = match *id == self.node {
-                true => self.registry.own_labels(),
-                false => self.registry.labels(*id),
+            let labels = if *id == self.node {
+                self.registry.own_labels()
+            } else {
+                self.registry.labels(*id)
             };
             node.about.labels.extend(labels.unwrap_or_default());
         }

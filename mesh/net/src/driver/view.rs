@@ -86,10 +86,8 @@ impl Driver {
             about.labels.clone_from(machine.labels(id));
         }
         let runs = machine.runs(id).cloned().unwrap_or_default();
-        let mut addresses = match is_self {
-            true => self.reachable_at(),
-            false => parse(&machine.addresses().addresses(id)),
-        };
+        let mut addresses =
+            if is_self { self.reachable_at() } else { parse(&machine.addresses().addresses(id)) };
         if let Some(remote) = remote.filter(|_| addresses.is_empty()) {
             addresses = parse(remote.addresses());
         }
@@ -108,9 +106,10 @@ impl Driver {
             via: machine.via(id),
             one_way: machine.membership().is_one_way(now, id),
             duplicate_key: self.duplicates.contains(id),
-            sees: match is_self {
-                true => Some(Arc::new(machine.report(now))),
-                false => known.and_then(|known| known.report().cloned()),
+            sees: if is_self {
+                Some(Arc::new(machine.report(now)))
+            } else {
+                known.and_then(|known| known.report().cloned())
             },
             addresses,
             reads: VERSION,

@@ -132,9 +132,10 @@ impl Socket for Carrier {
         // chitchat was designed for UDP, and tolerates dropped messages.
         let receiver = self.receiver(to, &message);
         let sent = receiver.is_some_and(|peer| self.peers.tell(peer, Control::Gossip(bytes)));
-        match sent {
-            true => self.metrics.gossip_sent.one(),
-            false => self.metrics.gossip_dropped.one(),
+        if sent {
+            self.metrics.gossip_sent.one();
+        } else {
+            self.metrics.gossip_dropped.one();
         }
         Ok(())
     }

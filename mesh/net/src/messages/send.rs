@@ -173,9 +173,10 @@ impl Messenger {
         let found = sequences.iter().copied().zip(bodies);
         let found = found.map_while(|(sequence, body)| Some((sequence, body?)));
         let found: Vec<_> = found.collect();
-        match found.is_empty() {
-            true => Err("its body is no longer on this node's disk".into()),
-            false => Ok(found),
+        if found.is_empty() {
+            Err("its body is no longer on this node's disk".into())
+        } else {
+            Ok(found)
         }
     }
 }

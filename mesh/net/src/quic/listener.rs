@@ -39,9 +39,10 @@ impl Listener {
     ) -> io::Result<Self> {
         let endpoint = settings.bind(at, true)?;
         let bound = endpoint.local_addr()?;
-        let changes = match bound.ip().is_unspecified() {
-            true => IfWatcher::new()?.fuse().boxed(),
-            false => stream::iter([Ok(IfEvent::Up(bound.ip().into()))]).boxed(),
+        let changes = if bound.ip().is_unspecified() {
+            IfWatcher::new()?.fuse().boxed()
+        } else {
+            stream::iter([Ok(IfEvent::Up(bound.ip().into()))]).boxed()
         };
         let accept = |endpoint: Endpoint| async { Some((endpoint.accept().await?, endpoint)) };
         let arrivals = stream::unfold(endpoint.clone(), accept).fuse().boxed();

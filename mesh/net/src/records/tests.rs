@@ -23,16 +23,18 @@ struct Disk {
 impl RecordStore for Disk {
     fn load(&self) -> Result<Loaded, StoreError> {
         self.loads.fetch_add(1, Ordering::Relaxed);
-        match self.is_unreadable.load(Ordering::Relaxed) {
-            true => Err(StoreError("input/output error".into())),
-            false => Ok(Loaded::default()),
+        if self.is_unreadable.load(Ordering::Relaxed) {
+            Err(StoreError("input/output error".into()))
+        } else {
+            Ok(Loaded::default())
         }
     }
 
     fn persist(&self, _: &[Write]) -> Result<(), StoreError> {
-        match self.is_full.load(Ordering::Relaxed) {
-            true => Err(StoreError("no space left on device".into())),
-            false => Ok(()),
+        if self.is_full.load(Ordering::Relaxed) {
+            Err(StoreError("no space left on device".into()))
+        } else {
+            Ok(())
         }
     }
 }

@@ -130,11 +130,10 @@ impl ConnectionHandler for Handler {
     }
 
     fn on_behaviour_event(&mut self, Order(answer): Order) {
-        match self.wanted.len() < MAX_ORDERS {
-            true => self.wanted.push_back(Wanted::Artifact(answer)),
-            false => {
-                let _ = answer.send(Err(StreamError::TooMany));
-            }
+        if self.wanted.len() < MAX_ORDERS {
+            self.wanted.push_back(Wanted::Artifact(answer));
+        } else {
+            let _ = answer.send(Err(StreamError::TooMany));
         }
     }
 

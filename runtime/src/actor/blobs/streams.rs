@@ -64,9 +64,10 @@ impl Input {
                 Bytes::from(read.await.map(|part: Vec<u8>| part)?)
             }
         };
-        match part.is_empty() {
-            true => Err(guest.says("ended the object before its last byte")),
-            false => Ok(part),
+        if part.is_empty() {
+            Err(guest.says("ended the object before its last byte"))
+        } else {
+            Ok(part)
         }
     }
 }
@@ -85,9 +86,10 @@ impl Output {
             let room: u64 = guest.stream("[method]output-stream.check-write", (stream,)).await?;
             let room = usize::try_from(room).unwrap_or(PART_BYTES).min(PART_BYTES);
             let piece = part.split_to(room.min(part.len())).to_vec();
-            match piece.is_empty() {
-                true => flush(guest, stream).await?,
-                false => guest.stream("[method]output-stream.write", (stream, piece)).await?,
+            if piece.is_empty() {
+                flush(guest, stream).await?;
+            } else {
+                guest.stream::<_, ()>("[method]output-stream.write", (stream, piece)).await?;
             }
         }
         Ok(())

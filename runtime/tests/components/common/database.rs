@@ -68,9 +68,10 @@ impl SqlTransaction for Refusing {
         _: &'a CallContext,
         statement: SqlStatement,
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
-        Box::pin(ready(match statement.text.contains("refused") {
-            true => Err(SqlError::new(SqlErrorKind::Constraint, statement.text)),
-            false => Ok(SqlReply::Changed(0)),
+        Box::pin(ready(if statement.text.contains("refused") {
+            Err(SqlError::new(SqlErrorKind::Constraint, statement.text))
+        } else {
+            Ok(SqlReply::Changed(0))
         }))
     }
 
