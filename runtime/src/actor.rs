@@ -204,14 +204,14 @@ impl Actor {
         match made {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(trap::failure(seat.store.data(), "its initialization", &error)),
-            Err(_) => Err(self.shared.too_late()),
+            Err(_) => Err(self.shared.deadline_error()),
         }
     }
 
     /// Counts a call that timed out for the caller that polls it, and returns its error. On a
     /// deterministic engine, nothing else detects timeouts.
     pub fn give_up(&self) -> CallError {
-        self.shared.failed(TraceContext::default(), "wattle", self.shared.too_late())
+        self.shared.failed(TraceContext::default(), "wattle", self.shared.deadline_error())
     }
 
     /// A call from another component of this node.
@@ -320,7 +320,7 @@ impl Actor {
         });
         let called = called.await;
         if let Ok(Err(error)) = &called
-            && trap::is_good_end(error)
+            && trap::is_clean_exit(error)
             && self.exports.command().is_some_and(|command| std::ptr::eq(command, export))
             && let [result] = results
         {
@@ -394,7 +394,7 @@ impl Actor {
         let error = match called {
             Ok(Ok(results)) => return Ok(results),
             Ok(Err(error)) => trap::failure(state, function, &error),
-            Err(_) => self.shared.too_late(),
+            Err(_) => self.shared.deadline_error(),
         };
         self.count_fuel(seat);
         Err(self.shared.failed(state.trace(), "wattle", error))

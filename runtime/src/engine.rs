@@ -278,7 +278,7 @@ impl Engine {
     }
 
     /// Spawns the work that a component still does after its caller has received the response.
-    pub(crate) fn go_on(&self, rest: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn_background(&self, rest: impl Future<Output = ()> + Send + 'static) {
         match &self.inner.config.work {
             Some(work) => work.spawn(rest),
             None => tokio::spawn(rest),

@@ -60,7 +60,7 @@ pub(crate) fn failure(state: &State, function: &str, error: &wasmtime::Error) ->
 }
 
 /// Whether the component exited with status 0.
-pub(crate) fn is_good_end(error: &wasmtime::Error) -> bool {
+pub(crate) fn is_clean_exit(error: &wasmtime::Error) -> bool {
     matches!(error.downcast_ref(), Some(I32Exit(0)))
 }
 

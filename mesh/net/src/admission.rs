@@ -144,7 +144,7 @@ impl AdmissionHandler {
             });
             tokio::select! {
                 biased;
-                outcome = self.talk(peer, role, &mut stream, &is_good) => outcome,
+                outcome = self.run_handshake(peer, role, &mut stream, &is_good) => outcome,
                 () = another => Err(AdmissionError::BrokeOff {
                     peer,
                     why: "it opened another stream before it was admitted".into(),
@@ -170,7 +170,7 @@ impl AdmissionHandler {
     }
 
     /// Runs the handshake. Sets `is_good` once the peer has presented a valid certificate.
-    async fn talk<S>(
+    async fn run_handshake<S>(
         &self,
         peer: PeerId,
         role: Role,
@@ -180,7 +180,7 @@ impl AdmissionHandler {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let broke = |error: io::Error| broke_off(peer, &error);
+        let broke = |error: io::Error| interrupted(peer, &error);
         // The TLS handshake proves the peer id. Everything else must belong to exactly that key.
         let Some(them) = node_of(&peer) else {
             send_rejection(stream, &AdmissionMessage::unknown_mesh()).await;
@@ -215,11 +215,11 @@ impl AdmissionHandler {
                     return Err(refused_by(peer, &reason, admission.peer_knows_mesh()));
                 }
                 Err(why) => {
-                    let as_told_to_peer = match &why {
+                    let rejection = match &why {
                         PeerRejection::HandshakeError(why) => admission.refusal_for(*why),
                         why => admission.refusal(&why.to_string()),
                     };
-                    send_rejection(stream, &as_told_to_peer).await;
+                    send_rejection(stream, &rejection).await;
                     return Err(AdmissionError::Refused { peer, why });
                 }
             };
@@ -258,7 +258,7 @@ impl AdmissionHandler {
                 self.audit
                     .note(AuditEvent::Refused { peer: peer.to_string(), why: why.to_string() });
                 self.metrics.papers_refused.one();
-                if self.is_news(*peer) {
+                if self.should_warn(*peer) {
                     tracing::warn!(expected = %self.mesh, "{error}");
                 } else {
                     tracing::debug!(expected = %self.mesh, "{error}");
@@ -268,7 +268,7 @@ impl AdmissionHandler {
                 let (peer_named, why) = (peer.to_string(), reason.clone());
                 self.audit.note(AuditEvent::RefusedByPeer { peer: peer_named, why });
                 self.metrics.refused_by_peers.one();
-                if self.is_news(*peer) {
+                if self.should_warn(*peer) {
                     tracing::warn!(shown = %self.mesh, "{error}");
                 } else {
                     tracing::debug!(shown = %self.mesh, "{error}");
@@ -285,7 +285,7 @@ impl AdmissionHandler {
 impl AdmissionHandler {
     /// Whether this peer has not been logged recently. A node of another mesh on the same network
     /// keeps reconnecting.
-    fn is_news(&self, peer: PeerId) -> bool {
+    fn should_warn(&self, peer: PeerId) -> bool {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         logged.retain(|_, at| at.elapsed() < LOG_INTERVAL);
         if logged.contains_key(&peer) || logged.len() >= MAX_LOGGED {
@@ -296,7 +296,7 @@ impl AdmissionHandler {
     }
 }
 
-fn broke_off(peer: PeerId, error: &io::Error) -> AdmissionError {
+fn interrupted(peer: PeerId, error: &io::Error) -> AdmissionError {
     AdmissionError::BrokeOff { peer, why: error.to_string() }
 }
 
@@ -313,10 +313,10 @@ fn refused_by(peer: PeerId, reason: &str, knows_mesh: bool) -> AdmissionError {
 /// would discard unsent data.
 async fn send_rejection<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
-    as_told_to_peer: &AdmissionMessage,
+    rejection: &AdmissionMessage,
 ) {
     let wait = async {
-        send(stream, as_told_to_peer).await?;
+        send(stream, rejection).await?;
         stream.close().await?;
         let mut rest = [0; 64];
         while stream.read(&mut rest).await? > 0 {}

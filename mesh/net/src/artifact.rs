@@ -119,7 +119,7 @@ pub(super) async fn fetch(
     limit: u64,
     metrics: Arc<Metrics>,
 ) -> Result<Artifact, FetchError> {
-    let asked = patiently(ask(&mut stream, digest, node));
+    let asked = with_timeout(send_request(&mut stream, digest, node));
     let (status, size) = asked.await.map_err(|source| FetchError::Io { node, digest, source })?;
     match status {
         // An empty artifact is never read, so verify its digest here.
@@ -144,7 +144,11 @@ pub(super) async fn fetch(
 }
 
 /// Sends the request, and reads the status and size of the response.
-async fn ask(stream: &mut Stream, digest: Digest, holder: NodeId) -> io::Result<(u8, u64)> {
+async fn send_request(
+    stream: &mut Stream,
+    digest: Digest,
+    holder: NodeId,
+) -> io::Result<(u8, u64)> {
     stream.write_all(&[digest.as_bytes().as_slice(), holder.as_bytes()].concat()).await?;
     stream.flush().await?;
     let mut answer = [0; 9];
@@ -154,7 +158,7 @@ async fn ask(stream: &mut Stream, digest: Digest, holder: NodeId) -> io::Result<
 }
 
 /// Reads a peer's request.
-async fn asked(stream: &mut Stream) -> io::Result<(Digest, NodeId)> {
+async fn read_request(stream: &mut Stream) -> io::Result<(Digest, NodeId)> {
     let (mut digest, mut holder) = ([0; 32], [0; 32]);
     stream.read_exact(&mut digest).await?;
     stream.read_exact(&mut holder).await?;
@@ -169,12 +173,12 @@ pub(super) async fn serve(
     artifact_forwarder: ArtifactForwarder,
 ) {
     let served = async {
-        let (digest, holder) = patiently(asked(&mut stream)).await?;
+        let (digest, holder) = with_timeout(read_request(&mut stream)).await?;
         match service.artifact(digest).await {
             Some(ArtifactSource { size, reader }) => {
-                patiently(stream.write_all(&head(HERE, size))).await?;
+                with_timeout(stream.write_all(&head(HERE, size))).await?;
                 send(&mut stream, reader.take(size)).await?;
-                patiently(stream.close()).await?;
+                with_timeout(stream.close()).await?;
                 artifact_forwarder.metrics.artifacts_served.one();
             }
             None if holder != artifact_forwarder.me => {
@@ -195,15 +199,15 @@ pub(super) async fn serve(
 /// Tells the peer that it has too many concurrent fetches.
 pub(super) async fn serve_busy(mut stream: Stream) {
     let refused = async {
-        patiently(asked(&mut stream)).await?;
+        with_timeout(read_request(&mut stream)).await?;
         refuse(&mut stream, BUSY).await
     };
     let _ = refused.await;
 }
 
 async fn refuse(stream: &mut Stream, status: u8) -> io::Result<()> {
-    patiently(stream.write_all(&head(status, 0))).await?;
-    patiently(stream.close()).await
+    with_timeout(stream.write_all(&head(status, 0))).await?;
+    with_timeout(stream.close()).await
 }
 
 fn head(status: u8, size: u64) -> Vec<u8> {
@@ -217,11 +221,11 @@ async fn send(stream: &mut Stream, mut reader: impl AsyncRead + Unpin) -> io::Re
         if read == 0 {
             return Ok(());
         }
-        patiently(stream.write_all(chunk.get(..read).unwrap_or_default())).await?;
+        with_timeout(stream.write_all(chunk.get(..read).unwrap_or_default())).await?;
     }
 }
 
-async fn patiently<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::time::timeout(ARTIFACT_RESPONSE_TIMEOUT, work)
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))

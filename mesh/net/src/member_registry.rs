@@ -180,11 +180,13 @@ impl MemberRegistry {
     ) -> Result<(), NotAMember> {
         let rights = self.rights();
         let mut shown = self.shown();
-        let mut others = others(&rights, &shown, node, certificate);
-        if by(&self.own()) == by(certificate) && rights.admitted(rights.first(self.me)).is_none() {
+        let mut others = count_unrecorded(&rights, &shown, node, certificate);
+        if invite_key(&self.own()) == invite_key(certificate)
+            && rights.admitted(rights.first(self.me)).is_none()
+        {
             others += 1;
         }
-        stands(&rights, node, certificate, now, others)?;
+        check_membership(&rights, node, certificate, now, others)?;
         shown.insert(node, (certificate.clone(), Instant::now()));
         drop(shown);
         self.known.notify_waiters();
@@ -266,7 +268,8 @@ impl MemberRegistry {
         let rights = self.rights();
         let shown = self.shown().get(&node).map(|(certificate, _)| certificate.clone());
         let certificate = shown.or_else(|| rights.certificate(node, None))?;
-        let stands = stands(&rights, node, &certificate, now, 0).map_err(MembershipEnded::from);
+        let stands =
+            check_membership(&rights, node, &certificate, now, 0).map_err(MembershipEnded::from);
         Some(stands.and_then(|certificate| Ok(self.check_expiry(&certificate, now)?)))
     }
 
@@ -282,9 +285,9 @@ impl MemberRegistry {
         let rights = self.rights();
         let known =
             rights.admitted(certificate.body.node).map(|admitted| &admitted.first_certificate);
-        let is_known = match (by(&certificate), known) {
+        let is_known = match (invite_key(&certificate), known) {
             (Some(invitation), Some(came)) => {
-                by(came) == Some(invitation) || came.body.issued >= certificate.body.issued
+                invite_key(came) == Some(invitation) || came.body.issued >= certificate.body.issued
             }
             // The record of joining by invitation stays, whatever the authority has issued since.
             (None, Some(_)) => true,
@@ -303,13 +306,15 @@ impl MemberRegistry {
         let rights = self.rights();
         let written = rights
             .admitted(rights.first(node))
-            .and_then(|admitted| bound(&admitted.first_certificate));
-        written.or_else(|| self.shown().get(&node).and_then(|(certificate, _)| bound(certificate)))
+            .and_then(|admitted| bound_labels(&admitted.first_certificate));
+        written.or_else(|| {
+            self.shown().get(&node).and_then(|(certificate, _)| bound_labels(certificate))
+        })
     }
 
     /// The labels that this node's invitation binds it to.
     pub(super) fn own_labels(&self) -> Option<Labels> {
-        self.labels(self.me).or_else(|| bound(&self.own()))
+        self.labels(self.me).or_else(|| bound_labels(&self.own()))
     }
 
     /// The original id of `node` before any key rotation, from the records or from its certificate.
@@ -365,17 +370,17 @@ impl Host for MemberRegistry {
     }
 }
 
-fn bound(certificate: &NodeCertificate) -> Option<Labels> {
+fn bound_labels(certificate: &NodeCertificate) -> Option<Labels> {
     certificate.invitation.as_ref().map(|invitation| invitation.body.labels.clone())
 }
 
-fn by(certificate: &NodeCertificate) -> Option<InviteKey> {
+fn invite_key(certificate: &NodeCertificate) -> Option<InviteKey> {
     certificate.invitation.as_ref().map(|invitation| invitation.body.key)
 }
 
 /// Checks that `node`, which presents this proven certificate, is a member at `now`, and returns
 /// its effective certificate. A certificate from the records counts as if it had been presented.
-fn stands(
+fn check_membership(
     rights: &Rights,
     node: NodeId,
     shown: &NodeCertificate,
@@ -392,7 +397,7 @@ fn stands(
 }
 
 /// The number of other nodes that presented a certificate of the same invitation and are not recorded yet.
-fn others(
+fn count_unrecorded(
     rights: &Rights,
     shown: &BTreeMap<NodeId, (NodeCertificate, Instant)>,
     node: NodeId,
@@ -400,7 +405,7 @@ fn others(
 ) -> usize {
     let same = shown.iter().filter(|(other, (theirs, _))| {
         **other != node
-            && by(theirs) == by(certificate)
+            && invite_key(theirs) == invite_key(certificate)
             && rights.admitted(theirs.body.node).is_none()
     });
     same.count()

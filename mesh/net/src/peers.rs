@@ -104,22 +104,22 @@ impl Peers {
             self.read().want(node);
             self.link(node)
         };
-        self.soon(node, patience, look).await
+        self.wait_for_peer(node, patience, look).await
     }
 
     /// Whether a connection to `node` may be established shortly.
-    fn is_coming(&self, node: NodeId) -> bool {
+    fn may_connect(&self, node: NodeId) -> bool {
         let table = self.read();
         table.dialling.contains(&node) || table.far.contains_key(&node)
     }
 
     /// Like [`Peers::route`], but waits up to `patience` for a pending dial.
     pub(super) async fn route_soon(&self, node: NodeId, patience: Duration) -> Option<PeerRoute> {
-        self.soon(node, patience, || self.route(node)).await
+        self.wait_for_peer(node, patience, || self.route(node)).await
     }
 
     /// Waits until `look` returns a value, for as long as a connection to `node` may still be established.
-    async fn soon<T>(
+    async fn wait_for_peer<T>(
         &self,
         node: NodeId,
         patience: Duration,
@@ -132,7 +132,7 @@ impl Peers {
                 if let Some(found) = look() {
                     return Some(found);
                 }
-                if !self.is_coming(node) || changes.changed().await.is_err() {
+                if !self.may_connect(node) || changes.changed().await.is_err() {
                     return None;
                 }
             }

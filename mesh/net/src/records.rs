@@ -103,7 +103,7 @@ impl Driver {
     ) {
         let mut changes = self.peers.watch();
         loop {
-            let nap = self.nap();
+            let sleep_time = self.sleep_time();
             tokio::select! {
                 Some((from, message)) = inbox.recv() => self.replicator.handle_message(from, message),
                 put = puts.recv() => match put {
@@ -112,7 +112,7 @@ impl Driver {
                     None => return,
                 },
                 changed = changes.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(nap) => {}
+                () = tokio::time::sleep(sleep_time) => {}
             }
             for _ in 1..MAX_BATCH {
                 if let Ok((from, message)) = inbox.try_recv() {
@@ -131,7 +131,7 @@ impl Driver {
         Time::since_start(self.started.elapsed())
     }
 
-    fn nap(&self) -> Duration {
+    fn sleep_time(&self) -> Duration {
         self.replicator.next_deadline().since(self.now()).min(MAX_SLEEP)
     }
 
@@ -188,7 +188,7 @@ impl Driver {
                 _ => {}
             }
         }
-        self.tell_rights(&changed);
+        self.publish_rights(&changed);
         self.registry.need(self.replicator.needs());
         self.show(changed);
         for (answer, record) in batch.taken {
@@ -197,7 +197,7 @@ impl Driver {
     }
 
     /// Publishes the rights, if the changed keys affect them.
-    fn tell_rights(&self, changed: &[RecordKey]) {
+    fn publish_rights(&self, changed: &[RecordKey]) {
         let tells = changed.iter().any(Rights::is_about_rights);
         if let Some(rights) = self.replicator.records().and_then(Set::rights).filter(|_| tells) {
             self.registry.publish(Arc::new(rights.clone()));

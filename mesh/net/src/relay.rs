@@ -127,15 +127,15 @@ impl Relays {
         let to = relay.to;
         let begun = self.passing.lock().unwrap_or_else(PoisonError::into_inner).begin(from, relay);
         let id = begun.map_err(|refusal| self.refuse(refusal, to))?;
-        let _under_way = UnderWay { relays: self, id };
+        let _active = ActiveRelay { relays: self, id };
         let route = self.peers.upgrade().and_then(|peers| peers.route(to));
         let (link, is_relayed) = match route {
             Some(PeerRoute::Direct(link)) => (link, false),
             Some(PeerRoute::Through(link)) => (link, true),
             None => return Err(self.refuse(Refusal::NoWay, to)),
         };
-        let goes_on = check_next(relay, link.peer(), is_relayed);
-        goes_on.map_err(|refusal| self.refuse(refusal, to))?;
+        let checked = check_next(relay, link.peer(), is_relayed);
+        checked.map_err(|refusal| self.refuse(refusal, to))?;
         header.hops = header.hops.saturating_add(1);
         self.metrics.calls_relayed.one();
         link.call(header, payload, body).await
@@ -153,12 +153,12 @@ fn signs(source: &Source) -> bool {
 }
 
 /// Counts a call as being relayed until it is dropped.
-struct UnderWay<'a> {
+struct ActiveRelay<'a> {
     relays: &'a Relays,
     id: (NodeId, u64),
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for ActiveRelay<'_> {
     fn drop(&mut self) {
         self.relays.passing.lock().unwrap_or_else(PoisonError::into_inner).end(self.id);
     }

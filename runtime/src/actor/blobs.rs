@@ -36,7 +36,7 @@ const MAX_WHOLE_BYTES: u64 = 256 << 10;
 /// The reason why a request failed.
 enum Failure {
     /// An error from the component, or from the data that it was to write.
-    Said(String),
+    Reported(String),
     Call(CallError),
 }
 
@@ -67,7 +67,7 @@ impl Actor {
         let reply = match guest.operate(request, data).await {
             Ok((reply, Some(flow))) => return Ok(BlobAnswer { reply, data: Some(flow.of(guest)) }),
             Ok((reply, None)) => reply,
-            Err(Failure::Said(why)) => BlobReply::Failed(CallError::truncate(why)),
+            Err(Failure::Reported(why)) => BlobReply::Failed(CallError::truncate(why)),
             Err(Failure::Call(error)) => return Err(error),
         };
         guest.close().await;
@@ -147,7 +147,7 @@ impl Guest {
             }
             // A component's listing has no pages, so this one began when the link had another target.
             _ => {
-                return Err(Failure::Said(
+                return Err(Failure::Reported(
                     "the provider changed during the request: try again".into(),
                 ));
             }
@@ -172,12 +172,13 @@ impl Guest {
     async fn write(&mut self, value: ResourceAny, mut data: BlobData) -> Result<(), Failure> {
         let body = (&*TYPES, "[method]outgoing-value.outgoing-value-write-body");
         let stream: Result<ResourceAny, ()> = self.session.call(body, (value,)).await?;
-        let stream = stream.map_err(|()| self.says("returned no stream for the object"))?;
+        let stream =
+            stream.map_err(|()| self.contract_error("returned no stream for the object"))?;
         let mut output = Output::take(self, stream).await?;
         loop {
             let part = data.try_next().await;
             self.session.put_off();
-            match part.map_err(Failure::Said)? {
+            match part.map_err(Failure::Reported)? {
                 Some(part) => output.write(self, part).await?,
                 None => break,
             }
@@ -194,7 +195,7 @@ impl Guest {
         R: ComponentType + Lift + Send + Sync + 'static,
     {
         let answer: Result<R, String> = self.session.call(function, arguments).await?;
-        answer.map_err(Failure::Said)
+        answer.map_err(Failure::Reported)
     }
 
     /// Calls a function that returns a handle, and keeps the handle until the request ends.
@@ -212,8 +213,8 @@ impl Guest {
     }
 
     /// The error for a component that violates its contract.
-    fn says(&self, what: &str) -> Failure {
-        Failure::Said(format!("{} {what}", self.session.actor().id()))
+    fn contract_error(&self, what: &str) -> Failure {
+        Failure::Reported(format!("{} {what}", self.session.actor().id()))
     }
 
     /// Releases the handles. A failure goes to the component's log, and changes neither the

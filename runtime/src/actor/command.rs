@@ -62,7 +62,7 @@ impl Actor {
         let (output, events) = CommandOutput::new();
         seat.store.data_mut().run_as(command, &output);
         let (shared, instances) = (Arc::clone(&self.shared), Arc::clone(&self.instances));
-        self.component.engine().go_on(async move {
+        self.component.engine().spawn_background(async move {
             // Drop the instance first, so that a free concurrency slot implies a free instance.
             let (_in_flight, mut seat) = (in_flight, seat);
             let called = async {
@@ -81,7 +81,7 @@ impl Actor {
                     Some(I32Exit(status)) => Ok(u8::try_from(*status).unwrap_or(1)),
                     None => Err(trap::failure(seat.store.data(), &name, &error)),
                 },
-                Err(_) => Err(shared.too_late()),
+                Err(_) => Err(shared.deadline_error()),
             };
             output.end(outcome.map_err(|error| match error.kind {
                 ErrorKind::Deadline if Instant::now() >= deadline => {

@@ -43,7 +43,7 @@ impl Actor {
         context: CallContext,
         mut request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, CallError> {
-        if self.spin_routes.as_ref().is_some_and(|routes| !routes.tell(&mut request)) {
+        if self.spin_routes.as_ref().is_some_and(|routes| !routes.set_headers(&mut request)) {
             let mut response = Response::new(HttpBody::empty());
             *response.status_mut() = StatusCode::NOT_FOUND;
             return Ok(response);
@@ -72,7 +72,7 @@ impl Actor {
             }
         });
         match first.await {
-            Err(_) => Err(self.shared.too_late()),
+            Err(_) => Err(self.shared.deadline_error()),
             Ok(Event::Ended(Err(error))) => match head.try_recv() {
                 // Send the partial response, which fails where the component did.
                 Ok(Ok(response)) => {
@@ -89,17 +89,17 @@ impl Actor {
             Ok(Event::Head(Err(_))) => match deadline.limit(guest).await {
                 // The component dropped the response outparam, possibly because it trapped.
                 Ok(ended) => Err(ended.err().unwrap_or_else(|| self.shared.no_response())),
-                Err(_) => Err(self.shared.too_late()),
+                Err(_) => Err(self.shared.deadline_error()),
             },
             Ok(Event::Head(Ok(head))) => {
                 let response = self.shared.response(head)?;
                 let shared = self.shared.clone();
                 let (told, moving) = (broken.clone(), deadline.clone());
-                self.component.engine().go_on(async move {
+                self.component.engine().spawn_background(async move {
                     let error = match deadline.limit(&mut guest).await {
                         Ok(Ok(())) => return,
                         Ok(Err(error)) => error,
-                        Err(_) => shared.too_late(),
+                        Err(_) => shared.deadline_error(),
                     };
                     // Only the body's reader and the log still need the outcome.
                     let _ = told.set(shared.failed(trace, "http", error));
@@ -162,7 +162,7 @@ impl Actor {
                         Ok(())
                     }
                     // Its instance is not used again.
-                    Err(error) if trap::is_good_end(&error) => Ok(()),
+                    Err(error) if trap::is_clean_exit(&error) => Ok(()),
                     Err(error) => {
                         let error = trap::failure(seat.store.data(), interface, &error);
                         // Set the error before the store is dropped, which closes the body's channel.

@@ -31,12 +31,12 @@ const FUEL: u64 = u64::MAX;
 /// The instances of one component.
 pub(super) struct Instances {
     pre: InstancePre<State>,
-    resting: Arc<Mutex<Resting>>,
+    idle: Arc<Mutex<IdleSeats>>,
     engine: Engine,
 }
 
 #[derive(Default)]
-struct Resting {
+struct IdleSeats {
     /// Ordered by idle time, longest first.
     seats: Vec<(Instant, Seat)>,
     /// Whether a task is running to drop expired instances.
@@ -54,7 +54,7 @@ pub(super) struct Seat {
 
 impl Instances {
     pub(super) fn new(pre: InstancePre<State>, engine: Engine) -> Self {
-        Self { pre, resting: Arc::default(), engine }
+        Self { pre, idle: Arc::default(), engine }
     }
 
     pub(super) fn pre(&self) -> &InstancePre<State> {
@@ -69,7 +69,7 @@ impl Instances {
     ) -> Result<Seat, CallError> {
         let call = begin(shared, context)?;
         if shared.limits.reuse > 1
-            && let Some((_, mut seat)) = lock(&self.resting).seats.pop()
+            && let Some((_, mut seat)) = lock(&self.idle).seats.pop()
         {
             seat.ticking = self.engine.tick_on();
             seat.store.data_mut().begin(call);
@@ -111,7 +111,7 @@ impl Instances {
         store.epoch_deadline_callback(|store| {
             let state = store.data();
             if state.deadline() <= Instant::now() {
-                return Err(state.actor().too_late().into());
+                return Err(state.actor().deadline_error().into());
             }
             if let Some(flood) = state.flood() {
                 return Err(flood.into());
@@ -135,14 +135,14 @@ impl Instances {
         if seat.calls_left == 0 {
             return;
         }
-        let mut resting = lock(&self.resting);
-        if resting.seats.len() >= MAX_IDLE_INSTANCES {
+        let mut idle = lock(&self.idle);
+        if idle.seats.len() >= MAX_IDLE_INSTANCES {
             return;
         }
-        resting.seats.push((Instant::now(), seat));
-        if !resting.watched {
-            resting.watched = true;
-            tokio::spawn(watch(Arc::downgrade(&self.resting)));
+        idle.seats.push((Instant::now(), seat));
+        if !idle.watched {
+            idle.watched = true;
+            tokio::spawn(watch(Arc::downgrade(&self.idle)));
         }
     }
 }
@@ -168,7 +168,7 @@ impl Seat {
 fn begin(shared: &Arc<Shared>, mut context: CallContext) -> Result<Call, CallError> {
     let now = Instant::now();
     if context.deadline <= now {
-        return Err(shared.too_late());
+        return Err(shared.deadline_error());
     }
     if let Some(latest) = now.checked_add(shared.limits.time) {
         context.deadline = context.deadline.min(latest);
@@ -177,27 +177,27 @@ fn begin(shared: &Arc<Shared>, mut context: CallContext) -> Result<Call, CallErr
 }
 
 /// Drops instances that have been idle for too long, until none is left.
-async fn watch(resting: Weak<Mutex<Resting>>) {
+async fn watch(idle: Weak<Mutex<IdleSeats>>) {
     loop {
         tokio::time::sleep(MAX_IDLE_TIME / 2).await;
-        let Some(resting) = resting.upgrade() else { return };
-        let tired: Vec<_> = {
-            let mut resting = lock(&resting);
+        let Some(idle) = idle.upgrade() else { return };
+        let expired: Vec<_> = {
+            let mut idle = lock(&idle);
             let now = Instant::now();
-            let rested = |seat: &(Instant, Seat)| now.duration_since(seat.0) >= MAX_IDLE_TIME;
-            let tired = resting.seats.iter().take_while(|seat| rested(seat)).count();
-            let tired = resting.seats.drain(..tired).collect();
-            resting.watched = !resting.seats.is_empty();
-            tired
+            let is_expired = |seat: &(Instant, Seat)| now.duration_since(seat.0) >= MAX_IDLE_TIME;
+            let expired = idle.seats.iter().take_while(|seat| is_expired(seat)).count();
+            let expired = idle.seats.drain(..expired).collect();
+            idle.watched = !idle.seats.is_empty();
+            expired
         };
         // Wiping them is slow, so do it outside the lock.
-        drop(tired);
-        if !lock(&resting).watched {
+        drop(expired);
+        if !lock(&idle).watched {
             return;
         }
     }
 }
 
-fn lock(resting: &Mutex<Resting>) -> MutexGuard<'_, Resting> {
-    resting.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(idle: &Mutex<IdleSeats>) -> MutexGuard<'_, IdleSeats> {
+    idle.lock().unwrap_or_else(PoisonError::into_inner)
 }

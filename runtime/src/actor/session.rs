@@ -86,7 +86,7 @@ impl Session {
     /// Awaits `work` that the component has handed over, until the call's deadline.
     pub(super) async fn limit<T>(&mut self, work: impl Future<Output = T>) -> Result<T, CallError> {
         let done = self.actor.in_time(self.context.deadline, work).await;
-        done.map_err(|_| self.actor.shared.too_late())
+        done.map_err(|_| self.actor.shared.deadline_error())
     }
 
     /// Drops a handle that the component has returned.

@@ -131,7 +131,7 @@ impl Shared {
         error
     }
 
-    pub(super) fn too_late(&self) -> CallError {
+    pub(super) fn deadline_error(&self) -> CallError {
         CallError::new(ErrorKind::Deadline, format!("{} did not respond in time", self.id))
     }
 }

@@ -26,8 +26,8 @@ pub(super) struct Ticker {
 struct Shared {
     /// The number of running calls.
     busy: AtomicUsize,
-    is_resting: AtomicBool,
-    is_over: AtomicBool,
+    is_parked: AtomicBool,
+    is_stopped: AtomicBool,
 }
 
 /// Keeps the ticker running until it is dropped.
@@ -45,7 +45,7 @@ impl Ticker {
         let own = Arc::clone(&shared);
         let thread = thread::Builder::new().name("wasm-epoch".into()).spawn(move || {
             let mut idle = 0;
-            while !own.is_over.load(Ordering::SeqCst) {
+            while !own.is_stopped.load(Ordering::SeqCst) {
                 if idle < IDLE_TICKS {
                     thread::sleep(TICK);
                 } else {
@@ -66,7 +66,7 @@ impl Ticker {
         // Both sides write before they read, with sequential consistency, so either this sees that
         // the thread is parked, or the thread sees this call.
         self.shared.busy.fetch_add(1, Ordering::SeqCst);
-        if self.shared.is_resting.load(Ordering::SeqCst) {
+        if self.shared.is_parked.load(Ordering::SeqCst) {
             self.thread.unpark();
         }
         Ticking(Arc::clone(&self.shared))
@@ -75,7 +75,7 @@ impl Ticker {
 
 impl Drop for Ticker {
     fn drop(&mut self) {
-        self.shared.is_over.store(true, Ordering::SeqCst);
+        self.shared.is_stopped.store(true, Ordering::SeqCst);
         self.thread.unpark();
     }
 }
@@ -89,11 +89,11 @@ impl Drop for Ticking {
 impl Shared {
     /// Parks until a call is running or the ticker is dropped.
     fn rest(&self) {
-        self.is_resting.store(true, Ordering::SeqCst);
-        while self.busy.load(Ordering::SeqCst) == 0 && !self.is_over.load(Ordering::SeqCst) {
+        self.is_parked.store(true, Ordering::SeqCst);
+        while self.busy.load(Ordering::SeqCst) == 0 && !self.is_stopped.load(Ordering::SeqCst) {
             thread::park();
         }
-        self.is_resting.store(false, Ordering::SeqCst);
+        self.is_parked.store(false, Ordering::SeqCst);
     }
 }
 
@@ -118,7 +118,7 @@ mod tests {
     fn the_clock_rests_when_nothing_runs_and_goes_on_with_the_next_call() {
         let (ticker, ticks) = counting();
         for _ in 0..3 {
-            wait_until(|| ticker.shared.is_resting.load(Ordering::SeqCst));
+            wait_until(|| ticker.shared.is_parked.load(Ordering::SeqCst));
             let rested = ticks.load(Ordering::SeqCst);
             let call = ticker.tick_on();
             // Wait longer than the idle limit: a long call keeps the ticker awake.
@@ -132,7 +132,7 @@ mod tests {
         for rests in [true, false] {
             let (ticker, _) = counting();
             let shared = Arc::downgrade(&ticker.shared);
-            wait_until(|| !rests || ticker.shared.is_resting.load(Ordering::SeqCst));
+            wait_until(|| !rests || ticker.shared.is_parked.load(Ordering::SeqCst));
             drop(ticker);
             // The thread holds the last reference.
             wait_until(|| shared.upgrade().is_none());

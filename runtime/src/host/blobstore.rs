@@ -85,7 +85,7 @@ impl State {
         read: impl FnOnce(BlobReply) -> Option<T> + Send,
     ) -> Outcome<T> {
         let answer = self.ask_blobs(container, operation).await?;
-        Ok(answer.and_then(|answer| read(answer.reply).ok_or_else(no_fit)))
+        Ok(answer.and_then(|answer| read(answer.reply).ok_or_else(unexpected_reply)))
     }
 
     fn name_of(&mut self, container: &Resource<Container>) -> wasmtime::Result<Arc<str>> {
@@ -102,7 +102,7 @@ impl State {
     }
 }
 
-fn no_fit() -> String {
+fn unexpected_reply() -> String {
     "internal: the response does not match the request".into()
 }
 
@@ -155,7 +155,7 @@ impl container::HostContainer for State {
                 let value = incoming::IncomingValue::new(size, data, place);
                 Ok(Ok(self.table().push(value)?))
             }
-            Ok(_) => Ok(Err(no_fit())),
+            Ok(_) => Ok(Err(unexpected_reply())),
             Err(why) => Ok(Err(why)),
         }
     }

@@ -11,7 +11,7 @@ use libp2p::Stream;
 use tokio::sync::mpsc;
 use wattle_contracts::id::{Digest, NodeId};
 
-use super::{CHUNK_BYTES, HERE, UNREACHABLE, ask, head, open, patiently, refuse};
+use super::{CHUNK_BYTES, HERE, UNREACHABLE, head, open, refuse, send_request, with_timeout};
 use crate::driver::Command;
 use crate::metrics::Metrics;
 
@@ -35,7 +35,7 @@ impl ArtifactForwarder {
         let Some(mut source) = self.open(holder).await else {
             return refuse(stream, UNREACHABLE).await;
         };
-        let (status, size) = match patiently(ask(&mut source, digest, holder)).await {
+        let (status, size) = match with_timeout(send_request(&mut source, digest, holder)).await {
             Ok(answer) => answer,
             Err(error) => {
                 tracing::debug!(%holder, %error, "failed to forward an artifact");
@@ -45,26 +45,26 @@ impl ArtifactForwarder {
         if status != HERE {
             return refuse(stream, status).await;
         }
-        patiently(stream.write_all(&head(HERE, size))).await?;
+        with_timeout(stream.write_all(&head(HERE, size))).await?;
         let mut left = size;
         let mut chunk = vec![0; CHUNK_BYTES];
         while left > 0 {
             let most = usize::try_from(left).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
-            let read = patiently(source.read(chunk.get_mut(..most).unwrap_or_default())).await?;
+            let read = with_timeout(source.read(chunk.get_mut(..most).unwrap_or_default())).await?;
             if read == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            patiently(stream.write_all(chunk.get(..read).unwrap_or_default())).await?;
+            with_timeout(stream.write_all(chunk.get(..read).unwrap_or_default())).await?;
             left = left.saturating_sub(read as u64);
         }
-        patiently(stream.close()).await?;
+        with_timeout(stream.close()).await?;
         self.metrics.artifacts_relayed.one();
         Ok(())
     }
 
     async fn open(&self, holder: NodeId) -> Option<Stream> {
         let commands = self.commands.upgrade()?;
-        match patiently(async { Ok(open(&commands, holder).await) }).await.ok()? {
+        match with_timeout(async { Ok(open(&commands, holder).await) }).await.ok()? {
             Ok(stream) => Some(stream),
             Err(why) => {
                 tracing::debug!(%holder, why = why.to_string(), "failed to open a stream to forward an artifact");

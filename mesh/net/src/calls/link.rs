@@ -163,7 +163,7 @@ impl Link {
         let sender = body.as_ref().map(|_| Arc::new(Signal::default()));
         let handle = OutCall { answer: Some(answer), inbox: None, sender: sender.clone() };
         let call = self.open(header, payload, handle, deadline).await?;
-        let mut under_way = UnderWay { link: self, call, armed: true };
+        let mut under_way = CancelGuard { link: self, call, armed: true };
         self.flush();
         if let Some((body, signal)) = body.zip(sender) {
             tokio::spawn(send_request(self.clone(), call, body, signal));
@@ -176,7 +176,7 @@ impl Link {
             Ok(Err(_)) => {
                 Err(CallError::new(ErrorKind::Internal, "the call was dropped without a response"))
             }
-            Err(_) => Err(too_late("the callee may still have run")),
+            Err(_) => Err(deadline_error("the callee may still have run")),
         }
     }
 
@@ -193,11 +193,11 @@ impl Link {
             return Ok(self.mux().open(Box::new(header), payload, streams, handle)?);
         }
         // Boxed because this path is rare, and would otherwise enlarge every call's future.
-        Box::pin(self.open_soon(header, payload, handle, deadline)).await
+        Box::pin(self.open_when_ready(header, payload, handle, deadline)).await
     }
 
     /// Waits for capacity, then queues the call.
-    async fn open_soon(
+    async fn open_when_ready(
         &self,
         mut header: CallHeader,
         payload: Bytes,
@@ -205,7 +205,7 @@ impl Link {
         deadline: Instant,
     ) -> Result<u64, CallError> {
         let streams = handle.sender.is_some();
-        let _place = self.wait_in_line()?;
+        let _place = self.reserve_wait_slot()?;
         loop {
             let mut room = std::pin::pin!(self.room.notified());
             room.as_mut().enable();
@@ -220,13 +220,13 @@ impl Link {
                 return Err(CallError::unprocessed(ErrorKind::Unreachable, reason));
             }
             if tokio::time::timeout_at(deadline, room).await.is_err() {
-                return Err(too_late("the call was not begun"));
+                return Err(deadline_error("the call was not begun"));
             }
         }
     }
 
     /// Reserves a slot among the calls that wait for capacity.
-    fn wait_in_line(&self) -> Result<impl Drop, CallError> {
+    fn reserve_wait_slot(&self) -> Result<impl Drop, CallError> {
         struct Place<'a>(&'a AtomicUsize);
         impl Drop for Place<'_> {
             fn drop(&mut self) {
@@ -345,13 +345,13 @@ impl Drop for Closing<'_> {
 }
 
 /// Cancels the call if it is dropped before the response arrives.
-struct UnderWay<'a> {
+struct CancelGuard<'a> {
     link: &'a Link,
     call: u64,
     armed: bool,
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         if self.armed {
             let handle = self.link.mux().cancel(self.call);
@@ -361,7 +361,7 @@ impl Drop for UnderWay<'_> {
     }
 }
 
-fn too_late(what: &str) -> CallError {
+fn deadline_error(what: &str) -> CallError {
     CallError::new(ErrorKind::Deadline, format!("timed out waiting for a response; {what}"))
 }
 

@@ -42,10 +42,10 @@ pub(crate) async fn watch_host(
         let looked = tokio::task::spawn_blocking(move || {
             let duplicate = files.duplicate().map(|addresses| (files.node(), addresses));
             if !own.is_empty() && (changed || !files.is_announced()) {
-                files.announce(&own).unwrap_or_else(|error| complain(&error));
+                files.announce(&own).unwrap_or_else(|error| warn_unusable(&error));
             }
             let mut others = files.news().unwrap_or_else(|error| {
-                complain(&error);
+                warn_unusable(&error);
                 Vec::new()
             });
             others.extend(duplicate);
@@ -62,7 +62,7 @@ pub(crate) async fn watch_host(
     }
 }
 
-fn complain(error: &std::io::Error) {
+fn warn_unusable(error: &std::io::Error) {
     tracing::warn!(%error, "the host-local directory can't be used");
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Clocks {
 
 impl Driver {
     /// Sends this node's time to a peer.
-    pub(super) fn tell_time(&self, peer: NodeId) {
+    pub(super) fn send_time(&self, peer: NodeId) {
         self.peers.tell(peer, Control::Clock(self.config.clock.now()));
     }
 
@@ -54,7 +54,7 @@ impl Driver {
         if now.since(sent_at) >= CLOCK_EXCHANGE_INTERVAL || step > MAX_UNREPORTED_STEP {
             self.clocks.sent = Some((now, wall));
             for peer in self.machine.linked_peers() {
-                self.tell_time(peer);
+                self.send_time(peer);
             }
         }
         let machine = &self.machine;

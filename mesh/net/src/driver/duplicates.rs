@@ -32,13 +32,13 @@ impl Driver {
     /// Gossip has found that other nodes use these keys too.
     pub(super) fn on_duplicates(&mut self, nodes: BTreeSet<NodeId>) {
         self.duplicates.heard = nodes;
-        self.tell_duplicates();
+        self.log_duplicates();
     }
 
     /// Handles another node on this machine that claims this node's id.
     pub(super) fn on_own_key_found(&mut self, now: Time) {
         self.duplicates.own_key.found(now);
-        self.tell_duplicates();
+        self.log_duplicates();
     }
 
     /// Handles a dial that reached this node's own key. Returns whether that was the cause of `error`.
@@ -80,11 +80,11 @@ impl Driver {
                 }
             }
         }
-        self.tell_duplicates();
+        self.log_duplicates();
     }
 
     /// Logs changes to the set of duplicate keys.
-    fn tell_duplicates(&mut self) {
+    fn log_duplicates(&mut self) {
         let Duplicates { heard, own_key, told } = &mut self.duplicates;
         let own = own_key.is_used_twice().then_some(self.node);
         let duplicates: BTreeSet<NodeId> = heard.iter().copied().chain(own).collect();

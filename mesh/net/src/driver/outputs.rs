@@ -48,7 +48,7 @@ impl Driver {
                     self.peers.set_dialling(peer, false);
                 }
                 self.peers.set(peer, used);
-                self.tell_time(peer);
+                self.send_time(peer);
             }
             Output::Greet(peer) => {
                 let _ = self.says.try_send(GossipCommand::Greet(peer));

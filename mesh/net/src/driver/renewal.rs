@@ -65,13 +65,13 @@ impl Driver {
         for node in due {
             let Some(certificate) = self.registry.certificate(node) else { continue };
             match certificate.renew((*delegation).clone(), &self.config.key, wall) {
-                Ok(certificate) => self.give(node, certificate),
+                Ok(certificate) => self.publish_renewal(node, certificate),
                 Err(error) => tracing::error!(%node, %error, "can't renew a certificate"),
             }
         }
     }
 
-    fn give(&self, node: NodeId, certificate: NodeCertificate) {
+    fn publish_renewal(&self, node: NodeId, certificate: NodeCertificate) {
         let (answer, _) = oneshot::channel();
         let (key, body) = (RecordKey::Renewed(node), RecordBody::Renewed(Box::new(certificate)));
         // If the replicator is busy, the renewal is retried later.

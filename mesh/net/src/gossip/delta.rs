@@ -42,13 +42,13 @@ const SET: u8 = 0;
 
 /// Removes the parts of a delta that no honest peer would send to the node `own`. Returns `None` if
 /// there are none. Fails if the delta is malformed or expands too much.
-pub(super) fn believable(bytes: &[u8], own: NodeId) -> Result<Option<Vec<u8>>, GossipError> {
-    let (news, rest) = inflated(bytes)?;
+pub(super) fn filter_delta(bytes: &[u8], own: NodeId) -> Result<Option<Vec<u8>>, GossipError> {
+    let (news, rest) = decompress_blocks(bytes)?;
     let parts = parts(&news, &own.to_string())?;
-    if parts.iter().all(|part| part.is_believable) {
+    if parts.iter().all(|part| part.is_plausible) {
         return Ok(None);
     }
-    let believed = parts.iter().filter(|part| part.is_believable);
+    let believed = parts.iter().filter(|part| part.is_plausible);
     let news: Vec<u8> = believed.flat_map(|part| part.bytes).copied().collect();
     let mut bytes = Vec::with_capacity(news.len() + rest.len() + 64);
     for block in news.chunks(BLOCK) {
@@ -62,7 +62,7 @@ pub(super) fn believable(bytes: &[u8], own: NodeId) -> Result<Option<Vec<u8>>, G
 }
 
 /// Returns the concatenated, decompressed blocks, and the bytes that follow them.
-fn inflated(mut bytes: &[u8]) -> Result<(Vec<u8>, &[u8]), GossipError> {
+fn decompress_blocks(mut bytes: &[u8]) -> Result<(Vec<u8>, &[u8]), GossipError> {
     let mut news = Vec::new();
     let mut buffer = Vec::new();
     for _ in 0..=MAX_BLOCKS {
@@ -93,7 +93,7 @@ fn inflated(mut bytes: &[u8]) -> Result<(Vec<u8>, &[u8]), GossipError> {
 /// The part of a delta that concerns one id.
 struct Part<'a> {
     bytes: &'a [u8],
-    is_believable: bool,
+    is_plausible: bool,
     latest: Version,
 }
 
@@ -102,15 +102,15 @@ fn parts<'a>(news: &'a [u8], own: &str) -> Result<Vec<Part<'a>>, GossipError> {
     let mut rest = news;
     while let Some((kind, mut after)) = rest.split_first() {
         let read = match *kind {
-            NODE => node(&mut after, own).map(|is_believable| {
-                parts.push(Part { bytes: &[], is_believable, latest: 0 });
+            NODE => node(&mut after, own).map(|is_plausible| {
+                parts.push(Part { bytes: &[], is_plausible, latest: 0 });
             }),
             KEY_VALUE => key_value(&mut after).and_then(|said| {
                 let part = parts
                     .last_mut()
                     .ok_or_else(|| anyhow::anyhow!("delta entry without a node"))?;
                 let follows = said.is_some_and(|version| version > part.latest);
-                part.is_believable &= follows;
+                part.is_plausible &= follows;
                 part.latest = said.unwrap_or(part.latest);
                 Ok(())
             }),
@@ -119,7 +119,7 @@ fn parts<'a>(news: &'a [u8], own: &str) -> Result<Vec<Part<'a>>, GossipError> {
                 let part = parts
                     .last_mut()
                     .ok_or_else(|| anyhow::anyhow!("delta entry without a node"))?;
-                part.is_believable = false;
+                part.is_plausible = false;
                 Ok(())
             }),
             _ => return Err(GossipError::Malformed("unknown delta operation")),
@@ -169,34 +169,34 @@ mod tests {
 
     /// A delta operation, as chitchat encodes it.
     #[derive(Debug, Clone)]
-    enum Told {
+    enum DeltaOp {
         Of(u8, Version, Version),
         Value(String, String, Version, u8),
         Max(Version),
     }
 
-    fn value(key: &str, version: Version) -> Told {
-        Told::Value(key.into(), "AAAA".into(), version, SET)
+    fn value(key: &str, version: Version) -> DeltaOp {
+        DeltaOp::Value(key.into(), "AAAA".into(), version, SET)
     }
 
-    fn write(told: &[Told]) -> Vec<u8> {
+    fn write(told: &[DeltaOp]) -> Vec<u8> {
         let mut bytes = Vec::new();
         for one in told {
             match one {
-                Told::Of(byte, collected, from) => {
+                DeltaOp::Of(byte, collected, from) => {
                     bytes.push(NODE);
                     let id = ChitchatId::new(node(*byte).to_string(), 1, synthetic(node(*byte)));
                     id.serialize(&mut bytes);
                     [*collected, *from].iter().for_each(|number| number.serialize(&mut bytes));
                 }
-                Told::Value(key, value, version, status) => {
+                DeltaOp::Value(key, value, version, status) => {
                     bytes.push(KEY_VALUE);
                     key.serialize(&mut bytes);
                     value.serialize(&mut bytes);
                     version.serialize(&mut bytes);
                     status.serialize(&mut bytes);
                 }
-                Told::Max(version) => {
+                DeltaOp::Max(version) => {
                     bytes.push(SET_MAX_VERSION);
                     version.serialize(&mut bytes);
                 }
@@ -216,47 +216,48 @@ mod tests {
     }
 
     /// The part of the delta that node 0 accepts.
-    fn believed(told: &[Told]) -> Vec<u8> {
+    fn believed(told: &[DeltaOp]) -> Vec<u8> {
         let bytes = plain(&write(told));
-        let left = believable(&bytes, node(0)).unwrap().unwrap_or(bytes);
-        assert_eq!(believable(&left, node(0)).unwrap(), None, "twice is the same as once");
-        inflated(&left).unwrap().0
+        let left = filter_delta(&bytes, node(0)).unwrap().unwrap_or(bytes);
+        assert_eq!(filter_delta(&left, node(0)).unwrap(), None, "twice is the same as once");
+        decompress_blocks(&left).unwrap().0
     }
 
     #[test]
     fn honest_news_are_left_as_they_are() {
-        let told = [Told::Of(1, 0, 3), value("about", 4), value("load", 9), Told::Of(2, 0, 0)];
+        let told =
+            [DeltaOp::Of(1, 0, 3), value("about", 4), value("load", 9), DeltaOp::Of(2, 0, 0)];
         let news = write(&told);
-        assert_eq!(believable(&plain(&news), node(0)).unwrap(), None);
+        assert_eq!(filter_delta(&plain(&news), node(0)).unwrap(), None);
         let block = zstd::bulk::compress(&news, 0).unwrap();
         let length = (block.len() as u16).to_le_bytes();
         let packed = [&[COMPRESSED], length.as_slice(), &block, &[NO_MORE_BLOCKS]].concat();
-        assert_eq!(believable(&packed, node(0)).unwrap(), None);
+        assert_eq!(filter_delta(&packed, node(0)).unwrap(), None);
     }
 
     #[test]
     fn what_no_honest_peer_says_is_left_out_and_the_rest_stays() {
         let (before, after) =
-            ([Told::Of(1, 0, 0), value("about", 1)], [Told::Of(3, 0, 7), value("runs", 8)]);
-        let long = Told::Value("load".into(), "A".repeat(MAX_STATEMENT_BYTES + 1), 5, SET);
-        let lies: &[&[Told]] = &[
+            ([DeltaOp::Of(1, 0, 0), value("about", 1)], [DeltaOp::Of(3, 0, 7), value("runs", 8)]);
+        let long = DeltaOp::Value("load".into(), "A".repeat(MAX_STATEMENT_BYTES + 1), 5, SET);
+        let lies: &[&[DeltaOp]] = &[
             // About this node itself.
-            &[Told::Of(0, 0, 0), value("about", 1)],
-            &[Told::Of(0, 0, 0), Told::Max(u64::MAX)],
+            &[DeltaOp::Of(0, 0, 0), value("about", 1)],
+            &[DeltaOp::Of(0, 0, 0), DeltaOp::Max(u64::MAX)],
             // Versions that are out of range, set without a value, or decreasing.
-            &[Told::Of(2, 0, 0), Told::Max(u64::MAX)],
-            &[Told::Of(2, 0, 0), value("about", u64::MAX)],
-            &[Told::Of(2, 0, 0), value("about", 5), Told::Max(3)],
-            &[Told::Of(2, 0, 0), value("about", 5), value("load", 5)],
-            &[Told::Of(2, 0, 0), value("about", 0)],
-            &[Told::Of(2, 0, u64::MAX), value("about", 5)],
+            &[DeltaOp::Of(2, 0, 0), DeltaOp::Max(u64::MAX)],
+            &[DeltaOp::Of(2, 0, 0), value("about", u64::MAX)],
+            &[DeltaOp::Of(2, 0, 0), value("about", 5), DeltaOp::Max(3)],
+            &[DeltaOp::Of(2, 0, 0), value("about", 5), value("load", 5)],
+            &[DeltaOp::Of(2, 0, 0), value("about", 0)],
+            &[DeltaOp::Of(2, 0, u64::MAX), value("about", 5)],
             // Collected, deleted.
-            &[Told::Of(2, 1, 0), value("about", 5)],
-            &[Told::Of(2, 0, 0), Told::Value("load".into(), String::new(), 5, 1)],
-            &[Told::Of(2, 0, 0), Told::Value("load".into(), "AAAA".into(), 5, 2)],
+            &[DeltaOp::Of(2, 1, 0), value("about", 5)],
+            &[DeltaOp::Of(2, 0, 0), DeltaOp::Value("load".into(), String::new(), 5, 1)],
+            &[DeltaOp::Of(2, 0, 0), DeltaOp::Value("load".into(), "AAAA".into(), 5, 2)],
             // An unknown key, and an oversized value.
-            &[Told::Of(2, 0, 0), value("about", 4), value("fresh key", 5)],
-            &[Told::Of(2, 0, 0), long],
+            &[DeltaOp::Of(2, 0, 0), value("about", 4), value("fresh key", 5)],
+            &[DeltaOp::Of(2, 0, 0), long],
         ];
         let left = write(&[before.to_vec(), after.to_vec()].concat());
         for lie in lies {
@@ -267,22 +268,23 @@ mod tests {
 
     #[test]
     fn news_of_nobody_and_in_no_form_are_refused() {
-        for told in [&[value("about", 1)][..], &[Told::Max(1)]] {
-            believable(&plain(&write(told)), node(0)).unwrap_err();
+        for told in [&[value("about", 1)][..], &[DeltaOp::Max(1)]] {
+            filter_delta(&plain(&write(told)), node(0)).unwrap_err();
         }
-        believable(&plain(&[9]), node(0)).unwrap_err();
-        let cut = write(&[Told::Of(1, 0, 0), value("about", 1)]);
-        believable(&plain(&cut[..cut.len() - 1]), node(0)).unwrap_err();
+        filter_delta(&plain(&[9]), node(0)).unwrap_err();
+        let cut = write(&[DeltaOp::Of(1, 0, 0), value("about", 1)]);
+        filter_delta(&plain(&cut[..cut.len() - 1]), node(0)).unwrap_err();
     }
 
-    fn told() -> impl Strategy<Value = Told> {
+    fn told() -> impl Strategy<Value = DeltaOp> {
         let version = prop_oneof![0u64..20, Just(u64::MAX), Just(MAX_VERSION)];
         prop_oneof![
             (0u8..4, prop_oneof![4 => Just(0u64), 1 => any::<u64>()], 0u64..9)
-                .prop_map(|(byte, collected, from)| Told::Of(byte, collected, from)),
-            ("(about|load|runs|other)", "[A-Z]{0,9}", version, 0u8..3)
-                .prop_map(|(key, value, version, status)| Told::Value(key, value, version, status)),
-            any::<u64>().prop_map(Told::Max),
+                .prop_map(|(byte, collected, from)| DeltaOp::Of(byte, collected, from)),
+            ("(about|load|runs|other)", "[A-Z]{0,9}", version, 0u8..3).prop_map(
+                |(key, value, version, status)| DeltaOp::Value(key, value, version, status)
+            ),
+            any::<u64>().prop_map(DeltaOp::Max),
         ]
     }
 
@@ -291,12 +293,12 @@ mod tests {
         #[test]
         fn what_is_left_is_what_an_honest_peer_could_say(told in prop::collection::vec(told(), 0..30)) {
             let bytes = plain(&write(&told));
-            let Ok(outcome) = believable(&bytes, node(0)) else { return Ok(()) };
+            let Ok(outcome) = filter_delta(&bytes, node(0)) else { return Ok(()) };
             let left = outcome.unwrap_or(bytes);
-            prop_assert_eq!(believable(&left, node(0)).unwrap(), None);
-            let news = inflated(&left).unwrap().0;
+            prop_assert_eq!(filter_delta(&left, node(0)).unwrap(), None);
+            let news = decompress_blocks(&left).unwrap().0;
             for part in parts(&news, &node(0).to_string()).unwrap() {
-                prop_assert!(part.is_believable && part.latest <= MAX_VERSION);
+                prop_assert!(part.is_plausible && part.latest <= MAX_VERSION);
             }
         }
     }

@@ -73,7 +73,7 @@ struct State {
     /// The largest heartbeat and version that a peer has reported of this node.
     said: (u64, Version),
     /// Whether that exceeded this node's real heartbeat or version.
-    is_lied_about: bool,
+    is_inflated: bool,
 }
 
 /// One entry of a digest.
@@ -123,7 +123,7 @@ impl GossipFilter {
         state.dead = dead.collect();
         // The reports predate this moment, so honest ones can't exceed the current values.
         let (heartbeat, version) = state.said;
-        state.is_lied_about |=
+        state.is_inflated |=
             own.is_some_and(|(_, beats, latest)| heartbeat > beats || version > latest);
         state.said = (0, 0);
         state.own = own.map(|(id, _, _)| id.clone());
@@ -132,7 +132,7 @@ impl GossipFilter {
     /// Whether peers hold an inflated heartbeat or version of this node, and so ignore its
     /// statements. Resets the flag.
     pub fn take_lie(&self) -> bool {
-        std::mem::take(&mut self.state().is_lied_about)
+        std::mem::take(&mut self.state().is_inflated)
     }
 
     /// Returns the filtered message, or the reason for rejecting it.
@@ -154,7 +154,7 @@ impl GossipFilter {
         };
         let news = match *kind {
             SYN => None,
-            _ => delta::believable(rest, self.own)?,
+            _ => delta::filter_delta(rest, self.own)?,
         };
         if digest.is_none() && news.is_none() {
             return Ok(Cow::Borrowed(message));

@@ -94,7 +94,7 @@ async fn a_disk_that_refuses_writes_is_not_read_again_for_each_message() {
     driver.advance().await;
     assert!(told.await.unwrap().unwrap_err().to_string().contains("no space left"));
     let retry_at = driver.replicator.next_deadline();
-    assert!(retry_at >= failed.plus(DISK_RETRY_DELAY) && driver.nap() <= DISK_RETRY_DELAY);
+    assert!(retry_at >= failed.plus(DISK_RETRY_DELAY) && driver.sleep_time() <= DISK_RETRY_DELAY);
     let mut told = driver.put();
     for _ in 0..51 {
         driver.hear();
@@ -105,7 +105,7 @@ async fn a_disk_that_refuses_writes_is_not_read_again_for_each_message() {
     // Writes requested meanwhile are accepted once the disk recovers.
     disk.is_full.store(false, Ordering::Relaxed);
     driver.advance_at(retry_at).await;
-    assert_eq!((disk.loads.load(Ordering::Relaxed), driver.nap()), (2, Duration::ZERO));
+    assert_eq!((disk.loads.load(Ordering::Relaxed), driver.sleep_time()), (2, Duration::ZERO));
     driver.advance().await;
     told.await.unwrap().unwrap();
     driver.hear();

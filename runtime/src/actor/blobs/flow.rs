@@ -28,7 +28,7 @@ impl Flow {
     pub(super) fn of(mut self, mut guest: Guest) -> BlobData {
         let (sender, mut parts) = mpsc::channel(1);
         let engine = guest.session.actor().component.engine().clone();
-        engine.go_on(async move {
+        engine.spawn_background(async move {
             let failure = loop {
                 guest.session.put_off();
                 let part = tokio::select! {
@@ -43,7 +43,7 @@ impl Flow {
                         }
                     }
                     Ok(None) => return guest.close().await,
-                    Err(Failure::Said(why)) => break why,
+                    Err(Failure::Reported(why)) => break why,
                     Err(Failure::Call(error)) => break error.to_string(),
                 }
             };
@@ -60,8 +60,9 @@ impl Flow {
             Self::Bytes(mut input, left) => {
                 let part = input.read(guest, left).await?;
                 let left = left.checked_sub(part.len() as u64);
-                let left =
-                    left.ok_or_else(|| guest.says("returned more data than the object's size"))?;
+                let left = left.ok_or_else(|| {
+                    guest.contract_error("returned more data than the object's size")
+                })?;
                 *self = Self::Bytes(input, left);
                 Ok(Some(part))
             }
@@ -70,16 +71,15 @@ impl Flow {
                 let (some, is_at_end): (Vec<String>, bool) =
                     guest.ask(read, (names, NAMES_AT_ONCE)).await?;
                 if some.is_empty() && !is_at_end {
-                    return Err(
-                        guest.says("returned no object names before the end of the listing")
-                    );
+                    return Err(guest
+                        .contract_error("returned no object names before the end of the listing"));
                 }
                 if !is_at_end {
                     *self = Self::Names(names);
                 }
                 some.iter()
                     .try_for_each(|name| BlobRequest::check_object(name))
-                    .map_err(|why| Failure::Said(why.to_string()))?;
+                    .map_err(|why| Failure::Reported(why.to_string()))?;
                 Ok(Some(some.into_iter().map(|name| name + "\n").collect::<String>().into()))
             }
         }

@@ -65,7 +65,7 @@ impl Input {
             }
         };
         if part.is_empty() {
-            Err(guest.says("ended the object before its last byte"))
+            Err(guest.contract_error("ended the object before its last byte"))
         } else {
             Ok(part)
         }
@@ -120,7 +120,7 @@ impl Guest {
             if let Error::LastOperationFailed(error) = error {
                 self.handles.push(error);
             }
-            self.says(CLOSED)
+            self.contract_error(CLOSED)
         })
     }
 
@@ -131,9 +131,9 @@ impl Guest {
     ) -> Result<T, Failure> {
         match self.session.limit(work).await? {
             Ok(outcome) => Ok(outcome),
-            Err(StreamError::Closed) => Err(self.says(CLOSED)),
+            Err(StreamError::Closed) => Err(self.contract_error(CLOSED)),
             Err(StreamError::LastOperationFailed(why) | StreamError::Trap(why)) => {
-                Err(Failure::Said(why.to_string()))
+                Err(Failure::Reported(why.to_string()))
             }
         }
     }

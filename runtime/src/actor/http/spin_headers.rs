@@ -32,7 +32,7 @@ impl SpinRoutes {
     }
 
     /// Sets the headers on `request`, replacing any that the client sent. Returns whether a route matches.
-    pub(super) fn tell<B>(&self, request: &mut Request<B>) -> bool {
+    pub(super) fn set_headers<B>(&self, request: &mut Request<B>) -> bool {
         let uri = request.uri().clone();
         let Some(matched) = self.0.iter().find_map(|route| matched(route, uri.path())) else {
             return false;
@@ -89,7 +89,7 @@ mod tests {
         let config = BTreeMap::from([(ConfigName::SPIN_ROUTES.to_owned(), routes.to_owned())]);
         let request = Request::get(url).header("spin-path-match-role", "admin");
         let mut request = request.body(()).unwrap();
-        SpinRoutes::of(&config).unwrap().tell(&mut request).then(|| {
+        SpinRoutes::of(&config).unwrap().set_headers(&mut request).then(|| {
             let all = request.headers().iter();
             all.map(|(name, value)| (name.to_string(), value.to_str().unwrap().into())).collect()
         })

@@ -30,7 +30,7 @@ impl Actor {
     ) -> Result<Response<Bytes>, CallError> {
         let trace = context.trace;
         let Begun { mut guest, head, .. } = self.begin(context, request)?;
-        let mut gathering = Gathering { head: Some(head), response: None, most };
+        let mut buffer = ResponseBuffer { head: Some(head), response: None, most };
         let answer = poll_fn(|context| {
             let waiting = Arc::new(Waiting::new(context.waker().clone()));
             let waker = Waker::from(Arc::clone(&waiting));
@@ -38,12 +38,12 @@ impl Actor {
                 waiting.woken.store(false, Ordering::Relaxed);
                 match guest.as_mut().poll(&mut Context::from_waker(&waker)) {
                     Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                    Poll::Ready(Ok(())) => return Poll::Ready(gathering.end(&self.shared)),
+                    Poll::Ready(Ok(())) => return Poll::Ready(buffer.end(&self.shared)),
                     // The component yielded, and is ready to continue.
                     Poll::Pending if waiting.woken.load(Ordering::Relaxed) => break,
                     Poll::Pending => {}
                 }
-                match gathering.take(&self.shared) {
+                match buffer.take(&self.shared) {
                     Err(error) => return Poll::Ready(Err(error)),
                     // The component may have been waiting for this data to be consumed.
                     Ok(true) => {}
@@ -87,13 +87,13 @@ impl Wake for Waiting {
 }
 
 /// The response received so far.
-struct Gathering {
+struct ResponseBuffer {
     head: Option<oneshot::Receiver<Head>>,
     response: Option<(Response<HyperOutgoingBody>, Vec<u8>)>,
     most: usize,
 }
 
-impl Gathering {
+impl ResponseBuffer {
     /// Consumes the available data. Returns false if there was none.
     fn take(&mut self, actor: &Shared) -> Result<bool, CallError> {
         let mut took = false;

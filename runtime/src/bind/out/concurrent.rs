@@ -24,7 +24,7 @@ pub(in crate::bind) fn define(
                     Ok::<_, CallError>((begin(state)?, state.under_way()))
                 })?;
                 // Limit concurrent calls, because each holds its arguments outside the component's memory.
-                let _place = place.ok_or_else(|| crowded(&begun))?;
+                let _place = place.ok_or_else(|| too_many_outstanding(&begun))?;
                 let answer = in_task(begun, import, arguments.to_vec(), results.len()).await?;
                 results.iter_mut().zip(answer).for_each(|(result, value)| *result = value);
                 Ok(())
@@ -56,7 +56,7 @@ async fn in_task(
     }
 }
 
-fn crowded((_, caller): &Begun) -> CallError {
+fn too_many_outstanding((_, caller): &Begun) -> CallError {
     let message = format!(
         "{} exceeded its limit of {} concurrent calls, HTTP requests and object transfers per call",
         caller.id, caller.limits.outstanding

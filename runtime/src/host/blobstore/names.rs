@@ -8,7 +8,7 @@ use wasmtime::component::Resource;
 use wattle_contracts::provider::{BlobOperation as Op, BlobReply, BlobRequest};
 
 use super::wasi::blobstore::container::HostStreamObjectNames;
-use super::{Outcome, TOO_MANY, no_fit};
+use super::{Outcome, TOO_MANY, unexpected_reply};
 use crate::host_services::{BlobAnswer, BlobData};
 use crate::state::State;
 
@@ -43,7 +43,7 @@ impl Lines {
     /// The names that the next part completes. `None` at the end.
     async fn next(&mut self) -> Result<Option<Vec<String>>, String> {
         let Some(part) = self.data.next().await else {
-            return if self.begun.is_empty() { Ok(None) } else { Err(no_fit()) };
+            return if self.begun.is_empty() { Ok(None) } else { Err(unexpected_reply()) };
         };
         self.begun.extend_from_slice(&part?);
         let end = self.begun.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
@@ -53,7 +53,7 @@ impl Lines {
             Ok(whole) if self.begun.len() <= BlobRequest::MAX_OBJECT => {
                 Ok(Some(whole.lines().map(str::to_owned).collect()))
             }
-            _ => Err(no_fit()),
+            _ => Err(unexpected_reply()),
         }
     }
 }
@@ -91,7 +91,7 @@ impl ObjectNames {
                     };
                     self.page = names.into_iter();
                 }
-                Ok(_) => return Ok(Err(no_fit())),
+                Ok(_) => return Ok(Err(unexpected_reply())),
                 Err(why) => return Ok(Err(why)),
             }
         }
