@@ -174,8 +174,9 @@ pub trait HostServices: Send + Sync + 'static {
         })
     }
 
-    /// The modification time of the files of `source` with this digest, since the Unix epoch. Asked once for each actor.
-    /// The packed files hold no times, so that the same content always has the same digest.
+    /// The modification time of the files of `source` with this digest, since the Unix epoch.
+    /// Called once per actor. The packed files hold no times, so that the same content always has
+    /// the same digest.
     fn files_modified(&self, source: &ComponentId, files: &Digest) -> Option<Duration> {
         let _ = (source, files);
         None

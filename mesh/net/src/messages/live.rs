@@ -110,8 +110,9 @@ impl Messenger {
         Ok(passed)
     }
 
-    /// Gives a live message to one node of `group` and waits for the handler, for a source that can slow down. Succeeds
-    /// also if the handler fails or the outcome is unknown: a live message is handled at most once.
+    /// Delivers a live message to one node of `group` and waits for the handler, for a source that
+    /// supports backpressure. Also succeeds if the handler fails or the outcome is unknown, because
+    /// a live message is handled at most once.
     pub async fn offer_live(
         &self,
         group: &Group,

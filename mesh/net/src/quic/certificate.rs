@@ -1,7 +1,8 @@
 //! Verifies a peer's TLS certificate as libp2p specifies, except for its dates.
 //!
-//! libp2p's certificates are valid from 1975, and its own verifier checks that against the system clock: a machine that
-//! boots in 1970 could connect to nobody. Whether a node is a member at this time is decided at admission.
+//! libp2p's certificates are valid from 1975, and its own verifier checks that against the system
+//! clock, so a machine that boots in 1970 could not connect. Admission decides whether a node is a
+//! member at the current time.
 
 use libp2p::PeerId;
 use libp2p::identity::PublicKey;
