@@ -1,8 +1,8 @@
-//! The admission handshake: who sends what, and in which order: the dialler's and the listener's
-//! side of what [`wattle_contracts::wire::AdmissionMessage`] describes.
+//! The admission handshake: the dialler's and the listener's side of the exchange that
+//! [`wattle_contracts::wire::AdmissionMessage`] describes.
 //!
-//! Nothing that tells of the mesh leaves a node before the peer has shown that it knows the mesh
-//! already, on either side. The driver does what a [`Step`] says, and judges certificates.
+//! Neither side reveals anything about the mesh before the peer has proven that it already knows
+//! the mesh. The driver executes each [`Step`] and verifies certificates.
 
 use wattle_contracts::id::{MeshId, NodeId};
 use wattle_contracts::wire::reasons::Reason;
@@ -10,27 +10,27 @@ use wattle_contracts::wire::{
     AdmissionMessage, Hello, MAX_HELLO_BYTES, MAX_PROOF_BYTES, MeshIdProof, NEWEST, VERSION,
 };
 
-/// Which side of the connection this is.
+/// The side of the connection that this node is on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// The one that connects, and sends its proof first.
+    /// The side that connects, and sends its proof first.
     Dialler,
-    /// The one that is connected to.
+    /// The side that accepts the connection.
     Listener,
 }
 
-/// What is to come from the peer next.
+/// The message that is expected from the peer next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     MeshIdProof,
     Hello,
-    /// Nothing: its certificate is being looked at.
+    /// No message is expected while the peer's certificate is being verified.
     Verifying,
     Outcome,
     Done,
 }
 
-/// What to do now.
+/// The driver's next action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Send this, then receive.
@@ -39,42 +39,42 @@ pub enum Step {
     SendCertificate,
     /// Receive from the peer: at most [`Admission::limit`] bytes, for [`Admission::received`].
     Receive,
-    /// Look at what the peer has shown. [`Admission::certificate_verified`] if it is good.
+    /// Verify the peer's certificate, and call [`Admission::certificate_verified`] if it is valid.
     VerifyCertificate(Box<Hello>),
-    /// Both are members: say so, and the handshake is over.
+    /// Both nodes are members: send the confirmation, which ends the handshake.
     SendAccepted,
-    /// Both are members, and the peer has said so.
+    /// Both nodes are members, and the peer has confirmed it.
     Accepted,
     /// The peer refuses, for this reason.
     Rejected(String),
 }
 
-/// Why a peer comes no further, before its certificate was looked at.
+/// A failure of the handshake before the peer's certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
-    /// It does not know the mesh.
+    /// The peer does not know the mesh.
     #[error(
         "it does not know the id of this node's mesh: it belongs to another mesh, or to none; if it \
          should belong to this one, compare what `wattle nodes` prints first on both"
     )]
     UnknownMesh,
-    /// It knows the mesh, and speaks otherwise.
+    /// The peer knows the mesh, but speaks an incompatible protocol version.
     #[error(
         "it speaks version {theirs} of the protocol, this node version {ours}: update the older one"
     )]
     Version {
-        /// The peer's.
+        /// The peer's version.
         theirs: u16,
-        /// This node's.
+        /// This node's version.
         ours: u16,
     },
-    /// What it said is not what comes next.
+    /// The peer sent a message out of order.
     #[error("what it said is not what comes next")]
     UnexpectedMessage,
 }
 
 impl HandshakeError {
-    /// The same, as the peer is informed: the other way round.
+    /// The error text from the peer's point of view, with the versions swapped.
     fn as_told_to_peer(self) -> String {
         match self {
             HandshakeError::Version { theirs, ours } => {
@@ -96,23 +96,24 @@ pub struct Admission {
     stage: Stage,
     /// Whether the peer has shown that it knows the mesh.
     knows: bool,
-    /// The version that a node of this mesh needs.
+    /// The protocol version that a node of this mesh needs.
     needs: u16,
 }
 
 impl Admission {
-    /// Between `me` and `them`, as TLS has proved both.
+    /// Starts a handshake between `me` and `them`, both authenticated by TLS.
     pub fn new(role: Role, mesh: MeshId, me: NodeId, them: NodeId) -> Self {
         Self { mesh, me, them, role, stage: Stage::MeshIdProof, knows: false, needs: VERSION }
     }
 
-    /// In a mesh whose records need this version. A peer that does not read it ends the admission, and can say why.
+    /// Sets the version that the mesh's records need. A peer that can't read it ends the handshake,
+    /// and can report why.
     #[must_use]
     pub fn needing(self, needs: u16) -> Self {
         Self { needs, ..self }
     }
 
-    /// What to begin with.
+    /// Returns the first step.
     pub fn begin(&self) -> Step {
         match self.role {
             Role::Dialler => Step::Send(self.proof()),
@@ -120,7 +121,7 @@ impl Admission {
         }
     }
 
-    /// The most that is read of what comes next, in bytes.
+    /// Maximum size of the next message, in bytes.
     pub fn limit(&self) -> usize {
         match self.knows {
             true => MAX_HELLO_BYTES,
@@ -128,12 +129,13 @@ impl Admission {
         }
     }
 
-    /// Whether the peer has shown that it knows the mesh. What it says before is anybody's word.
+    /// Whether the peer has proven that it knows the mesh. Anything it sends before that is
+    /// untrusted.
     pub fn peer_knows_mesh(&self) -> bool {
         self.knows
     }
 
-    /// The peer has sent this. After an error nothing more of it is read.
+    /// Handles a message from the peer. After an error, no further message is read.
     pub fn received(&mut self, said: AdmissionMessage) -> Result<Step, HandshakeError> {
         let stage = std::mem::replace(&mut self.stage, Stage::Done);
         match (stage, said) {
@@ -158,13 +160,13 @@ impl Admission {
                 Ok(Step::VerifyCertificate(hello))
             }
             (Stage::Outcome, AdmissionMessage::Admitted) => Ok(Step::Accepted),
-            // It has had its turn to show that it knows the mesh.
+            // The peer missed its chance to prove that it knows the mesh.
             (Stage::MeshIdProof, _) => Err(HandshakeError::UnknownMesh),
             _ => Err(HandshakeError::UnexpectedMessage),
         }
     }
 
-    /// What the peer has shown is good.
+    /// Continues after the peer's certificate was found valid.
     pub fn certificate_verified(&mut self) -> Result<Step, HandshakeError> {
         match (std::mem::replace(&mut self.stage, Stage::Done), self.role) {
             (Stage::Verifying, Role::Dialler) => Ok(Step::SendAccepted),
@@ -176,21 +178,21 @@ impl Admission {
         }
     }
 
-    /// The refusal that the peer gets when it comes no further, for whatever reason stands in this
-    /// node's own log: nothing, as long as it has not shown that it knows the mesh.
+    /// The refusal to send to a rejected peer, where `why` is the reason in this node's log. The
+    /// reason is withheld until the peer has proven that it knows the mesh.
     pub fn refusal(&self, why: &str) -> AdmissionMessage {
         if !self.knows {
             return AdmissionMessage::unknown_mesh();
         }
-        // It knows the mesh's id, and that is no reason to write it into the log of an outsider.
-        // The first key of the authority is the same number.
+        // The peer knows the mesh's id, but the id should still not end up in an outsider's log.
+        // The authority's first key is the same number.
         let id = self.mesh.to_string();
         let reason = why.replace(&id, "this mesh");
         let number = id.rsplit(':').next().unwrap_or(&id);
         AdmissionMessage::Refused { reason: reason.replace(number, "…") }
     }
 
-    /// The same, where it is turned away for one of these.
+    /// The refusal to send for a handshake error.
     pub fn refusal_for(&self, why: HandshakeError) -> AdmissionMessage {
         self.refusal(&why.as_told_to_peer())
     }
@@ -205,8 +207,9 @@ impl Admission {
             return Err(HandshakeError::UnknownMesh);
         }
         self.knows = true;
-        // What it says is what its mesh needs, by what it knows. It may read more, and not have heard yet that this mesh
-        // needs that: this node's own message says so, and a peer that can't read it ends the admission.
+        // The peer sends the version that it believes the mesh needs. It may support a newer one
+        // without knowing yet that the mesh needs it: this node's own message says so, and a peer
+        // that can't read it ends the handshake.
         match proof.version {
             VERSION..=NEWEST => Ok(()),
             theirs => Err(HandshakeError::Version { theirs, ours: NEWEST }),

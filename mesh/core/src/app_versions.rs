@@ -19,8 +19,8 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Reads the versions of `app`. `get` looks up a record; `lost` are the changes of the app's record that lost against
-    /// concurrent ones.
+    /// Reads the versions of `app`. `get` looks up a record; `lost` are the changes of the app's
+    /// record that lost against concurrent ones.
     pub fn read<'a>(
         app: &AppName,
         get: impl Fn(&RecordKey) -> Option<&'a Record>,
@@ -69,8 +69,8 @@ impl Versions {
         protected.filter_map(app_of)
     }
 
-    /// By the record of an app, those that keep its earlier versions, and the changes of it that lost against others made at
-    /// the same time.
+    /// Builds the versions from an app's record, the records of its earlier versions, and its
+    /// superseded concurrent writes.
     fn new<'a>(
         declared: Option<&Record>,
         kept: impl Iterator<Item = &'a Record>,
@@ -85,7 +85,7 @@ impl Versions {
         };
         let kept = earlier.pop_if(is_current).map(|version| version.number);
         let last = earlier.last();
-        // Of two changes on both sides of a partition, each counts: who has seen one has not seen the other.
+        // Changes on both sides of a partition each count, since neither writer has seen the other.
         let is_since = |lost: &&Record| {
             !lost.is_tombstone() && last.is_none_or(|last| lost.version > last.declared)
         };
@@ -112,7 +112,8 @@ fn earlier(version: &AppVersion) -> Earlier<'_> {
     Earlier { number: version.number, app: app_of(version), health: version.health }
 }
 
-/// Whether two declarations of an app are one version of it. That a store has moved makes none, nor how an update gets there.
+/// Whether two declarations are the same version of an app. Moved stores and update settings are
+/// ignored.
 pub fn is_same_version(one: &App, other: &App) -> bool {
     let without_homes = |app: &App| {
         let mut app = app.alone();
@@ -167,7 +168,7 @@ mod tests {
             assert_eq!(earlier, (first..number).collect::<Vec<_>>());
             let kept = kept(number, &declared);
             ring.insert(kept.key.clone(), kept);
-            // Until something comes in its place, it holds.
+            // A version stays current until it is replaced.
             let versions = Versions::new(Some(&declared), ring.values(), std::iter::empty());
             assert_eq!(versions.number(), number);
             declared = shop(10 * (number + 1));
@@ -218,7 +219,7 @@ mod tests {
         };
         assert_eq!((number(&here, &[]), number(&there, &[])), (2, 2));
         assert_eq!(number(&there, &[here]), 3);
-        // What lost before that is counted already.
+        // Writes superseded before that are already counted.
         assert_eq!(number(&there, &[shop(5)]), 2);
     }
 }

@@ -1,8 +1,8 @@
 //! Call authorization: checked where a call leaves ([`egress`]), and again where it arrives ([`ingress`]).
 //!
-//! Both ends decide by the same [desired state](crate::desired_state). The receiving end does not rely on the sender's
-//! check, so a compromised node gains nothing by skipping it. Logging a denial, caching a decision and waiting for records
-//! to propagate are up to the driver.
+//! Both ends decide by the same [desired state](crate::desired_state). The receiving end does not
+//! rely on the sender's check, so a compromised node gains nothing by skipping it. Logging a
+//! denial, caching a decision and waiting for records to propagate are up to the driver.
 
 pub mod egress;
 pub mod ingress;
@@ -17,8 +17,8 @@ pub type Granted<'t> = (&'t ContractId, &'t Link);
 
 /// Returns the first of the `links` of `caller` that grants a call with `bytes` of arguments.
 ///
-/// `meter` counts the call against a rate limit (see [`Meters::take`](crate::grants::Meters::take)). It is called only for
-/// links that have one.
+/// `meter` counts the call against a rate limit (see
+/// [`Meters::take`](crate::grants::Meters::take)). It is called only for links that have one.
 pub fn authorize<'t>(
     caller: &ComponentId,
     links: impl IntoIterator<Item = Granted<'t>>,

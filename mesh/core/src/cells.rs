@@ -1,33 +1,31 @@
-//! Cells: a mesh of many nodes is made of groups that gossip among themselves, and of a few links
-//! between those.
+//! Cells: a large mesh consists of groups that gossip internally, joined by a few connections.
 //!
-//! What a node says all the time (that it lives, how busy it is) goes round in its own cell. Of
-//! another cell it knows a [`Summary`]: a record that one node of that cell writes for all, when
-//! something changes ([`author`]). Records are all that runs between cells, and they run between
-//! *bridges*. Who those are, each live member of a cell computes for itself, from the members
-//! that it sees alive (rendezvous hashing, Thaler and Ravishankar, 1998: who dies moves only what
-//! it did itself). No message is needed for it; while members see different nodes alive,
-//! there are more bridges for a moment, and that is all.
+//! A node's frequent statements (liveness, load) stay in its own cell. Of another cell, it knows a
+//! [`Summary`]: a record that one node of that cell writes when something changes ([`author`]).
+//! Only records are replicated between cells, and they pass between *bridges*. Each live member
+//! computes its cell's bridges from the members that it sees alive (rendezvous hashing, Thaler and
+//! Ravishankar, 1998: a failed node only moves its own duties). This needs no messages. While
+//! members disagree about who is alive, there are briefly more bridges, which is harmless.
 //!
-//! - The first [`Config::bridges`] of a cell by rank keep a connection each to a bridge of
+//! - The first [`Config::bridges`] nodes of a cell by rank each keep a connection to a bridge of
 //!   every other cell, the first to the first and so on.
-//! - Who holds a connection to another cell stays its bridge there before one that does not,
-//!   whatever their rank: so the way that works is kept. While nobody holds one, a further member
-//!   tries each [`Config::search`], with a further node of that cell, until all have tried all: so a
-//!   way is found where there is one.
-//! - Everybody else keeps no connection to other cells, except to nodes that it calls, for
-//!   [`Config::linger`] after the last call. Where it has none, its calls go through the gate: a
-//!   node that holds a connection to that cell.
+//! - A node that holds a connection to another cell takes precedence as a bridge over one that does
+//!   not, regardless of rank, so a working path is kept. While no node holds one, another member
+//!   tries another node of that cell every [`Config::search`] until all pairs were tried, so a path
+//!   is found if there is one.
+//! - All other nodes connect only to the remote nodes that they call, until [`Config::linger`]
+//!   after the last call. Without such a connection, calls go through the gate: a node that holds a
+//!   connection to that cell.
 //!
-//! A cell to which no member of this one holds a connection is unreachable: its nodes are reported
-//! as unreachable. A summary is forgotten as word of who lives after [`Config::lifetime`]; its
-//! nodes are dialled forever.
+//! If no member of this cell holds a connection to another cell, the nodes of that cell are
+//! reported as unreachable. A summary stops counting as evidence of liveness after
+//! [`Config::lifetime`]; its nodes are dialled forever.
 //!
-//! A summary is believed of who is in that cell, as far as this node can know ([`Cells::hear`]).
+//! A summary is trusted if its writer is in that cell, as far as this node can know
+//! ([`Cells::hear`]).
 //!
-//! A node asks what to do twice a second, and mostly nothing has changed: then the plan is the one
-//! that it was ([`Cells::look`]). What it is made from in any case is in `remote_cell`, and what of
-//! that is kept from one look to the next in `plan_inputs`.
+//! A node asks for its plan twice a second, and usually gets the cached one ([`Cells::look`]). The
+//! planning rules are in `remote_cell`, and the cached inputs in `plan_inputs`.
 //!
 //! Bounds: [`MAX_CELLS`] other cells, [`Summary::MAX_MEMBERS`] nodes of each.
 
@@ -52,22 +50,22 @@ use super::time::Time;
 use plan_inputs::PlanInputs;
 pub use rank::ranked;
 
-/// Of how many other cells a node keeps summaries.
+/// Maximum number of other cells whose summaries a node keeps.
 pub const MAX_CELLS: usize = 256;
 
-/// How many nodes of other cells are kept connected because they were called lately.
+/// Maximum number of remote nodes that stay connected because they were called recently.
 const MAX_CALLED: usize = 256;
 
-/// How cells hold together.
+/// Settings for the connections between cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
-    /// How many bridges a cell has at another one.
+    /// Number of bridges from a cell to each other cell.
     pub bridges: usize,
-    /// How long bridges try to reach another cell before one more node tries.
+    /// Time for which the bridges try to reach another cell before one more node tries.
     pub search: Duration,
-    /// How long a connection that was made for calls stays after the last one.
+    /// Idle timeout of a connection that was opened for calls.
     pub linger: Duration,
-    /// For how long a summary is believed.
+    /// Time for which a summary is trusted.
     pub lifetime: Duration,
 }
 
@@ -87,37 +85,38 @@ impl Default for Config {
 pub struct Near {
     /// The node.
     pub node: NodeId,
-    /// Whether it can be talked to over a connection.
+    /// Whether there is a usable connection to it.
     pub linked: bool,
-    /// Whom it says that it reaches.
+    /// Its reachability report.
     pub report: Option<Arc<Report>>,
 }
 
-/// What a node is to do, as things are.
+/// A node's current duties towards the other cells.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// The bridges of this cell at any other one.
+    /// The bridges from this cell to any other cell.
     pub bridges: BTreeSet<NodeId>,
     /// Whether this node is the first of its cell.
     pub is_first: bool,
     /// Whether it has a connection to another cell.
     pub is_bridge: bool,
-    /// The other cells that are known; each with whether this one reaches it.
+    /// The known other cells, each with whether this cell reaches it.
     pub cells: BTreeMap<CellName, bool>,
     /// Nodes of other cells with which this one keeps a connection and exchanges records.
     pub remote_peers: BTreeSet<NodeId>,
-    /// Nodes of other cells with which it keeps a connection: those, and those that it calls.
+    /// Nodes of other cells with which it keeps a connection: the remote peers, and the nodes that
+    /// it calls.
     pub wanted: BTreeSet<NodeId>,
     /// Nodes of other cells that are not to be dialled.
     pub not_dialled: Arc<BTreeSet<NodeId>>,
-    /// Through whom calls to nodes of other cells go, while there is no connection to them.
+    /// The relay for each node of another cell, used while there is no direct connection.
     pub gateways: Arc<BTreeMap<NodeId, NodeId>>,
 }
 
 impl Plan {
-    /// Whether the summary of this node's cell is for this node to write: if it is the first, and
-    /// there is another cell to read it. The first time, that is only known to who has a connection
-    /// to another cell.
+    /// Whether this node writes its cell's summary: it does if it ranks first and there is another
+    /// cell to read it. Before the first summary, only a node with a connection to another cell
+    /// knows that there is one.
     pub fn is_author(&self, is_written: bool) -> bool {
         match is_written {
             true => self.is_first,
@@ -126,19 +125,19 @@ impl Plan {
     }
 }
 
-/// What one node knows of the cells.
+/// One node's knowledge of the cells.
 #[derive(Debug)]
 pub struct Cells {
     me: NodeId,
     cell: CellName,
     config: Config,
     known: BTreeMap<CellName, KnownCell>,
-    /// The cells that have a summary, as reports name them.
+    /// The cell of each node in a summary, keyed by the short id that reports use.
     names: BTreeMap<u64, CellName>,
-    /// Since when no member of this cell reaches that one.
+    /// The time since which no member of this cell has reached each cell.
     unreached: BTreeMap<CellName, Time>,
     called: BTreeMap<NodeId, Time>,
-    /// What the last plan was made from.
+    /// The inputs of the last plan.
     inputs: PlanInputs,
     plan: Arc<Plan>,
 }
@@ -171,13 +170,13 @@ impl Cells {
         &self.cell
     }
 
-    /// The summaries of other cells that are young enough to be believed.
+    /// The members of other cells, from the summaries that are recent enough to be trusted.
     pub fn believed(&self, wall: UnixMillis) -> impl Iterator<Item = (&CellName, &CellMember)> {
         let young = self.young(wall);
         young.flat_map(|(cell, summary)| summary.members.iter().map(move |m| (cell, m)))
     }
 
-    /// The same, cell by cell.
+    /// The summaries that are recent enough to be trusted, by cell.
     pub fn young(&self, wall: UnixMillis) -> impl Iterator<Item = (&CellName, &Arc<Summary>)> {
         let young = self.known.iter().filter(move |(_, known)| wall <= self.believed_until(known));
         young.map(|(cell, known)| (cell, &known.summary))
@@ -187,13 +186,13 @@ impl Cells {
         at(known.version).plus(self.config.lifetime)
     }
 
-    /// Where the nodes of other cells are reached, however old the word is.
+    /// The addresses of the nodes of other cells, however old their summaries are.
     pub fn addresses(&self) -> impl Iterator<Item = (NodeId, &[String])> {
         let members = self.known.values().flat_map(|known| &known.summary.members);
         members.map(|member| (member.node, member.addresses.as_slice()))
     }
 
-    /// A node of another cell is called from here.
+    /// Records a call from here to a node of another cell.
     pub fn called(&mut self, now: Time, node: NodeId) {
         if self.called.len() < MAX_CALLED || self.called.contains_key(&node) {
             let is_new = self.called.insert(node, now).is_none();
@@ -201,12 +200,12 @@ impl Cells {
         }
     }
 
-    /// Works out what to do. As long as nothing has changed, and no time has come, it is the very plan
-    /// that it was before.
+    /// Computes the plan. Returns the cached one if no input has changed and no deadline has
+    /// passed.
     ///
-    /// `near` are the other live nodes of this cell, `linked` the nodes of other cells that can be
-    /// talked to over a connection, `announced_cells` those that said themselves which cell they
-    /// are in, whenever that was.
+    /// `near` are the other live nodes of this cell, `linked` the nodes of other cells with a
+    /// usable connection, and `announced_cells` the cells that nodes have ever announced for
+    /// themselves.
     pub fn look(
         &mut self,
         now: Time,
@@ -256,7 +255,7 @@ impl Cells {
     }
 }
 
-/// How often the search for a way to a cell has gone on, and when it goes on again.
+/// The current step of the search for a path to a cell, and the time of the next step.
 fn step(
     unreached: &mut BTreeMap<CellName, Time>,
     config: Config,
@@ -276,7 +275,7 @@ fn step(
     (usize::try_from(step).unwrap_or(usize::MAX), since.plus(next))
 }
 
-/// When a record was written.
+/// The time at which a record was written.
 fn at(version: Version) -> UnixMillis {
     UnixMillis(version.at.millis)
 }

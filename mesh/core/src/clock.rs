@@ -16,15 +16,15 @@ pub use others::{ClockOff, OtherClocks, WrongClock};
 use wattle_contracts::record::Hlc;
 use wattle_contracts::trust::UnixMillis;
 
-/// How far ahead of this node's wall clock another's reading may be. A minute: far more than
-/// clocks under NTP differ, and little enough that a mistake is over soon.
+/// Maximum lead of another node's reading over this node's wall clock. A minute is far more than
+/// clocks differ under NTP, and short enough that a mistake passes soon.
 pub const MAX_AHEAD: Duration = Duration::from_secs(60);
 
 /// A reading from too far in the future.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("its clock is {by:?} ahead of this node's, where at most {MAX_AHEAD:?} are allowed")]
 pub struct TooFarAhead {
-    /// How far ahead of this node's wall clock it is.
+    /// Its lead over this node's wall clock.
     pub by: Duration,
 }
 
@@ -35,7 +35,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that goes on after `highest`, the highest reading in the node's store.
+    /// A clock that continues after `highest`, the highest reading in the node's store.
     pub fn after(highest: Option<Hlc>) -> Self {
         let last = highest.filter(|reading| !reading.has_time_in_counter());
         Self { last: last.unwrap_or_default() }
@@ -66,7 +66,7 @@ impl Clock {
         reading
     }
 
-    /// Takes note of a record's reading. Later readings are after it, unless it is too far ahead.
+    /// Observes a record's reading. Later readings are after it, unless it is too far ahead.
     pub fn observe(&mut self, wall: UnixMillis, reading: Hlc) {
         if check(wall, reading).is_ok() && !reading.has_time_in_counter() {
             self.last = self.last.max(reading);
@@ -79,7 +79,7 @@ pub fn is_within_a_step(previous: Hlc, reading: Hlc) -> bool {
     reading.millis <= next(previous).millis
 }
 
-/// Whether `reading` is near enough to be taken at `wall`.
+/// Checks that `reading` is not too far ahead of `wall`.
 pub fn check(wall: UnixMillis, reading: Hlc) -> Result<(), TooFarAhead> {
     let by = Duration::from_millis(reading.millis.saturating_sub(wall.0));
     if by > MAX_AHEAD { Err(TooFarAhead { by }) } else { Ok(()) }

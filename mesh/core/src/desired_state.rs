@@ -1,5 +1,5 @@
-//! The desired state: the apps, links, routes and publishers that the records declare, as one node sees them. It is read on
-//! each call, and replaced when a record changes.
+//! The desired state: the apps, links, routes and publishers that the records declare, as one node
+//! sees them. It is read on each call, and replaced when a record changes.
 
 mod replaced_links;
 mod settings;
@@ -31,16 +31,16 @@ use updates::OtherVersion;
 /// Everything that is declared.
 #[derive(Debug, Default)]
 pub struct DesiredState {
-    /// Each with the version of its record. Its components have the configuration that counts,
-    /// that of the records of their own included.
+    /// The apps, each with the version of its record. Their components have the effective
+    /// configuration, including overrides.
     apps: BTreeMap<AppName, (Arc<App>, Version)>,
     links: Links,
     settings: Settings,
     publishers: Publishers,
     routes: Routes,
-    /// The apps that have a version before the one that their record declares.
+    /// The apps whose record also holds a previous version.
     updates: BTreeMap<AppName, Arc<AppUpdate>>,
-    /// Both versions of those of which some nodes run one and some the other.
+    /// Both versions of the apps whose nodes don't all run the same one.
     other_versions: Vec<OtherVersion>,
     replaced: ReplacedLinks,
 }
@@ -59,7 +59,8 @@ impl DesiredState {
         Self::with_updates(records, |_| None)
     }
 
-    /// The state that `records` declare. For an app with two versions, `in_force` returns the parts that apply on this node.
+    /// The state that `records` declare. For an app with two versions, `in_force` returns the parts
+    /// that apply on this node.
     pub fn with_updates<'a>(
         records: impl IntoIterator<Item = &'a Record>,
         in_force: impl Fn(&App) -> Option<InForce>,
@@ -127,8 +128,8 @@ impl DesiredState {
         self
     }
 
-    /// The successor of this state at `now`, if `records` differ only for the apps in `changed`. The other apps are not read
-    /// again, so the cost of a change hardly depends on their number.
+    /// The successor of this state at `now`, if `records` differ only for the apps in `changed`.
+    /// The other apps are not read again, so the cost of a change hardly depends on their number.
     pub fn with_changed<'a>(
         &self,
         mut changed: BTreeSet<AppName>,
@@ -136,7 +137,7 @@ impl DesiredState {
         in_force: impl Fn(&App) -> Option<InForce>,
         now: Time,
     ) -> Self {
-        // Those with two versions have tables in common.
+        // Apps with two versions share their tables.
         let mixed = self.updates.iter().filter(|(_, update)| update.is_mixed());
         changed.extend(mixed.map(|(name, _)| name.clone()));
         let is_read =
@@ -183,9 +184,9 @@ impl DesiredState {
         self.apps().flat_map(artifacts_of).chain(both).collect()
     }
 
-    /// The artifacts that this table needs and the `next` one does not, because a newer record of their app says
-    /// so: an app that is only not there, perhaps as its record can't be read, still needs its own. `stored` returns the
-    /// version of a record.
+    /// The artifacts that this state needs and `next` does not, because their app has a newer
+    /// record. An app that is merely missing, perhaps because its record can't be read, still needs
+    /// its artifacts. `stored` returns the version of a record.
     pub fn artifacts_replaced_by(
         &self,
         next: &Self,
@@ -225,7 +226,7 @@ impl DesiredState {
         &self.publishers
     }
 
-    /// The configuration values that are records of their own.
+    /// The configuration overrides.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
@@ -317,7 +318,7 @@ pub fn app_of(key: &RecordKey) -> Option<&AppName> {
     }
 }
 
-/// `all`, with `others` in the place of those that are replaced.
+/// A copy of `all` in which `others` take the place of the replaced entries.
 fn with_replaced<K: Ord + Clone, V: Clone>(
     all: &BTreeMap<K, V>,
     is_replaced: impl Fn(&K) -> bool,
@@ -342,12 +343,12 @@ pub fn artifacts_of(app: &App) -> impl Iterator<Item = Digest> {
     components.map(|(digest, _)| digest).chain(files)
 }
 
-/// A store stays on its node, whatever key that has now.
+/// Makes each store follow the key rotations of its home node.
 fn move_homes(apps: &mut BTreeMap<AppName, (App, Version)>, followed: &BTreeMap<NodeId, NodeId>) {
     let providers = apps.values_mut().flat_map(|(app, _)| app.providers.values_mut());
     for home in providers.filter_map(|provider| provider.node.as_mut()) {
         let next = |node: &NodeId| followed.get(node).copied();
-        // No node changes its key more often than there are key rotations.
+        // The number of key rotations bounds the length of any chain.
         let names = std::iter::successors(Some(*home), next).take(followed.len() + 1);
         *home = names.last().unwrap_or(*home);
     }

@@ -22,7 +22,8 @@ const CROSSING_TIME: (Duration, Duration) = (Duration::from_millis(250), Duratio
 /// The time for which a node that has said goodbye waits for its peers to close their connections.
 pub const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The part of the drain `timeout` that requests, messages and timers may take. The rest is reserved for the calls of peers.
+/// The part of the drain `timeout` that requests, messages and timers may take. The rest is
+/// reserved for the calls of peers.
 pub fn local_work_timeout(timeout: Duration) -> Duration {
     timeout * 9 / 10
 }
@@ -58,8 +59,8 @@ impl<C: Copy + Ord> Drain<C> {
         Self { crossing_time, asked: BTreeSet::new(), crossing_until: Time::ZERO }
     }
 
-    /// Decides the next action from the open `connections`, each with whether a call is in progress on it. There may be
-    /// several to one peer, and some that have only just come up.
+    /// Decides the next action from the open `connections`, each with whether a call is in progress
+    /// on it. There may be several to one peer, and some that have only just come up.
     pub fn next(
         &mut self,
         now: Time,

@@ -1,8 +1,9 @@
-//! Which nodes may fail, and what breaks if others do.
+//! Finds the node failures that would break an app.
 //!
-//! Whatever apps need is there as long as one node of a set remains: one that carries a component's labels, one that holds its
-//! files, the home of a store. The smallest such sets are what fault tree analysis calls minimal cut sets: a node alone in one
-//! is a single point of failure, and two in one must not fail together.
+//! Each need of an app is met as long as one node of a set remains: a node with a component's
+//! labels, a node that holds its files, or the home of a store. Fault tree analysis calls the
+//! smallest such sets minimal cut sets. A set of one node is a single point of failure, and the
+//! nodes of a set of two must not fail together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use wattle_contracts::record::App;
 
 use super::routing::carries;
 
-/// A node that is there.
+/// An available node.
 #[derive(Debug, Clone, Copy)]
 pub struct Member<'a> {
     /// The node.
@@ -22,34 +23,35 @@ pub struct Member<'a> {
     pub serves_http: bool,
 }
 
-/// What an app needs of the nodes.
+/// A resource that an app needs from the nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
     /// The data of a store.
     Store(ComponentId),
-    /// A place for a component.
+    /// A node that can run a component.
     Component(ComponentId),
     /// The files of a component.
     Files(ComponentId),
-    /// A place from which a provider without data is served.
+    /// A node that can serve a stateless provider.
     Provider(ComponentId),
     /// A gateway for HTTP requests.
     Http(AppName),
 }
 
-/// What is broken, and what would be.
+/// The needs that are unmet now, and those that node failures would leave unmet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FaultTolerance {
-    /// What no node that is there has to give.
+    /// The needs that no available node meets.
     pub missing: BTreeSet<Need>,
-    /// What breaks if one node fails, by that node.
+    /// The needs that are lost if one node fails, by node.
     pub single: BTreeMap<NodeId, BTreeSet<Need>>,
-    /// What breaks if two nodes fail at once, and neither alone breaks.
+    /// The needs that are lost only if two nodes fail together.
     pub pairs: BTreeMap<(NodeId, NodeId), BTreeSet<Need>>,
 }
 
 impl FaultTolerance {
-    /// That of `apps` on the `members` of a mesh. `holds` says whether a node holds a file of a component.
+    /// Analyses `apps` on the `members` of a mesh. `holds` returns whether a node holds a file of a
+    /// component.
     pub fn new<'a>(
         apps: impl IntoIterator<Item = &'a App>,
         members: &[Member<'_>],
@@ -71,7 +73,7 @@ impl FaultTolerance {
     }
 }
 
-/// What an app needs, each with the nodes of which one has to remain.
+/// The needs of an app, each with the nodes of which one must remain.
 fn needs(
     app: &App,
     members: &[Member<'_>],
@@ -96,7 +98,7 @@ fn needs(
             None => (Need::Provider(id), those(&|member| carries(member.labels, &spec.on))),
         });
     }
-    // Where no node has a gateway, nobody misses one.
+    // A mesh without any gateway is not missing one.
     let gateways = those(&|member| member.serves_http);
     if !app.http.is_empty() && !gateways.is_empty() {
         needs.push((Need::Http(app.name.clone()), gateways));
@@ -162,7 +164,7 @@ mod tests {
     /// A node: whether it carries the label, holds the files, and serves HTTP.
     type Node = (bool, bool, bool);
 
-    /// What is not there once these nodes have failed, as the mesh itself would find.
+    /// The needs that are unmet after these nodes have failed, as the mesh itself would find them.
     fn broken(nodes: &[Node], app: &App, home: usize, failed: &[usize]) -> BTreeSet<Need> {
         let id: ComponentId = "shop/web".parse().unwrap();
         let (store, plain) = (role("store"), Labels::new());

@@ -1,56 +1,56 @@
-//! How often a node begins to gossip, by what it costs.
+//! Limits how often a node starts a gossip exchange, by its cost.
 //!
-//! chitchat begins with three nodes in every round, and each exchange names every node of the cell
-//! twice: what a round costs grows with the cell, and what a cell costs with its square. A
-//! [`GossipBudget`] lets begin as many exchanges as fit into an allowance of bytes: in a small cell
-//! all of them, in one of a hundred nodes about one in a second. Answers are never held back, so of
-//! two nodes it is enough that one begins.
+//! chitchat starts exchanges with three nodes in every round, and each exchange names every node of
+//! the cell twice. So the cost of a round grows with the cell, and the total cost with its square.
+//! A [`GossipBudget`] allows as many exchanges as fit into a byte allowance: all of them in a small
+//! cell, and about one per second in a cell of a hundred nodes. Responses are never throttled, so
+//! it is enough that one of two nodes starts.
 //!
-//! What a node has to say itself does not wait for that: after [`GossipBudget::news`] it begins as
-//! often as chitchat would, for some rounds. Only its own news count. If those of others did, each
-//! change would make a whole cell talk at once; and the hearts of all would be heard to beat so
-//! fast for a moment that the silence after it looked like death to chitchat's failure detector.
+//! A node's own updates don't wait for the budget: after [`GossipBudget::news`], it starts as many
+//! exchanges as chitchat would for a few rounds. Updates from other nodes don't count. Otherwise
+//! each change would make the whole cell talk at once, and heartbeats would briefly arrive so fast
+//! that chitchat's failure detector would take the following silence for death.
 
 use std::time::Duration;
 
 use super::time::Time;
 
-/// How much gossip a node begins.
+/// Limits on the gossip that a node starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
-    /// Between two rounds of chitchat's.
+    /// Interval between two chitchat rounds.
     pub round: Duration,
-    /// What the exchanges that a node begins may cost in the long run, in bytes per second. Each
-    /// costs about as much again in answers.
+    /// Average allowance for the exchanges that a node starts, in bytes per second. The responses
+    /// cost about as much again.
     pub bytes_per_second: u32,
-    /// For how many rounds a node that has news begins without regard to that.
+    /// Number of rounds in which a node with an update ignores the allowance.
     pub eager_rounds: u32,
-    /// And how many rounds it then rests before it does so again.
+    /// Number of rounds before it may do so again.
     pub rest_rounds: u32,
 }
 
 impl Config {
-    /// The allowance of a node: all that chitchat wants to say in a cell of up to some fifteen
-    /// nodes; in one of fifty a third of it.
+    /// The default allowance. It covers all of chitchat's traffic in a cell of up to about fifteen
+    /// nodes, and a third of it in a cell of fifty.
     pub fn with_rounds_of(round: Duration) -> Self {
         Self { round, bytes_per_second: 10_000, eager_rounds: 2, rest_rounds: 10 }
     }
 }
 
-/// Credit is counted in millionths of a byte, so that none is lost between two moments.
+/// Credit is counted in millionths of a byte, so that none is lost to rounding.
 const CREDIT_PER_BYTE: i64 = 1_000_000;
 
-/// The longest message that counts, in bytes: chitchat's own limit.
+/// Maximum number of bytes charged for one message: chitchat's own limit.
 const MAX_MESSAGE_BYTES: usize = 65_507;
 
-/// How much one node may begin just now.
+/// The current gossip allowance of one node.
 #[derive(Debug, Clone)]
 pub struct GossipBudget {
     config: Config,
-    /// What is left of the allowance; below zero once something longer was said.
+    /// The remaining allowance; negative after a message that exceeded it.
     credit: i64,
     counted: Time,
-    /// Until when this node has news.
+    /// The time until which this node ignores the allowance.
     eager_until: Time,
     rested: Time,
 }
@@ -64,7 +64,7 @@ impl GossipBudget {
         budget
     }
 
-    /// Whether an exchange may be begun now with a message of so many bytes. It counts as begun.
+    /// Whether an exchange may start now with a message of `bytes` bytes. If so, it is charged.
     pub fn begin(&mut self, now: Time, bytes: usize) -> bool {
         if now < self.eager_until {
             return true;
@@ -78,7 +78,7 @@ impl GossipBudget {
         true
     }
 
-    /// This node has something new to say.
+    /// Records that this node has an update of its own to spread.
     pub fn news(&mut self, now: Time) {
         if now >= self.rested {
             self.eager_until = now.plus(self.config.round * self.config.eager_rounds);
@@ -86,7 +86,7 @@ impl GossipBudget {
         }
     }
 
-    /// Adds what has come since.
+    /// Adds the credit earned since the last call.
     fn count(&mut self, now: Time) {
         let micros = i64::try_from(now.since(self.counted).as_micros()).unwrap_or(i64::MAX);
         let more = micros.saturating_mul(i64::from(self.config.bytes_per_second));
@@ -94,7 +94,7 @@ impl GossipBudget {
         self.counted = now;
     }
 
-    /// What is saved at most: what comes in one round, so that rounds are alike.
+    /// The maximum credit: one round's allowance, so that rounds are even.
     fn most(&self) -> i64 {
         let micros = i64::try_from(self.config.round.as_micros()).unwrap_or(i64::MAX);
         micros.saturating_mul(i64::from(self.config.bytes_per_second))
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     const ROUND: Duration = Duration::from_millis(500);
-    /// What one node costs in a digest, in bytes.
+    /// Size of one node in a digest, in bytes.
     const NAME: usize = 106;
 
     fn begun(nodes: usize, rounds: u32) -> usize {

@@ -1,12 +1,11 @@
-//! How often, and with how many bytes, calls go along a link: what one call alone does not show.
+//! Rate limits on the calls and bytes along a link, which can't be checked from a single call.
 //!
-//! A meter is the generic cell rate algorithm (ITU-T I.371, annex A) in its form of a virtual
-//! schedule: it remembers one moment, before which everything that was let through is paid for. So
-//! it takes 16 bytes, however many calls it has seen.
+//! A meter is the generic cell rate algorithm (ITU-T I.371, annex A) as a virtual schedule: it
+//! stores only the time at which all admitted traffic is paid for. So it takes 16 bytes, however
+//! many calls it has seen.
 //!
-//! Over any stretch of time, a meter lets through no more than its rate times that stretch, and
-//! what it lets through at once: as much as in [`Meter`]'s window, or one single piece that is
-//! larger.
+//! Over any period, a meter admits at most its rate times that period, plus a burst: the amount of
+//! one [`Meter`] window, or a single larger item.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,16 +15,17 @@ use wattle_contracts::record::{Denial, Grant, LinkKey, Rule};
 
 use crate::time::Time;
 
-/// How much comes at once where calls leave: as much as in a second.
+/// The burst window on the caller's node: one second's allowance.
 pub const EGRESS_BURST_WINDOW: Duration = Duration::from_secs(1);
 
-/// The same where they arrive. Twice as long: what left evenly may arrive in a bunch.
+/// The burst window on the callee's node. It is twice as long, since evenly sent calls may arrive
+/// in a burst.
 pub const INGRESS_BURST_WINDOW: Duration = Duration::from_secs(2);
 
-/// How many meters a node keeps before it forgets those that are at rest, which are as good as new.
+/// Number of meters above which a node drops the idle ones, which are equivalent to new ones.
 const MAX_METERS: usize = 4096;
 
-/// A rate that is not to be exceeded.
+/// A rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Meter {
     /// In nanoseconds since the node started.
@@ -34,12 +34,12 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// A meter that lets through as much at once as in `window`.
+    /// A meter whose burst is the allowance of `window`.
     pub fn new(window: Duration) -> Self {
         Self { paid_until: 0, window }
     }
 
-    /// Lets `amount` through if no more than `per_second` have come; else says how long to wait.
+    /// Admits `amount` if the rate stays within `per_second`; otherwise returns the time to wait.
     pub fn take(&mut self, now: Time, amount: u64, per_second: u64) -> Result<(), Duration> {
         let now = now.elapsed().as_nanos();
         let cost = u128::from(amount) * 1_000_000_000 / u128::from(per_second.max(1));
@@ -59,16 +59,16 @@ impl Meter {
     }
 }
 
-/// The meters of a node: one pair for each link that has a rate, and where calls arrive for each
-/// link and node that they come from.
+/// The meters of a node: one pair for each rate-limited link, and on the callee's side one for each
+/// link and calling node.
 #[derive(Debug, Default)]
 pub struct Meters {
     known: BTreeMap<(LinkKey, Option<NodeId>), (Meter, Meter)>,
 }
 
 impl Meters {
-    /// Counts a call of `bytes` along `link`, which grants `grant`; `from` is the node that it came
-    /// from, `None` where it leaves. Refuses, and counts nothing, where that is too much.
+    /// Counts a call of `bytes` along `link`, whose limits are in `grant`. `from` is the calling
+    /// node, or `None` on the caller's side. A call that exceeds a limit is denied and not counted.
     pub fn take(
         &mut self,
         now: Time,
@@ -111,12 +111,12 @@ impl Meters {
         Ok(())
     }
 
-    /// How many links and nodes are counted.
+    /// Number of meter pairs.
     pub fn len(&self) -> usize {
         self.known.len()
     }
 
-    /// Whether nothing is counted.
+    /// Whether there are no meters.
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     proptest! {
-        /// Over any stretch: the rate times the stretch, and what may come at once.
+        /// The bound for any period is the rate times the period, plus the burst.
         #[test]
         fn a_meter_never_lets_more_through_than_its_rate(
             per_second in 1u64..1000,
@@ -192,7 +192,7 @@ mod tests {
         );
         take(105, None).unwrap();
         take(106, None).unwrap_err();
-        // Where they arrive, each node is counted for itself, and more may come in a bunch.
+        // The callee's side counts each node separately, and allows a larger burst.
         for node in [1, 2] {
             for _ in 0..20 {
                 take(5, Some(NodeId::from_bytes([node; 32]))).unwrap();

@@ -1,18 +1,17 @@
-//! How two nodes that only reach a third one come to reach each other.
+//! Hole punching: connects two nodes that so far only reach a third one.
 //!
-//! A node behind a NAT, or behind a firewall that admits nothing but answers, can't be dialled.
-//! Two of them can dial each other, if they do it at the same moment and at the addresses under
-//! which they are seen from outside: each one's first packet makes its own NAT take the other's for
-//! an answer (Ford, Srisuresh, Kegel, "Peer-to-Peer Communication Across Network Address
-//! Translators", 2005). That works where a NAT keeps one port outside for each port inside
-//! (endpoint-independent mapping, RFC 4787), and does not where it takes another port for each
-//! address that it talks to.
+//! A node behind a NAT, or behind a firewall that only admits responses, can't be dialled. Two such
+//! nodes can connect if they dial each other's external addresses at the same moment: each node's
+//! first packet makes its own NAT treat the other's packet as a response (Ford, Srisuresh, Kegel,
+//! "Peer-to-Peer Communication Across Network Address Translators", 2005). This works if a NAT
+//! keeps one external port for each internal port (endpoint-independent mapping, RFC 4787), and
+//! fails if it uses another port for each destination.
 //!
-//! Each of the two asks a neighbour of both ([`Initiator`]); once both have asked, the neighbour
-//! tells both where it sees the other ([`Rendezvous`]), and both dial. So a node's address is told
-//! only to a node for which it has asked itself, and a node dials only nodes for which it has asked.
-//! Where a few attempts come to nothing, the two stay with their neighbour, and try again only after
-//! a long rest, or when this node is seen at another address.
+//! Both nodes send a request to a common neighbour ([`Initiator`]). Once it has both requests, the
+//! neighbour sends each node the other's observed address ([`Rendezvous`]), and both dial. So a
+//! node's address is revealed only to a node that it has asked for, and a node dials only nodes
+//! that it has asked for. After a few failed attempts, the two keep relaying through the neighbour.
+//! They retry after a long pause, or when this node's observed address changes.
 
 mod initiator;
 mod rendezvous;

@@ -1,25 +1,25 @@
-//! The life of one call that its link says may be made again.
+//! Retries and hedging for a call that its link allows to be repeated.
 //!
-//! A call is made once, and [`retry`] only finds a node that begins it. This is for the functions that a link marks `idempotent`, for which
-//! a repetition does no harm:
+//! Normally a call is made once, and [`retry`] only finds a node that begins it. This module is for
+//! functions that a link marks `idempotent`, where a repetition does no harm:
 //!
-//! - **Retry.** An attempt that failed for want of a node that answers (not because the callee
-//!   said no) is made again, on another node if there is one, after a wait drawn from zero to twice
-//!   the last limit (the "full jitter" of Brooker, "Exponential Backoff and Jitter", 2015).
-//! - **Hedge**, where the link asks for it. An attempt without an answer for so long is joined by a
-//!   second one elsewhere, and the first answer counts (Dean and Barroso, "The Tail at Scale", 2013).
-//! - **Silence.** When a node that was asked is silent, its connection is given up
-//!   only after seconds, since a short partition is no reason to lose what is under way. The
-//!   attempt is joined by one elsewhere at once.
-//! - **Budget.** All of that, for all calls of one target, is at most a tenth more than the calls
-//!   made, and a few: when a target is down for everybody, retries must not be what keeps it down
-//!   ([`Budget`]; gRPC A6 "retry throttling", Finagle's `RetryBudget`).
-//! - **Deadline.** The attempts share the one of the call. No attempt begins after it, and no wait
-//!   for the next one passes it.
+//! - **Retry.** An attempt that got no response (as opposed to a refusal by the callee) is
+//!   repeated, on another node if there is one. The wait is drawn from zero to twice the previous
+//!   limit (the "full jitter" of Brooker, "Exponential Backoff and Jitter", 2015).
+//! - **Hedge**, if the link asks for it. When an attempt has no response after the hedge delay, a
+//!   second one starts elsewhere, and the first response counts (Dean and Barroso, "The Tail at
+//!   Scale", 2013).
+//! - **Silence.** The connection to a silent node is closed only after seconds, since a short
+//!   partition should not abort calls in flight. But another attempt starts elsewhere at once.
+//! - **Budget.** For each target, extra attempts are limited to a tenth of its calls, plus a few.
+//!   When a target is down for everybody, retries must not keep it down ([`Budget`]; gRPC A6 "retry
+//!   throttling", Finagle's `RetryBudget`).
+//! - **Deadline.** All attempts share the call's deadline. No attempt begins after it, and no wait
+//!   extends past it.
 //!
-//! The caller asks [`Call::next`] what to do, does it on the node that [`Call::place`] finds, and
-//! reports each attempt that ends with [`Call::ended`]. Attempts under way when the call is over are
-//! given up.
+//! The caller gets the next action from [`Call::next`], executes it on the node that
+//! [`Call::place`] finds, and reports the end of each attempt with [`Call::ended`]. Attempts still
+//! in flight when the call ends are abandoned.
 //!
 //! Bounds: [`MAX_ATTEMPTS`] attempts of one call, [`MAX_BUDGETS`] budgets.
 
@@ -39,13 +39,13 @@ use wattle_contracts::record::LinkOptions;
 
 use super::time::Time;
 
-/// How often one call is made at most.
+/// Maximum number of attempts of one call.
 pub const MAX_ATTEMPTS: u32 = 5;
 
-/// The first wait is at most so long.
+/// Upper limit of the first backoff.
 pub const FIRST_BACKOFF: Duration = Duration::from_millis(20);
 
-/// No wait is longer.
+/// Upper limit of any backoff.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Whether a link with `options` allows calls of `function` to be made more than once.
@@ -53,30 +53,30 @@ pub fn may_repeat(options: &LinkOptions, function: &str) -> bool {
     options.idempotent.iter().any(|covered| covered == function)
 }
 
-/// What to do next about a call.
+/// The next action for a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Begin an attempt, on the node that [`Call::place`] finds.
     Begin {
         /// The number of the attempt.
         attempt: u32,
-        /// Whether it joins another one: if every node was tried, there is no use in it, and
-        /// [`Call::skipped`] says so.
+        /// Whether it is a hedge. If every node was tried, a hedge is useless: report that with
+        /// [`Call::skipped`].
         hedge: bool,
     },
-    /// Wait until an attempt ends, or until then.
+    /// Wait until an attempt ends, or until this time.
     Wait(Time),
-    /// Give up all attempts; the error that came last is the call's. There may have been none,
-    /// where the deadline has passed.
+    /// Abandon all attempts, and fail with the latest error. There may be none if the deadline has
+    /// passed.
     GiveUp,
 }
 
-/// What the end of an attempt means for its call.
+/// The effect of a finished attempt on its call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// The call has ended so.
+    /// The call ends with this attempt's outcome.
     Over,
-    /// It goes on: ask [`Call::next`].
+    /// The call continues: ask [`Call::next`].
     GoesOn,
 }
 
@@ -89,32 +89,31 @@ pub struct Call {
     under_way: u32,
     /// When the next attempt is due.
     due: Due,
-    /// The nodes that were asked.
+    /// The nodes that were called.
     tried: Vec<NodeId>,
-    /// Those of them that have not answered.
+    /// The called nodes that have not responded.
     waiting: Vec<NodeId>,
-    /// Those for whose silence an attempt was begun elsewhere.
+    /// The nodes whose silence has triggered an attempt elsewhere.
     silent: Vec<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Due {
-    /// The first, or again after a failure.
+    /// The first attempt, or a retry after a failure.
     At(Time),
-    /// To join one that takes long.
+    /// A hedge for a slow attempt.
     Hedge(Time),
     Never,
 }
 
 impl Call {
-    /// A call that has until `deadline`. An attempt that takes longer than `hedge` is joined by
-    /// another.
+    /// A call that has until `deadline`. An attempt that takes longer than `hedge` is hedged.
     pub fn new(now: Time, deadline: Time, hedge: Option<Duration>) -> Self {
         let (tried, waiting, silent) = (Vec::new(), Vec::new(), Vec::new());
         Self { deadline, hedge, begun: 0, under_way: 0, due: Due::At(now), tried, waiting, silent }
     }
 
-    /// What to do now.
+    /// Returns the next action.
     pub fn next(&mut self, now: Time, budget: &mut Budget) -> Step {
         if now >= self.deadline {
             return Step::GiveUp;
@@ -147,9 +146,9 @@ impl Call {
         Step::Begin { attempt, hedge }
     }
 
-    /// Where an attempt that begins is made, by `choose`, which leaves out the nodes that it is
-    /// given: on one that was not tried yet; if all were, on one of them, which may be back. `None`
-    /// if it joins another one and there is no other node ([`Call::skipped`]).
+    /// Chooses the node for an attempt with `choose`, which excludes the nodes passed to it.
+    /// Prefers an untried node, and otherwise picks one that was tried and may be back. Returns
+    /// `None` for a hedge when there is no other node ([`Call::skipped`]).
     pub fn place<E>(
         &self,
         hedge: bool,
@@ -162,18 +161,18 @@ impl Call {
         }
     }
 
-    /// The attempt that has begun is made on `node`.
+    /// Records that the new attempt goes to `node`.
     pub fn asked(&mut self, node: NodeId) {
         self.tried.push(node);
         self.waiting.push(node);
     }
 
-    /// The nodes that were asked and have not answered. If another one has, they have lost a hedge.
+    /// The called nodes that have not responded. If another node has, they have lost a hedge.
     pub fn waiting(&self) -> &[NodeId] {
         &self.waiting
     }
 
-    /// An attempt has ended, on `node` if one was asked.
+    /// Handles the end of an attempt, on `node` if one was called.
     pub fn ended(
         &mut self,
         now: Time,
@@ -187,7 +186,7 @@ impl Call {
             Err(kind) if may_do_better(kind) => {}
             _ => return Verdict::Over,
         }
-        // Others may still answer. If they don't, the last one to fail brings the next.
+        // Other attempts may still succeed. The last one to fail schedules the retry.
         if self.under_way == 0 {
             let doubled = FIRST_BACKOFF.saturating_mul(1 << self.begun.saturating_sub(1).min(16));
             let wait = doubled.min(MAX_BACKOFF).mul_f64(random.random_range(0.0..=1.0));
@@ -197,8 +196,7 @@ impl Call {
         Verdict::GoesOn
     }
 
-    /// Nodes may have fallen silent. Once none of those that were asked answers any more, an attempt
-    /// elsewhere is due.
+    /// Schedules an attempt elsewhere once all the awaited nodes have fallen silent.
     pub fn check_silence(&mut self, now: Time, is_silent: impl Fn(&NodeId) -> bool) {
         if self.silent != self.waiting && self.waiting.iter().all(is_silent) {
             self.silent.clone_from(&self.waiting);
@@ -212,7 +210,7 @@ impl Call {
         }
     }
 
-    /// There was no other node to join an attempt on; nor will there be in this call.
+    /// Cancels a hedge for which there was no other node, and disables hedging for this call.
     pub fn skipped(&mut self, budget: &mut Budget) {
         self.under_way = self.under_way.saturating_sub(1);
         self.begun = self.begun.saturating_sub(1);
@@ -221,8 +219,8 @@ impl Call {
     }
 }
 
-/// Whether another attempt may succeed where one failed so: where no answer came, and not where
-/// the answer was no.
+/// Whether a retry may succeed after this error: it may after a missing response, but not after a
+/// refusal.
 fn may_do_better(kind: ErrorKind) -> bool {
     match kind {
         ErrorKind::Unreachable | ErrorKind::Overloaded | ErrorKind::Internal => true,

@@ -1,18 +1,19 @@
-//! Where imports go: the links of all apps, and those that are records of their own, as one table.
+//! The link table: the targets of all imports, from the apps' links and from overrides.
 //!
-//! Links are told apart by who imports, the contract as it is written, and the link's name. Of two
-//! that agree in all three, one that is a record of its own counts, and the app's does not.
+//! A link is identified by the importing component, the contract as it is written, and the link's
+//! name. If an override and an app's link agree in all three, the override wins.
 //!
-//! An import takes the links with the most exact contract that covers it: one that names the
-//! interface before one that names its package, and of these one that names a version before one
-//! that names none, the highest version first. Several links with that contract, of different
-//! names, are the targets among which [`super::routing::draw_link`] chooses.
+//! An import uses the links with the most exact contract that covers it: one that names the
+//! interface before one that names its package, and among these one that names a version before one
+//! that names none, the highest version first. If several links with different names have that
+//! contract, [`super::routing::draw_link`] chooses among them.
 //!
-//! Looked at on each call. A lookup hashes the component once and then halves a sorted list twice,
-//! so it hardly grows with the number of links, be they many components' or one's. With 10,000
-//! links of 1,000 components, `mesh/net/benches/links.rs` found 0.16 to 0.28 µs for a lookup, and a
-//! table of 6 MB; with as many of a single component 0.29 to 0.35 µs and 8 MB. To build all of
-//! it took 7 to 16 ms there; when an app changes, the links of the others are shared with the table before.
+//! The table is read on each call. A lookup hashes the component once and then does two binary
+//! searches, so its cost hardly grows with the number of links, whether they belong to many
+//! components or one. With 10,000 links of 1,000 components, `mesh/net/benches/links.rs` measured
+//! 0.16 to 0.28 µs per lookup and a table of 6 MB; with as many links of a single component, 0.29
+//! to 0.35 µs and 8 MB. Building the whole table took 7 to 16 ms. When an app changes, the links of
+//! the other apps are shared with the previous table.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -26,11 +27,11 @@ use wattle_contracts::record::{App, Link, LinkKey, LinkOptions, LinkSpec, Versio
 pub struct Links {
     /// By name.
     components: Vec<(ComponentId, Arc<[Import]>)>,
-    /// Where in `components`. Never walked.
+    /// The index of each component in `components`. Never iterated.
     places: HashMap<ComponentId, usize>,
 }
 
-/// What one component imports by one contract, and where that goes.
+/// One component's import of one contract, and its targets.
 #[derive(Debug, Clone)]
 pub struct Import {
     contract: ContractId,
@@ -38,29 +39,29 @@ pub struct Import {
     targets: Vec<Target>,
 }
 
-/// Where an import goes.
+/// A link from an import to its target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     /// The link's name.
     pub name: LinkName,
     /// The component or provider that serves it.
     pub to: ComponentId,
-    /// How calls along it are made.
+    /// The options for calls along it.
     pub options: Arc<LinkOptions>,
-    /// Where the link is from.
+    /// The origin of the link.
     pub origin: Origin,
     /// The version of the record that it is from.
     pub version: Version,
-    /// Where the app's own link of this name would go, if a record did not say otherwise.
+    /// The target of the app's own link with this name, if this link overrides one.
     pub instead_of: Option<ComponentId>,
 }
 
-/// Who says where an import goes.
+/// The source that declares a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Origin {
     /// The app that declares the component.
     Manifest,
-    /// A record of its own.
+    /// An override, which is a record of its own.
     Record,
 }
 
@@ -98,7 +99,7 @@ impl Links {
         Self { places: places.collect(), components }
     }
 
-    /// The same with `others` in the place of the links of `apps`.
+    /// A copy in which `others` replace the links of `apps`.
     pub fn with_replaced(&self, apps: &BTreeSet<AppName>, others: Self) -> Self {
         let kept = self.components.iter().filter(|(id, _)| !apps.contains(&id.app));
         let mut components: Vec<_> = kept.cloned().chain(others.components).collect();
@@ -106,11 +107,11 @@ impl Links {
         Self::of(components)
     }
 
-    /// Where `from`'s import of `wanted` goes; `None` where no link says so.
+    /// The links for `from`'s import of `wanted`; `None` if there are none.
     pub fn get(&self, from: &ComponentId, wanted: &ContractId) -> Option<&Import> {
         let imports = self.imports(from);
         let interfaces = [wanted.interface(), None];
-        // An import without an interface is one of a whole package, and is looked for once.
+        // An import without an interface names a whole package, and needs only one lookup.
         let count = if wanted.interface().is_some() { 2 } else { 1 };
         interfaces.into_iter().take(count).find_map(|interface| {
             let place = (wanted.namespace(), wanted.package(), interface);
@@ -120,8 +121,8 @@ impl Links {
         })
     }
 
-    /// The contracts by which `from` links something that `contract` covers more exactly: their
-    /// calls don't go along a link of `contract`.
+    /// The contracts of `from`'s links that `contract` covers but that are more exact. Their calls
+    /// don't use a link of `contract`.
     pub fn more_exact<'a>(
         &'a self,
         from: &ComponentId,
@@ -143,12 +144,12 @@ impl Links {
         })
     }
 
-    /// How many links there are.
+    /// Number of links.
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// Whether there is none.
+    /// Whether there are no links.
     pub fn is_empty(&self) -> bool {
         self.components.is_empty()
     }
@@ -175,8 +176,8 @@ impl Import {
         self.targets.iter().any(|target| target.to == *id)
     }
 
-    /// The link called `name`, else the one called `default`, else the first by name: for what
-    /// keeps state, and so can't be one thing now and another one with the next call.
+    /// The link called `name`, else the one called `default`, else the first by name. For stateful
+    /// targets, which must not change from one call to the next.
     pub fn named(&self, name: &str) -> Option<&Target> {
         let called = |name: &str| self.targets.iter().find(|target| target.name.as_str() == name);
         called(name).or_else(|| called(LinkName::DEFAULT)).or_else(|| self.targets.first())
@@ -186,7 +187,8 @@ impl Import {
         (self.contract.namespace(), self.contract.package(), self.contract.interface())
     }
 
-    /// The order in which imports are kept: by place, and there the highest version first.
+    /// The sort order of imports: by namespace, package and interface, then the highest version
+    /// first.
     fn before(&self, other: &Self) -> Ordering {
         let versions = || other.contract.version().cmp(&self.contract.version());
         self.place().cmp(&other.place()).then_with(versions)
@@ -222,7 +224,7 @@ impl Target {
     }
 }
 
-/// Takes links in the order of their keys.
+/// Appends a link. Links must be pushed in the order of their keys.
 fn push(
     components: &mut Vec<(ComponentId, Vec<Import>)>,
     from: ComponentId,

@@ -1,22 +1,23 @@
-//! Who is in the mesh, and how well, as far as this node can tell.
+//! The members of the mesh and their status, as this node sees them.
 //!
-//! Evidence comes in (connections, probes of its own and through third nodes, gossip's word,
-//! goodbyes, signed statements, round trips, what other nodes report), a [`NodeStatus`] for each
-//! node comes out, and each change of one. Silence never removes a node: one that was admitted
-//! stays known, as [`NodeStatus::Unreachable`] at worst, until it answers again. That is the
-//! opposite of what gossip libraries do, which forget the dead after a grace, and with them every
-//! path back (memberlist issue 222, serf issue 605).
+//! The input is evidence: connections, direct and indirect probes, gossip's verdicts, goodbyes,
+//! signed statements, round trips and other nodes' reports. The output is a [`NodeStatus`] for each
+//! node, and each change of it. Silence never removes a node: an admitted node stays known, as
+//! [`NodeStatus::Unreachable`] at worst, until it responds again. Gossip libraries do the opposite:
+//! they forget dead nodes after a grace period, and with them every path back (memberlist issue
+//! 222, serf issue 605).
 //!
-//! Partitions are told apart: a node that answers through a third one is alive behind a partial
-//! partition ([`Membership::detours`] says whom to go through); one whose packets arrive while
-//! answers to them don't is behind a one-way partition ([`Membership::is_one_way`]).
+//! Two kinds of partition are distinguished. A node that responds through a third node is alive
+//! behind a partial partition ([`Membership::detours`] returns the relay). A node whose packets
+//! arrive while the responses to them don't is behind a one-way partition
+//! ([`Membership::is_one_way`]).
 //!
-//! Statements are kept as their nodes signed them: who relays one can't change it, and an older one
-//! never replaces a newer.
+//! Statements are stored as their nodes signed them: a relay can't change one, and an older one
+//! never replaces a newer one.
 //!
-//! Bounds: [`MAX_HINTED`] nodes that are known from others only, of which the one not heard for
-//! longest goes; [`MAX_TOPICS`] statements of each node, of at most [`MAX_STATEMENT_BYTES`] bytes.
-//! Nodes that were admitted are bounded by the certificates that the mesh's authority has signed.
+//! Bounds: [`MAX_HINTED`] nodes that are known only from others, of which the longest silent is
+//! evicted; [`MAX_TOPICS`] statements of each node, of at most [`MAX_STATEMENT_BYTES`] bytes.
+//! Admitted nodes are bounded by the certificates that the mesh's authority has signed.
 
 pub mod duplicates;
 mod node;
@@ -38,29 +39,29 @@ use node::Gossip;
 use probe::Probed;
 use reach::{Report, Seen};
 
-/// How many nodes are kept that were never admitted.
+/// Maximum number of known nodes that were never admitted.
 pub const MAX_HINTED: usize = 1024;
 
-/// How many statements are kept of one node.
+/// Maximum number of statements kept for one node.
 pub const MAX_TOPICS: usize = 16;
 
-/// The topic of the statement by which a node says that it leaves. It holds until the node says
-/// anything later, or is connected again.
+/// The topic of a node's goodbye statement. It holds until the node makes a later statement, or
+/// reconnects.
 pub const LEFT: &str = "left";
 
 /// The largest statement, in bytes of its body.
 pub const MAX_STATEMENT_BYTES: usize = 64 * 1024;
 
-/// How a node is, seen from here.
+/// The status of a node, as this node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NodeStatus {
     /// There is a connection to it, or the mesh hears from it through others.
     Alive,
     /// Something broke just now; it may be back in a moment.
     Suspect,
-    /// It is reached by no node. It stays a member, and is dialled forever.
+    /// No node reaches it. It stays a member, and is dialled forever.
     Unreachable,
-    /// It said that it leaves.
+    /// It has announced that it is leaving.
     Left,
 }
 
@@ -76,16 +77,16 @@ impl NodeStatus {
     }
 }
 
-/// How long to wait before thinking the worse, or the better.
+/// Timeouts for changes of a node's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
-    /// How long a node without a connection, of which gossip says nothing, stays suspect.
+    /// Time for which a disconnected node stays suspect if gossip has no verdict on it.
     pub suspect_for: Duration,
-    /// How long after a connection broke gossip's word that the node lives may still be about the
-    /// time before: longer than its failure detector takes.
+    /// Time after a disconnect in which gossip's verdict that the node is alive may be outdated. It
+    /// is longer than the failure detector takes.
     pub gossip_lags: Duration,
-    /// For how long a handshake that never ended, because the answers to it don't arrive, says
-    /// that a node is behind a one-way partition: longer than such a node waits between two.
+    /// Time for which an unfinished handshake, whose responses don't arrive, indicates a one-way
+    /// partition. It is longer than such a node waits between two attempts.
     pub unfinished_handshake_lasts: Duration,
 }
 
@@ -107,19 +108,19 @@ pub enum Evidence {
     Linked(NodeId),
     /// The last connection to it is gone.
     Unlinked(NodeId),
-    /// Gossip's failure detector has made up its mind again: these live, these do not. Of a node
-    /// in neither nothing is said.
+    /// A new verdict of gossip's failure detector. It says nothing about a node that is in neither
+    /// set.
     Gossip {
         /// Nodes whose heartbeat moves.
         live: BTreeSet<NodeId>,
         /// Nodes whose heartbeat has stopped.
         dead: BTreeSet<NodeId>,
     },
-    /// It said over its own connection that it leaves.
+    /// It announced over its own connection that it is leaving.
     Goodbye(NodeId),
-    /// It was asked whether it is there, by this node or through another.
+    /// It was probed, directly or through another node.
     Probed(NodeId, Probed),
-    /// It began a handshake that did not end: it does not receive the answers.
+    /// It began a handshake that did not finish, because it does not receive the responses.
     InboundHandshake(NodeId),
     /// A round trip to it was measured.
     RoundTrip(NodeId, Duration),
@@ -127,31 +128,31 @@ pub enum Evidence {
     SignedStatement(Box<SignedStatement>),
 }
 
-/// What a piece of evidence changed.
+/// A change caused by a piece of evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// A node stands otherwise than before. `from` is `None` for one just learned of.
+    /// A node's status has changed. `from` is `None` for a newly discovered node.
     NodeStatus {
         /// The node.
         node: NodeId,
-        /// How it stood.
+        /// Its previous status.
         from: Option<NodeStatus>,
-        /// How it stands.
+        /// Its new status.
         to: NodeStatus,
     },
-    /// A node says something new on a topic.
+    /// A node has made a new statement on a topic.
     SignedStatement {
         /// The node.
         node: NodeId,
-        /// What about.
+        /// The topic.
         topic: String,
     },
     /// A statement was not accepted.
     StatementRefused {
         /// The node that it names, which need not be at fault.
         named: NodeId,
-        /// Why.
+        /// The reason.
         why: &'static str,
     },
 }
@@ -165,7 +166,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// This node, and those that it had met before it was last stopped.
+    /// A membership with this node and the nodes that it had met before its last stop.
     pub fn new(
         me: NodeId,
         config: Config,
@@ -181,7 +182,7 @@ impl Membership {
         Self { me, config, nodes }
     }
 
-    /// Takes evidence in, and appends what it changed to `out`.
+    /// Handles evidence, and appends the resulting changes to `out`.
     pub fn handle(&mut self, now: Time, evidence: Evidence, out: &mut Vec<Change>) {
         match evidence {
             // This node knows itself best.
@@ -194,7 +195,7 @@ impl Membership {
             Evidence::Linked(id) => self.learn(now, id, out, |node| node.link(now)),
             Evidence::Unlinked(id) => self.learn(now, id, out, |node| node.unlink(now)),
             Evidence::Goodbye(id) => self.learn(now, id, out, Node::leave),
-            // A question about a node does not make it known.
+            // A probe does not make a node known.
             Evidence::Probed(id, found) => {
                 if self.nodes.contains_key(&id) {
                     self.learn(now, id, out, |node| node.probed(found));
@@ -222,7 +223,7 @@ impl Membership {
         }
     }
 
-    /// Lets time pass: what was suspect long enough is unreachable.
+    /// Advances the time: a node that was suspect for long enough becomes unreachable.
     pub fn tick(&mut self, now: Time, out: &mut Vec<Change>) {
         for (id, node) in &mut self.nodes {
             let from = node.status();
@@ -233,13 +234,14 @@ impl Membership {
         }
     }
 
-    /// When [`Membership::tick`] may change something, if no evidence comes before.
+    /// The next time at which [`Membership::tick`] may change something, unless evidence arrives
+    /// first.
     pub fn wake_at(&self) -> Time {
         let at = |node: &Node| node.changes_at(self.config);
         self.nodes.values().map(at).min().unwrap_or(Time::NEVER)
     }
 
-    /// What is known of a node.
+    /// The state of a node, if it is known.
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.get(&id)
     }
@@ -261,8 +263,8 @@ impl Membership {
         (held != statement).then_some(held)
     }
 
-    /// Whether a node tries to connect and does not hear the answers, so that the partition between
-    /// here and there is a one-way one.
+    /// Whether the node is behind a one-way partition: it tries to connect, but does not receive
+    /// the responses.
     pub fn is_one_way(&self, now: Time, id: NodeId) -> bool {
         self.nodes.get(&id).is_some_and(|node| node.is_one_way(now, self.config))
     }
@@ -272,8 +274,8 @@ impl Membership {
         self.nodes.values()
     }
 
-    /// How this node sees the others: what it tells them. Of those with a connection, only the
-    /// ones that are `usable` are said to be reached: it may have come up only just now.
+    /// This node's reachability report. A connected node is reported as reached only if it is
+    /// `usable`, since its connection may have just come up.
     pub fn report(&self, now: Time, usable: impl Fn(NodeId) -> bool) -> Report {
         let others = self.nodes.values().filter(|node| node.id() != self.me);
         let seen = |node: &Node| match node.seen(now, self.config) {
@@ -283,8 +285,8 @@ impl Membership {
         Report::new(others.map(|node| (node.id(), seen(node))))
     }
 
-    /// Through whom to reach the nodes that this one does not reach by itself: a node that has just
-    /// asked them on its behalf, else the nearest of those who report a connection to them.
+    /// The relay for each node that this node does not reach directly: the node that has just
+    /// probed it on this node's behalf, or else the nearest one that reports a connection to it.
     pub fn detours(&self) -> BTreeMap<NodeId, NodeId> {
         let neighbours: Vec<&Node> =
             self.nodes.values().filter(|node| node.id() != self.me && node.answers()).collect();
@@ -294,7 +296,8 @@ impl Membership {
         away.filter_map(|node| {
             let asked = match node.found() {
                 Some(Probed::Via(relay)) => neighbours.iter().find(|near| near.id() == relay),
-                // The connection is the better guess while nobody else has heard it either.
+                // The connection is the better guess as long as no other node has reached it
+                // either.
                 _ if node.is_linked() => return None,
                 _ => None,
             };
@@ -313,7 +316,7 @@ impl Membership {
         self.nodes.values().filter(away).map(Node::id)
     }
 
-    /// Everybody who can be talked to and reports a connection to `node`, the nearest first.
+    /// The responsive neighbours that report a connection to `node`, nearest first.
     pub fn ways(&self, node: NodeId) -> Vec<NodeId> {
         let neighbours = self.nodes.values().filter(|near| near.id() != self.me && near.answers());
         let mut ways: Vec<_> = neighbours.filter_map(|near| way(near, node)).collect();
@@ -321,7 +324,7 @@ impl Membership {
         ways.into_iter().map(|(_, near)| near).collect()
     }
 
-    /// The round trip to `node` by way of `relay`, as far as both tell.
+    /// The round trip to `node` through `relay`, if both legs are known.
     pub fn round_trip_through(&self, relay: NodeId, node: NodeId) -> Option<Duration> {
         let relay = self.nodes.get(&relay)?;
         Some(relay.round_trip()?.saturating_add(relay.report()?.direct(node)?))
@@ -349,7 +352,7 @@ impl Membership {
     fn take_statement(&mut self, now: Time, statement: SignedStatement, out: &mut Vec<Change>) {
         let (id, topic) = (statement.node, statement.topic.clone());
         let known = self.nodes.get(&id);
-        // What is old news is not worth a signature check.
+        // An outdated statement is not worth a signature check.
         if known
             .and_then(|node| node.signed_statement(&topic))
             .is_some_and(|old| old.sequence >= statement.sequence)
@@ -379,8 +382,8 @@ impl Membership {
         out.push(Change::SignedStatement { node: id, topic });
     }
 
-    /// Lets go of the node known from others only that was not heard for longest, if there are
-    /// too many.
+    /// If too many nodes are known only from others, evicts the one that has been silent for
+    /// longest.
     fn make_room(&mut self) {
         let hinted = || self.nodes.values().filter(|node| !node.was_admitted());
         if self.nodes.len() < MAX_HINTED || hinted().count() < MAX_HINTED {
@@ -393,7 +396,7 @@ impl Membership {
     }
 }
 
-/// How long a round trip to `node` through `near` takes, as far as both tell.
+/// The round trip to `node` through `near`, as far as both legs are known.
 fn way(near: &Node, node: NodeId) -> Option<(Duration, NodeId)> {
     let rest = near.report()?.direct(node)?;
     Some((near.round_trip().unwrap_or(Duration::MAX).saturating_add(rest), near.id()))

@@ -1,7 +1,7 @@
-//! The calls on the one stream to one peer: their numbers, their bodies, their ends.
+//! Multiplexes calls, with their streamed bodies, over the single stream to one peer.
 //!
-//! A [`Mux`] is one side of that stream. It never waits and never does I/O. Its driver
-//! keeps it behind a mutex that is held for one method at a time:
+//! A [`Mux`] is one side of that stream. It never waits and never does I/O. Its driver keeps it
+//! behind a mutex that is held for one method at a time:
 //!
 //! - **to call**: [`Mux::open`], then [`Mux::send`] for a streamed body;
 //! - **the reading task** decodes frames, hands each to [`Mux::receive`], and does what the
@@ -11,15 +11,16 @@
 //!   lock, and sleeps while [`Mux::has_outgoing`] is false. Frames leave in an order that the
 //!   multiplexer decides: heads before bodies, so that a small call never waits behind a big one;
 //! - **to answer**: [`Mux::reply`] or [`Mux::fail`], then [`Mux::send`] for a streamed body;
-//! - **when the stream is gone**: [`Mux::close`] gives back every call with what to tell its owner.
+//! - **when the stream is gone**: [`Mux::close`] gives back every call with the error for its
+//!   owner.
 //!
-//! A call is over when its answer is: with a reply without a body, with the last part of the
-//! reply's body, with an error, or with a cancel. Whatever still arrives for it was under way
-//! then, and is counted and ignored. A frame that no honest peer could have sent is a
-//! [`Violation`]: the driver closes the stream.
+//! A call ends with its response: with a reply without a body, with the last part of the reply's
+//! body, with an error, or with a cancel. Whatever still arrives for it was already in flight, and
+//! is counted and ignored. A frame that no honest peer could have sent is a [`Violation`]: the
+//! driver closes the stream.
 //!
-//! Streamed bodies are held back by credit, per call and direction, as in HTTP/2 (RFC 9113,
-//! section 5.2): [`WINDOW`] bytes to begin with, and as many again as the receiver has taken in
+//! Streamed bodies are flow-controlled by credit, per call and direction, as in HTTP/2 (RFC 9113,
+//! section 5.2): [`WINDOW`] bytes to begin with, and as many again as the receiver has consumed
 //! ([`Mux::consumed`]).
 //!
 //! Bounds: [`Limits::calls`] calls in each direction, [`Limits::queued_bytes`] of payload waiting
@@ -43,28 +44,29 @@ use body::{Inflow, Outflow};
 use queue::Queue;
 use table::Table;
 
-/// How many bytes of a body may be under way before its receiver has taken any in. Part of the
-/// protocol: both sides begin with it.
+/// The initial flow control window of a body, in bytes. It is part of the protocol: both sides
+/// start with it.
 pub const WINDOW: u32 = 256 * 1024;
 
-/// The longest part into which a body is cut, in bytes.
+/// Maximum size of one chunk of a body, in bytes.
 pub const CHUNK: usize = 32 * 1024;
 
-/// The longest payload of a call or a reply, in bytes; what is longer is streamed.
+/// Maximum payload of a call or a reply, in bytes. Anything longer is streamed.
 pub const MAX_PAYLOAD: usize = MAX_FRAME - 64 * 1024;
 
-/// What one stream may hold.
+/// The limits of one stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// How many calls may be under way in each direction.
+    /// Maximum number of calls in flight in each direction.
     pub calls: usize,
-    /// How many bytes may wait for the writer: of calls and replies before further calls are
-    /// refused, of bodies before they are held back. Replies to calls already taken are queued
-    /// above it, up to [`REPLIES`] times as much.
+    /// Maximum number of bytes queued for the writer. Above it, calls and replies cause further
+    /// calls to be refused, and bodies are held back. Replies to accepted calls are still queued,
+    /// up to [`REPLIES`] times this limit.
     pub queued_bytes: usize,
 }
 
-/// How many times [`Limits::queued_bytes`] the replies to a peer may be that does not read them.
+/// Limit on the queued replies to a peer that does not read them, as a multiple of
+/// [`Limits::queued_bytes`].
 pub const REPLIES: usize = 8;
 
 impl Default for Limits {
@@ -73,8 +75,8 @@ impl Default for Limits {
     }
 }
 
-/// One side of the stream to one peer. `O` is what the driver keeps of a call that this node made,
-/// `I` what it keeps of a call that the peer made: channels, usually.
+/// One side of the stream to one peer. `O` is the driver's handle of an outgoing call, and `I` that
+/// of an incoming call; usually both are channels.
 #[derive(Debug)]
 pub struct Mux<O, I> {
     limits: Limits,
@@ -106,21 +108,21 @@ struct Incoming<I> {
     reply: Outflow,
 }
 
-/// What happened on one stream, for metrics.
+/// The metrics of one stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     /// Calls that this node made.
     pub opened: u64,
-    /// Calls that the peer made and that were taken.
+    /// Calls of the peer that were accepted.
     pub accepted: u64,
-    /// Calls that the peer made and that were answered with `overloaded` here.
+    /// Calls of the peer that were refused as `overloaded`.
     pub refused: u64,
-    /// Frames for calls that were over.
+    /// Frames for calls that had already ended.
     pub late_frames: u64,
 }
 
 impl<O, I> Mux<O, I> {
-    /// A stream on which nothing has happened yet.
+    /// The multiplexer of a new stream.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -163,16 +165,16 @@ impl<O, I> Mux<O, I> {
         Ok(call)
     }
 
-    /// Gives up a call of this node. `None` if it is over already.
+    /// Cancels a call of this node. Returns `None` if it has already ended.
     pub fn cancel(&mut self, call: u64) -> Option<O> {
         let entry = self.outgoing.remove(&call)?;
         self.queue.push(Frame::bare(FrameHead::Cancel { call }));
         Some(entry.handle)
     }
 
-    /// Answers a call of the peer. With `streams`, a body follows by [`Mux::send`] as
-    /// [`Side::Callee`]; without, the call is over. True if a body is to follow: also with
-    /// `streams` it is not, where the caller has said that it wants none.
+    /// Replies to a call of the peer. With `streams`, a body follows by [`Mux::send`] as
+    /// [`Side::Callee`]; without, the call ends. Returns whether a body is to follow, which is
+    /// false even with `streams` if the caller has declined it.
     pub fn reply(&mut self, call: u64, payload: Bytes, streams: bool) -> Result<bool, ReplyError> {
         let entry = self.incoming.get_mut(&call).ok_or(ReplyError::Gone)?;
         if entry.reply.is_open() {
@@ -182,7 +184,7 @@ impl<O, I> Mux<O, I> {
         if size > limit {
             return Err(ReplyError::TooLarge { size, limit });
         }
-        // An empty one always has a place: who asked is to hear something.
+        // An empty reply always fits, so that the caller gets a response.
         if size > 0 && self.queue.head_bytes() + size > REPLIES * self.limits.queued_bytes {
             return Err(ReplyError::Full { waiting: self.queue.head_bytes() });
         }
@@ -194,8 +196,8 @@ impl<O, I> Mux<O, I> {
         Ok(streams)
     }
 
-    /// Fails a call of the peer, also in the middle of the body of its reply; what of that body
-    /// still waits to be sent may not be seen by the caller. The call is over.
+    /// Fails and ends a call of the peer, even in the middle of its reply's body. The caller may
+    /// not see the parts of that body that are still queued.
     pub fn fail(&mut self, call: u64, error: CallError) -> Result<(), ReplyError> {
         self.incoming.remove(&call).ok_or(ReplyError::Gone)?;
         let error = CallError::new(error.kind, error.message);
@@ -203,8 +205,8 @@ impl<O, I> Mux<O, I> {
         Ok(())
     }
 
-    /// Sends a part of a body: of the call where `side` is the caller, of its reply where it is
-    /// the callee. What could be sent is taken out of `part`.
+    /// Sends a part of a body: the request's if `side` is the caller, the reply's if it is the
+    /// callee. The bytes that were sent are removed from `part`.
     pub fn send(&mut self, call: u64, side: Side, part: &mut Bytes, last: bool) -> Sent {
         let has_room = self.queue.part_bytes() < self.limits.queued_bytes;
         let body = match side {
@@ -236,7 +238,8 @@ impl<O, I> Mux<O, I> {
         Sent::All
     }
 
-    /// Says that so many bytes of the other side's body are taken in: as many more may come.
+    /// Reports that `bytes` of the other side's body were consumed, so that as many more may be
+    /// sent.
     pub fn consumed(&mut self, call: u64, side: Side, bytes: usize) {
         let body = match side {
             Side::Caller => self.outgoing.get_mut(&call).map(|entry| &mut entry.reply),
@@ -247,8 +250,8 @@ impl<O, I> Mux<O, I> {
         }
     }
 
-    /// Says that the rest of the other side's body is not wanted. A callee's call goes on; a
-    /// caller's is over if the reply has begun, and then its handle comes back.
+    /// Declines the rest of the other side's body. On the callee's side, the call continues. On the
+    /// caller's side, it ends if the reply has begun, and its handle is returned.
     pub fn stop(&mut self, call: u64, side: Side) -> Option<O> {
         let stop = Frame::bare(FrameHead::StopData { call, from: side });
         match side {
@@ -279,8 +282,8 @@ impl<O, I> Mux<O, I> {
         self.peer_drains || self.closed
     }
 
-    /// Asks the peer for no new calls. Those that are under way, and those that crossed this on
-    /// the wire, go on; [`Mux::is_idle`] says when they are done.
+    /// Asks the peer to make no new calls. Calls in flight continue, including those that cross
+    /// this frame on the wire; [`Mux::is_idle`] tells when they are done.
     pub fn drain(&mut self) {
         self.queue.push(Frame::bare(FrameHead::Drain));
     }
@@ -291,8 +294,8 @@ impl<O, I> Mux<O, I> {
         self.queue.take(due, budget);
     }
 
-    /// Ends everything because the stream is gone, for the reason given. Every later method finds
-    /// its call gone.
+    /// Ends all calls because the stream was lost for `reason`. Later methods treat every call as
+    /// gone.
     pub fn close(&mut self, reason: &str) -> Closed<O, I> {
         self.closed = true;
         let sent = self.queue.last_call_sent();
@@ -325,13 +328,13 @@ impl<O, I> Mux<O, I> {
         !self.queue.is_empty()
     }
 
-    /// How many frames wait for the writer, parts of bodies left out.
+    /// Number of frames queued for the writer, excluding parts of bodies.
     pub fn due(&self) -> usize {
         self.queue.heads()
     }
 
-    /// Whether less waits for the writer than [`Limits::queued_bytes`]. Who streams a body, or is
-    /// about to reply with a long payload, waits until it does.
+    /// Whether less than [`Limits::queued_bytes`] is queued for the writer. Wait for this before
+    /// streaming a body or replying with a long payload.
     pub fn has_room(&self) -> bool {
         self.heads_have_room() && self.queue.part_bytes() < self.limits.queued_bytes
     }
@@ -346,12 +349,12 @@ impl<O, I> Mux<O, I> {
         self.outgoing.is_empty() && self.incoming.is_empty() && self.queue.is_empty()
     }
 
-    /// How many calls are under way: those that this node made, and those that the peer made.
+    /// Numbers of outgoing and incoming calls in flight.
     pub fn under_way(&self) -> (usize, usize) {
         (self.outgoing.len(), self.incoming.len())
     }
 
-    /// What happened so far.
+    /// The metrics so far.
     pub fn counters(&self) -> Counters {
         self.counters
     }

@@ -1,28 +1,29 @@
-//! Names of nodes, for operators. A name is no identity: two nodes may have the same, and anybody
-//! may take any.
+//! Node names, for operators. A name is not an identity: two nodes may share one, and any node may
+//! take any name.
 //!
-//! It travels as a label of its own, which nodes of Wattle 0.1 pass on.
+//! The name is sent as a label, which nodes of Wattle 0.1 pass on.
 
 use wattle_contracts::id::Labels;
 
-/// The label by which a node says its name.
+/// The label that carries a node's name.
 pub const LABEL: &str = "wattle.name";
 
 /// The longest name, in characters.
 pub const MAX: usize = 64;
 
-/// Whether a node may be called that: names stand in tables, between commas and brackets, and on terminals.
+/// Whether `text` is a valid node name. Names appear in tables, between commas and brackets, and on
+/// terminals.
 pub fn is_name(text: &str) -> bool {
     let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.' | ' ');
     !text.trim().is_empty() && text.chars().count() <= MAX && text.chars().all(is_plain)
 }
 
-/// Says in the labels of a node what it is called.
+/// Adds a node's name to its labels.
 pub fn announce(labels: &mut Labels, name: &str) {
     labels.insert(LABEL.into(), name.into());
 }
 
-/// Takes out of a node's labels what it is called. What is no name is nothing.
+/// Removes a node's name from its labels, and returns it if it is valid.
 pub fn take(labels: &mut Labels) -> Option<String> {
     labels.remove(LABEL).filter(|name| is_name(name))
 }

@@ -1,11 +1,12 @@
-//! One node's part in the mesh: connections, membership, redial, cells and hole punching, joined once.
+//! One node's state machine, which combines connections, membership, redial, cells and hole
+//! punching.
 //!
-//! The network (`wattle_mesh_net`) and the simulator drive this same machine. A driver hands in what happens, with the time
-//! at which it does; takes out what is to be done with [`Node::poll_output`] after each input; and calls
-//! [`Node::handle_timeout`] no later than at [`Node::next_deadline`]. What only a driver can know, the machine asks for through
-//! [`Host`] while it decides.
+//! The network (`wattle_mesh_net`) and the simulator drive this same machine. A driver passes in
+//! each event with its time, drains [`Node::poll_output`] after each input, and calls
+//! [`Node::handle_timeout`] no later than at [`Node::next_deadline`]. The machine queries [`Host`]
+//! for facts that only the driver knows.
 //!
-//! The bounds are those of the state machines that it is made of.
+//! Its bounds are those of the state machines that it contains.
 
 mod cells;
 mod connections;
@@ -41,84 +42,85 @@ use hole_punching::HolePunching;
 use liveness::Liveness;
 pub use statements::Statements;
 
-/// What a node is told when it starts.
+/// The configuration of a node.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Its id.
     pub id: NodeId,
     /// The cell that it is in.
     pub cell: CellName,
-    /// Between two pings of a connection.
+    /// Interval between two pings of a connection.
     pub ping_interval: Duration,
-    /// Which of several connections to a peer stays is decided after so long.
+    /// Time after which it is decided which of several connections to a peer stays.
     pub settle_time: Duration,
-    /// Between two times that peers are told which nodes this one knows.
+    /// Interval at which peers are sent the nodes that this one knows.
     pub peer_exchange_interval: Duration,
-    /// Whether others may be told where this node is seen. One that advertises addresses is reached at those alone.
+    /// Whether this node's observed address may be given to others. A node that advertises
+    /// addresses is reached only at those.
     pub punches_holes: bool,
 }
 
-/// What a node wants done.
+/// An action for the driver.
 #[derive(Debug)]
 pub enum Output<C> {
-    /// Send this to a connected peer. What is lost is said again in time.
+    /// Send a message to a connected peer. A lost message is repeated later.
     Send {
         /// The peer.
         to: NodeId,
-        /// What it is told.
+        /// The message.
         message: Control,
     },
     /// Try to connect, and report how that ends.
     Dial(Dial),
-    /// Dial a node that dials this one at the same moment. Nothing is reported but a connection.
+    /// Dial a node that dials this one at the same moment. Report only a successful connection.
     DialTogether {
         /// The node.
         node: NodeId,
-        /// Where a common neighbour sees it.
+        /// Its addresses, as a common neighbour observes them.
         addresses: Vec<String>,
     },
     /// Close a connection.
     Close(C),
-    /// Use this connection for what is new to the peer; none if there is none left.
+    /// Use this connection for new traffic to the peer; `None` if no connection is left.
     Use {
         /// The peer.
         peer: NodeId,
         /// The connection.
         connection: Option<C>,
     },
-    /// A peer of this node's cell can be talked to from now on: gossip with it at once.
+    /// A peer of this node's cell has become usable: gossip with it at once.
     Greet(NodeId),
-    /// Sign this report of who is reached, hand it back ([`Node::handle_statement`]) and gossip it.
+    /// Sign this reachability report, hand it back ([`Node::handle_statement`]) and gossip it.
     Publish(Report),
     /// Keep these nodes and addresses for the next start.
     Remember(Vec<(NodeId, Vec<String>)>),
     /// Sign this summary of the node's cell, and put it among the records.
     WriteSummary(Summary),
-    /// What is known of a node has changed.
+    /// A node's status or statements have changed.
     Member(Change),
-    /// A node that is not in that cell has written its summary, which is not believed.
+    /// A cell's summary was rejected, because its writer is not in that cell.
     SummaryRefused {
         /// The cell.
         cell: CellName,
-        /// Who wrote it.
+        /// The node that wrote it.
         writer: NodeId,
     },
-    /// Records are exchanged with others than before ([`Node::record_peers`]).
+    /// The peers with which records are exchanged have changed ([`Node::record_peers`]).
     RecordPeers,
-    /// Something that others go by may be different: who is there, what they say, and how they are reached.
+    /// The view of the mesh may have changed: its nodes, their statements or the routes to them.
     Changed,
 }
 
-/// How a node is reached.
+/// The route to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Route<C> {
     /// The connection that leads there.
     pub connection: C,
-    /// Whether the peer at its other end is asked to pass on what is for the node.
+    /// Whether the peer at the other end has to relay the traffic to the node.
     pub is_relayed: bool,
 }
 
-/// The machine. `C` is what its driver calls a connection.
+/// The state machine. `C` is the driver's id of a connection.
 #[derive(Debug)]
 pub struct Node<C> {
     config: Config,
@@ -129,15 +131,15 @@ pub struct Node<C> {
     liveness: Liveness,
     cells: RemoteCells,
     hole_punching: HolePunching,
-    /// Through whom nodes of this cell are reached that this node does not reach by itself.
+    /// The relay for each node of this cell that is not reached directly.
     detours: BTreeMap<NodeId, NodeId>,
-    /// Through whom nodes of other cells are, where there is no connection.
+    /// The relay for each node of another cell, used while there is no connection to it.
     gateways: Arc<BTreeMap<NodeId, NodeId>>,
     has_changed: bool,
 }
 
 impl<C: Copy + Ord> Node<C> {
-    /// A node that starts now, and knows these from before.
+    /// A node that starts at `now`, with the peers that it has `remembered` from earlier runs.
     pub fn new(config: Config, now: Time, remembered: &[(NodeId, Vec<String>)]) -> Self {
         let known = remembered.iter().map(|(node, _)| *node);
         let membership = Membership::new(config.id, Default::default(), now, known);
@@ -161,7 +163,7 @@ impl<C: Copy + Ord> Node<C> {
         self.config.id
     }
 
-    /// What is to be done next, if there is anything.
+    /// Returns the next action, if there is one.
     pub fn poll_output(&mut self) -> Option<Output<C>> {
         if self.out.is_empty() && std::mem::take(&mut self.has_changed) {
             self.update_routes();
@@ -171,7 +173,7 @@ impl<C: Copy + Ord> Node<C> {
         self.out.pop_front()
     }
 
-    /// Does what is due by the clock.
+    /// Does the work that is due at `now`.
     pub fn handle_timeout(
         &mut self,
         now: Time,
@@ -192,7 +194,7 @@ impl<C: Copy + Ord> Node<C> {
         self.has_changed || !self.out.is_empty()
     }
 
-    /// Before this, [`Node::handle_timeout`] would find nothing to do, as long as nothing happens.
+    /// The next time at which [`Node::handle_timeout`] has work, unless an input arrives first.
     pub fn next_deadline(&self) -> Time {
         let others = self.cells.wake_at().min(self.hole_punching.wake_at());
         let own = self.dialling.wake_at().min(self.liveness.wake_at());
@@ -204,20 +206,21 @@ impl<C: Copy + Ord> Node<C> {
         &self.membership
     }
 
-    /// Through whom calls to `node` go, where this node does not reach it by itself.
+    /// The relay for calls to `node`, if it is not reached directly.
     pub fn via(&self, node: NodeId) -> Option<NodeId> {
         let gateway = || self.gateways.get(&node).filter(|_| !self.is_connected(node));
         self.detours.get(&node).or_else(gateway).copied()
     }
 
-    /// How to reach a node now: around, where a way around is known, else over its connection.
+    /// The current route to a node: through a relay if one is known, and otherwise over its
+    /// connection.
     pub fn route(&self, node: NodeId) -> Option<Route<C>> {
         let relay = self.via(node).and_then(|relay| self.connection(relay));
         let relayed = relay.map(|connection| Route { connection, is_relayed: true });
         relayed.or_else(|| Some(Route { connection: self.connection(node)?, is_relayed: false }))
     }
 
-    /// All nodes that are reached through others, each with through whom.
+    /// All nodes that are reached through a relay, each with its relay.
     pub fn routes(&self) -> BTreeMap<NodeId, NodeId> {
         let gateways = self.gateways.iter().filter(|(node, _)| !self.is_connected(**node));
         let gateways = gateways.map(|(node, gateway)| (*node, *gateway));
@@ -229,7 +232,7 @@ impl<C: Copy + Ord> Node<C> {
         self.is_connected(node) || self.via(node).is_some()
     }
 
-    /// The round trip to a node, by the way that calls take.
+    /// The round trip to a node, along the route that calls take.
     pub fn round_trip(&self, node: NodeId) -> Option<Duration> {
         match self.via(node) {
             Some(relay) => self.membership.round_trip_through(relay, node),

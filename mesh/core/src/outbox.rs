@@ -1,27 +1,28 @@
-//! Messages that must survive a partition: what this node took from publishers, until every group
-//! that subscribes has handled it.
+//! Durable messages, which survive a partition: this node stores each published message until every
+//! subscribed group has handled it.
 //!
-//! The two halves are [`Outbox`], on the publisher's node, and [`Inbox`], with a [`Handling`] for
-//! each delivery, on the node where a subscriber runs. What they promise together:
+//! The two halves are [`Outbox`] on the publisher's node, and [`Inbox`] on the subscriber's node,
+//! with a [`Handling`] for each delivery. Together they guarantee:
 //!
 //! - **At least once.** A message that [`Outbox::written`] has confirmed is delivered to each group
-//!   that was subscribed then, until a node says that it was handled, it became too old, or its
-//!   handler failed too often (then it is parked, and an operator decides).
-//! - **In order** per publisher's node, group and subject. While a message is tried again, the
-//!   later ones of its subject wait; other subjects go on.
-//! - **Once while the node stays the same.** Every delivery carries the sequence below which all
-//!   is settled; above it the receiver remembers what it has handled, on its disk. The publisher
-//!   runs at most [`Config::window`] messages ahead of the oldest one that is not settled, so
-//!   that this memory is bounded.
+//!   that was subscribed then, until a node acknowledges it, it expires, or its handler has failed
+//!   too often (then it is parked, and an operator decides).
+//! - **In order** per publisher's node, group and subject. While a message is retried, later
+//!   messages of its subject wait; other subjects continue.
+//! - **Once while the node stays the same.** Every delivery carries a floor: the sequence below
+//!   which everything is settled. Above it, the receiver stores on disk what it has handled. The
+//!   publisher runs at most [`Config::window`] messages ahead of the oldest unsettled one, which
+//!   bounds that state.
 //!
-//! A group's messages go to one node for as long as that can be reached (stickiness), since only
-//! that one knows what it has handled. While it is unknown whether a message was handled, another
-//! node is tried only when that one was gone, or answered nothing but that the component does not
-//! run there, for [`Config::move_after`]: then that message may be handled twice.
+//! A group's messages stick to one node for as long as it is reachable, since only that node knows
+//! what it has handled. While it is unknown whether a message was handled, another node is tried
+//! only after the first has been unreachable, or has kept responding that the component does not
+//! run there, for [`Config::move_after`]. That message may then be handled twice.
 //!
-//! Pure: the driver writes to disk, sends, and tells the outcome. What is settled counts only
-//! once that is on disk ([`Outbox::settled`]): the floor that a receiver is told never goes back,
-//! whatever crashes. After a restore from a backup, the node continues in a new [`Epoch`].
+//! This module does no I/O: the driver writes to disk, sends, and reports the outcome. A message
+//! counts as settled only once that is on disk ([`Outbox::settled`]), so the floor sent to a
+//! receiver never decreases, whatever crashes. After a restore from a backup, the node continues in
+//! a new [`Epoch`].
 
 mod age;
 mod call;
@@ -59,7 +60,7 @@ pub use self::status::{GroupStatus, ParkedMessage};
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
 use super::time::Time;
 
-/// What the disk takes for a message besides its body and its subject, in bytes; an estimate.
+/// Estimated disk overhead of a message besides its body and its subject, in bytes.
 const BYTES_PER_MESSAGE: u64 = 128;
 
 /// The messages that this node holds for others.
@@ -88,40 +89,40 @@ struct Held {
 pub struct StoredMessage {
     /// Its sequence.
     pub sequence: u64,
-    /// What it is about.
+    /// Its subject.
     pub subject: Subject,
     /// The size of its body, in bytes.
     pub size: usize,
-    /// When it was taken from its publisher.
+    /// The time at which it was published.
     pub taken: OutboxTime,
     /// The groups that have not settled it, with the last failure where it is parked.
     pub groups: Vec<(Group, Option<String>)>,
 }
 
-/// What is known of a group from before the start.
+/// The stored state of a group from before the start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredGroup {
     /// The node to which its messages went.
     pub node: Option<NodeId>,
-    /// How many of its messages became too old.
+    /// Number of its messages that have expired.
     pub expired: u64,
 }
 
-/// What the driver is to do.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Send these messages, and tell [`Outbox::outcome`] what became of it.
+    /// Send these messages, and report the result to [`Outbox::outcome`].
     Deliver(Sending),
-    /// Write down that a group is done with a message, then tell [`Outbox::settled`].
+    /// Store that a group is done with a message, then call [`Outbox::settled`].
     Settle {
         /// The group.
         group: Group,
         /// The message.
         sequence: u64,
-        /// How it ended.
+        /// The result.
         how: Settled,
     },
-    /// Write down to which node a group's messages go.
+    /// Store the node to which a group's messages go.
     Assign {
         /// The group.
         group: Group,
@@ -133,41 +134,41 @@ pub enum Action {
 /// Messages of one subject on their way to one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sending {
-    /// For whom.
+    /// The receiving group.
     pub group: Group,
-    /// Where to.
+    /// The receiving node.
     pub node: NodeId,
-    /// What they are about.
+    /// The subject of the messages.
     pub subject: Subject,
-    /// Which, in order.
+    /// The sequences of the messages, in order.
     pub sequences: Vec<u64>,
-    /// Everything of this group below is settled.
+    /// All messages of this group below this sequence are settled.
     pub floor: u64,
 }
 
-/// How a message ended for a group.
+/// The final result of a message for a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Settled {
     /// It was handled.
     Handled,
-    /// It became too old.
+    /// It expired.
     Expired,
     /// Its handler failed too often; it is kept until an operator decides. With the last failure.
     Parked(String),
 }
 
-/// What became of a [`Sending`].
+/// The result of a [`Sending`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The node answered.
     Answered(DeliveryReply),
-    /// No answer, so nobody knows. With the reason.
+    /// There was no response, for this reason, so the result is unknown.
     Lost(String),
 }
 
 impl Outbox {
-    /// The sequence with which a node goes on, where its disk says `stored`: above every one that
-    /// was ever used, also by a disk that is no longer there.
+    /// The sequence with which a node continues if its disk has `stored`. It is above every
+    /// sequence ever used, even with a disk that was lost.
     pub fn next_sequence(stored: u64, wall: UnixMillis) -> u64 {
         stored.max(wall.0.saturating_mul(1000))
     }
@@ -220,8 +221,8 @@ impl Outbox {
         self.messages.insert(sequence, Held { subject, size, taken, groups });
     }
 
-    /// Takes a message in, of which the driver then tells [`Outbox::written`]. Nothing of it is
-    /// sent before that. Returns its sequence.
+    /// Accepts a message, and returns its sequence. It is not sent before the driver calls
+    /// [`Outbox::written`].
     pub fn publish(
         &mut self,
         time: OutboxTime,
@@ -243,7 +244,7 @@ impl Outbox {
         Ok(sequence)
     }
 
-    /// Whether a message that was taken in is on disk now. One that is not is forgotten.
+    /// Reports whether an accepted message has reached the disk. If not, it is dropped.
     pub fn written(&mut self, sequence: u64, on_disk: bool) {
         let Some(held) = self.messages.get(&sequence) else { return };
         for group in held.groups.clone() {
@@ -257,7 +258,7 @@ impl Outbox {
         }
     }
 
-    /// What is to be done now: `now` by the node's clock, `time` by the outbox's own.
+    /// Computes the actions that are due. `now` is the node's clock, and `time` the outbox's own.
     pub fn step(
         &mut self,
         now: Time,
@@ -271,7 +272,7 @@ impl Outbox {
         }
     }
 
-    /// Gives up what has become too old.
+    /// Expires the messages that are too old.
     pub fn expire(&mut self, time: OutboxTime, actions: &mut Vec<Action>) {
         let (messages, max_age) = (&self.messages, self.config.max_age);
         let is_old = |sequence: u64| {
@@ -283,7 +284,7 @@ impl Outbox {
         }
     }
 
-    /// What became of messages that were sent.
+    /// Handles the result of a delivery.
     pub fn outcome(
         &mut self,
         now: Time,
@@ -297,7 +298,7 @@ impl Outbox {
         }
     }
 
-    /// What an [`Action::Settle`] asked for is on disk.
+    /// Reports that an [`Action::Settle`] has reached the disk.
     pub fn settled(&mut self, group: &Group, sequence: u64, how: Settled) {
         let Some(queue) = self.queues.get_mut(group) else { return };
         queue.settled(sequence, &how, self.next);
@@ -308,10 +309,10 @@ impl Outbox {
         }
     }
 
-    /// Gives each message that is parked for `group` a new sequence, at the end of its queue, and
-    /// all the time that a new message has.
-    /// Returns the old ones with the new ones, to be recorded, and then told to
-    /// [`Outbox::unparked`]. They are not parked meanwhile: nobody else takes them up.
+    /// Requeues each message that is parked for `group`, with a new sequence and a full lifetime.
+    /// Returns the old and new sequences, for the driver to store and then pass to
+    /// [`Outbox::unparked`]. Meanwhile the messages don't count as parked, so no other operation
+    /// takes them.
     pub fn unpark(&mut self, time: OutboxTime, group: &Group) -> Vec<(u64, u64)> {
         let parked = self.take_parked(group);
         let mut moved = Vec::new();
@@ -331,7 +332,7 @@ impl Outbox {
         moved
     }
 
-    /// Whether the new sequences of [`Outbox::unpark`] are on disk, and the old ones gone.
+    /// Reports whether the new sequences of [`Outbox::unpark`] have replaced the old ones on disk.
     pub fn unparked(&mut self, group: &Group, moved: &[(u64, u64)], on_disk: bool) {
         for (old, new) in moved {
             self.written(*new, on_disk);
@@ -339,14 +340,14 @@ impl Outbox {
         }
     }
 
-    /// Takes out what is parked for `group`, to be dropped from the disk, and then told to
-    /// [`Outbox::dropped`]. It is not parked meanwhile: nobody else takes it up.
+    /// Takes the messages that are parked for `group`, for the driver to delete and then pass to
+    /// [`Outbox::dropped`]. Meanwhile they don't count as parked, so no other operation takes them.
     pub fn take_parked(&mut self, group: &Group) -> Vec<u64> {
         self.queues.get_mut(group).map(Queue::take_parked).unwrap_or_default()
     }
 
-    /// Whether what [`Outbox::take_parked`] took out is gone from the disk. If not, it is parked
-    /// as before.
+    /// Reports whether the messages from [`Outbox::take_parked`] were deleted from the disk. If
+    /// not, they are parked again.
     pub fn dropped(&mut self, group: &Group, sequences: &[u64], on_disk: bool) {
         for sequence in sequences {
             self.left(group, *sequence, on_disk);
@@ -367,7 +368,7 @@ impl Outbox {
         }
     }
 
-    /// When [`Outbox::step`] may have something to do without any input.
+    /// The next time at which [`Outbox::step`] may have work without any input.
     pub fn wake_at(&self, now: Time) -> Time {
         let wakes = self.queues.values().map(|queue| queue.wake_at(now, &self.config));
         let expiry = (!self.is_empty()).then(|| now.plus(EXPIRY_CHECK_INTERVAL));
@@ -380,7 +381,7 @@ impl Outbox {
         self.messages.is_empty()
     }
 
-    /// One group less has to settle a message.
+    /// Releases a message for one group, and drops it after the last group.
     fn release(&mut self, sequence: u64, group: &Group) {
         let Some(held) = self.messages.get_mut(&sequence) else { return };
         if held.groups.remove(group) {
@@ -396,8 +397,8 @@ fn cost(subject: &Subject, size: usize) -> u64 {
     (size as u64).saturating_add(subject.as_str().len() as u64).saturating_add(BYTES_PER_MESSAGE)
 }
 
-/// How long to wait after `failures` failures in a row: doubling, up to `most`, and between half
-/// and all of that ("equal jitter"; Brooker, "Exponential Backoff And Jitter", 2015).
+/// The backoff after `failures` failures in a row: doubling, up to `most`, and between half and all
+/// of that ("equal jitter"; Brooker, "Exponential Backoff And Jitter", 2015).
 fn backoff(failures: u32, first: Duration, most: Duration, random: &mut impl Rng) -> Duration {
     let doubled = first.saturating_mul(2u32.saturating_pow(failures.saturating_sub(1).min(20)));
     let wait = doubled.min(most);

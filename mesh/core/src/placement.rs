@@ -1,10 +1,10 @@
-//! Which nodes run what, without a scheduler: every node computes the same answer from the same
-//! records and the same view of who is alive, and starts its own share.
+//! Placement without a central scheduler: every node computes the same answer from the same records
+//! and the same view of who is alive, and starts its own share.
 //!
 //! Rendezvous hashing (Thaler and Ravishankar, 1998): a node's score for a component is a hash of
 //! both, and the nodes with the highest scores run it. No node's score depends on any other node,
 //! so one that leaves moves only what it ran, and one that joins takes over only its own share.
-//! Where two nodes see different nodes alive, as in a partitioned network, each side runs what it
+//! If two nodes see different nodes alive, as in a partitioned network, each side runs what it
 //! should by its own view, and they agree again once their views do.
 
 mod assignment;
@@ -30,18 +30,18 @@ pub struct Candidate<'a> {
     pub labels: &'a Labels,
 }
 
-/// Where a component is to run.
+/// The placement of a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
     /// The nodes, best first; at most as many as the replicas asked for.
     pub nodes: Vec<NodeId>,
-    /// How many replicas have no node.
+    /// Number of replicas without a node.
     pub missing: u32,
-    /// Why, if any is missing.
+    /// The reason, if any replica is missing.
     pub reason: Option<Shortfall>,
 }
 
-/// Why replicas have no node; `Display` tells the operator.
+/// The reason why replicas have no node. `Display` explains it to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortfall {
     wanted: u32,
@@ -49,8 +49,8 @@ pub struct Shortfall {
     on: Labels,
 }
 
-/// Decides where a component runs: on the nodes that carry every label of `spec.on`, by rank, and on nodes with different
-/// values of the label `spec.spread` first.
+/// Decides where a component runs: on the nodes that carry every label of `spec.on`, by rank, and
+/// on nodes with different values of the label `spec.spread` first.
 pub fn place(
     component: &ComponentId,
     spec: &ComponentSpec,
@@ -59,7 +59,7 @@ pub fn place(
     place_replicas(component, spec.replicas, &spec.on, spec.spread.as_deref(), candidates)
 }
 
-/// The same for a component of which only is known what its placement depends on: one that a manifest declares.
+/// Like [`place`], but from the placement settings alone, as a manifest declares them.
 pub fn place_replicas(
     component: &ComponentId,
     replicas: u32,
@@ -87,7 +87,7 @@ pub fn successors(
     order.into_iter().skip(replicas).take(count).collect()
 }
 
-/// The nodes that may run a component, in the order in which they are to.
+/// The nodes that may run a component, in order of preference.
 fn order(
     component: &ComponentId,
     on: &Labels,

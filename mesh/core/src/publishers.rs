@@ -1,8 +1,8 @@
-//! Whose components may run: the publishers that the records name, and those that one node trusts
-//! by itself.
+//! The publishers whose components may run: those in the records, and those that a node trusts
+//! locally.
 //!
-//! A node's own are trusted with everything on that node, but not with what another publisher has
-//! for itself ([`Publisher::exclusive`]): the mesh has said that nobody else's may run there.
+//! A locally trusted publisher may sign anything on that node, except what the mesh has reserved
+//! for another publisher ([`Publisher::exclusive`]).
 
 use std::collections::BTreeMap;
 
@@ -22,21 +22,21 @@ pub enum Refusal {
     /// No record says that it is trusted.
     #[error("{0} is not trusted")]
     Unknown(PublisherKey),
-    /// It is trusted with other things.
+    /// The publisher is trusted, but not for this component.
     #[error("publisher `{name}` may not sign it (rule: {rule}); see: wattle publisher ls")]
     Rule {
         /// Its name.
         name: String,
-        /// What is not as its rules say.
+        /// The rule that is violated.
         rule: wattle_contracts::record::PublisherRule,
     },
-    /// Another one has it for itself.
+    /// The component is reserved for another publisher.
     #[error("it may come from publisher `{0}` only (rule: exclusive); see: wattle publisher ls")]
     Reserved(String),
 }
 
 impl Publishers {
-    /// What `records` say.
+    /// The publishers that `records` declare.
     pub fn new<'a>(
         records: impl IntoIterator<Item = (PublisherKey, &'a Publisher, Version)>,
     ) -> Self {
@@ -45,7 +45,7 @@ impl Publishers {
         Self { known: records.into_iter().map(one).collect() }
     }
 
-    /// Whether `component`, signed by `key`, may run on a node that trusts `own` by itself.
+    /// Checks that `component`, signed by `key`, may run on a node that trusts `own` locally.
     pub fn check(
         &self,
         own: &[PublisherKey],
@@ -76,7 +76,7 @@ impl Publishers {
         self.known.iter().map(|(key, (publisher, version))| (key, publisher, *version))
     }
 
-    /// Every key that is trusted with anything on a node that trusts `own` by itself.
+    /// All keys that are trusted for anything on a node that trusts `own` locally.
     pub fn keys(&self, own: &[PublisherKey]) -> Vec<PublisherKey> {
         let others = self.known.keys().filter(|key| !own.contains(key));
         own.iter().chain(others).copied().collect()
@@ -125,14 +125,14 @@ mod tests {
         assert!(matches!(check(&all, &[], 1, "shop"), Err(Refusal::Rule { .. })));
         assert!(matches!(check(&all, &[], 2, "store"), Err(Refusal::Reserved(_))));
         assert!(matches!(check(&all, &[], 3, "shop"), Err(Refusal::Unknown(_))));
-        // What a node trusts by itself may do all but that.
+        // A locally trusted publisher may sign everything else.
         check(&all, &[3], 3, "shop").unwrap();
         assert!(matches!(check(&all, &[3], 3, "store"), Err(Refusal::Reserved(_))));
         check(&[], &[3], 3, "store").unwrap();
     }
 
     proptest! {
-        /// Nobody who is not named may have anything run, and what is reserved is so for all.
+        /// An unlisted publisher can't run anything, and reservations apply to all publishers.
         #[test]
         fn only_who_is_named_is_trusted(
             all in prop::collection::btree_map(0u8..4, (prop::collection::vec("[ab]", 0..2), any::<bool>()), 0..4),

@@ -1,25 +1,25 @@
-//! A rate limiter for connections that are not admitted yet, by the address that they come from.
+//! A rate limiter for connections that are not admitted yet, by source address.
 //!
-//! A connection that is not admitted yet costs memory and a handshake. All of them together are
-//! few; so that nobody takes every place, each address has a few of them, and a bucket of tokens
-//! (the leaky bucket as a meter, ITU-T I.371) that says how often it may connect. What is known of
-//! an address is forgotten when it has been quiet long enough to have its bucket full again.
+//! Such a connection costs memory and a handshake, so there are only a few slots for them. To keep
+//! one client from taking all slots, each address gets a few, and a token bucket (the leaky bucket
+//! as a meter, ITU-T I.371) limits how often it may connect. An address is forgotten once it has
+//! been quiet long enough for its bucket to refill.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::time::Time;
 
-/// How much one address may.
+/// The limits for each address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
-    /// Connections of one address that are not admitted yet.
+    /// Maximum number of connections from one address that are not admitted yet.
     pub pending: usize,
-    /// How often an address may connect in a row.
+    /// Maximum number of connections from one address in a burst.
     pub burst: u32,
-    /// Then, how long it has to wait between two connections.
+    /// Minimum interval between connections after the burst.
     pub every: Duration,
-    /// Of how many addresses something is known at once.
+    /// Maximum number of tracked addresses.
     pub addresses: usize,
 }
 
@@ -33,7 +33,7 @@ impl Default for Config {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RateLimited {
-    /// So many of this address are there already.
+    /// This address has too many pending connections.
     #[error("too many connections of this address are not admitted yet")]
     TooManyPending,
     /// This address connects too often.
@@ -51,7 +51,8 @@ struct Known {
     full_at: Time,
 }
 
-/// Counts connections from addresses of the kind `A`: what is to count as one has to be one.
+/// Counts connections by addresses of type `A`. Addresses that should share a limit must compare
+/// equal.
 #[derive(Debug)]
 pub struct ConnectionRateLimiter<A> {
     config: Config,
@@ -64,8 +65,8 @@ impl<A: Ord> ConnectionRateLimiter<A> {
         Self { config, known: BTreeMap::new() }
     }
 
-    /// A peer connects from `address`: whether the connection may go on. If so,
-    /// [`ConnectionRateLimiter::done`] is owed.
+    /// Checks whether a new connection from `address` may proceed. If so, the caller must later
+    /// call [`ConnectionRateLimiter::done`].
     pub fn check(&mut self, now: Time, address: A) -> Result<(), RateLimited> {
         if !self.known.contains_key(&address) && self.known.len() >= self.config.addresses {
             self.known.retain(|_, known| known.pending > 0 || known.full_at > now);
@@ -94,19 +95,19 @@ impl<A: Ord> ConnectionRateLimiter<A> {
             .is_some_and(|known| known.full_at.max(now).plus(every).since(now) > every * burst)
     }
 
-    /// One that was looked at was admitted, or is gone.
+    /// Releases the slot of a connection that was admitted or closed.
     pub fn done(&mut self, address: &A) {
         if let Some(known) = self.known.get_mut(address) {
             known.pending = known.pending.saturating_sub(1);
         }
     }
 
-    /// Of how many addresses something is known.
+    /// Number of tracked addresses.
     pub fn len(&self) -> usize {
         self.known.len()
     }
 
-    /// Whether nothing is known.
+    /// Whether no address is tracked.
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
     }

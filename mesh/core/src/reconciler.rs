@@ -1,7 +1,9 @@
-//! Reconciles the replicas of one node with the desired state: the components that are assigned to it run, and no others.
+//! Reconciles the replicas of one node with the desired state: the components that are assigned to
+//! it run, and no others.
 //!
-//! The driver calls [`Reconciler::reconcile`] after every change and at [`Reconciler::next_deadline`], executes the returned
-//! actions in order, and reports the end of each start. A replica serves until its replacement is ready.
+//! The driver calls [`Reconciler::reconcile`] after every change and at
+//! [`Reconciler::next_deadline`], executes the returned actions in order, and reports the end of
+//! each start. A replica serves until its replacement is ready.
 //!
 //! Bounds: one start, one start of the previous version and one failure for each assigned component.
 
@@ -92,8 +94,8 @@ pub struct Reconciler {
     starting: BTreeMap<ComponentId, StartRequest>,
     /// The starts of previous versions in place of new ones that fail.
     fallbacks: BTreeMap<ComponentId, ComponentSpec>,
-    /// The failed starts, each with the time of its retry. The mesh may change every second, and a failing component must not
-    /// be fetched that often.
+    /// The failed starts, each with the time of its retry. The mesh may change every second, and a
+    /// failing component must not be fetched that often.
     failed: BTreeMap<ComponentId, (StartRequest, Time)>,
     announced: Option<Runs>,
     /// The time at which an announcement that was not published is retried.
@@ -123,8 +125,8 @@ impl Reconciler {
         out
     }
 
-    /// Handles the end of a [`ReconcileAction::Start`]. Unless the actions contain [`ReconcileAction::Serve`], the driver drops
-    /// the instance.
+    /// Handles the end of a [`ReconcileAction::Start`]. Unless the actions contain
+    /// [`ReconcileAction::Serve`], the driver drops the instance.
     pub fn handle_started(
         &mut self,
         now: Time,
@@ -167,8 +169,8 @@ impl Reconciler {
         out
     }
 
-    /// Handles the success of a [`ReconcileAction::StartFallback`]: the previous version serves if it is still needed. The status
-    /// stays that of the new version.
+    /// Handles the success of a [`ReconcileAction::StartFallback`]: the previous version serves if
+    /// it is still needed. The status stays that of the new version.
     pub fn handle_fallback_started(
         &mut self,
         desired: &DesiredState,
@@ -187,7 +189,8 @@ impl Reconciler {
         vec![ReconcileAction::Serve { id, spec }, status]
     }
 
-    /// Handles a [`ReconcileAction::StartFallback`] that ended without an instance. The next reconciliation repeats it.
+    /// Handles a [`ReconcileAction::StartFallback`] that ended without an instance. The next
+    /// reconciliation repeats it.
     pub fn handle_fallback_lost(&mut self, id: &ComponentId) {
         self.fallbacks.remove(id);
     }
@@ -290,7 +293,8 @@ impl Reconciler {
         false
     }
 
-    /// Starts the previous version of a component whose new version fails while nothing serves: it slept, or the node restarted.
+    /// Starts the previous version of a component whose new version fails while nothing serves: it
+    /// slept, or the node restarted.
     fn ensure_fallback(
         &mut self,
         inputs: &ReconcileInputs<'_>,

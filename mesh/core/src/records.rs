@@ -1,44 +1,46 @@
-//! The replicated set of records: what operators declared, equal on every node once they can talk.
+//! The replicated set of records: the operators' declarations, which converge on all nodes that can
+//! communicate.
 //!
-//! Each record is signed and versioned by its writer, so any node can check one and any two nodes
-//! agree which of two is newer: the last writer wins, per key (a last-writer-wins map in the sense
-//! of Shapiro et al., "A comprehensive study of CRDTs", 2011). A delete is a record too, a
-//! tombstone, and is kept forever: so no node that was away can bring back what was deleted.
+//! Each record is signed and versioned by its writer, so any node can verify it and all nodes agree
+//! on which of two is newer: the last writer wins, per key (a last-writer-wins map in the sense of
+//! Shapiro et al., "A comprehensive study of CRDTs", 2011). A delete is a record too, a tombstone,
+//! and is kept forever, so that a node that was offline can't bring back what was deleted.
 //!
-//! Two changes of which neither writer knew the other are concurrent: by the record's
-//! [`Ancestry`](wattle_contracts::record::Ancestry). One of them loses, and is kept in the history
-//! of its key: the latest [`Limits::history_per_key`] of each key, [`Limits::history`] in all. The
-//! history is replicated like the records.
+//! Two writes are concurrent if neither writer knew of the other, according to the record's
+//! [`Ancestry`](wattle_contracts::record::Ancestry). One of them is superseded ("lost"), and is
+//! kept in the history of its key: the latest [`Limits::history_per_key`] of each key,
+//! [`Limits::history`] in all. The history is replicated like the records.
 //!
 //! Records spread in two ways (Demers et al., "Epidemic algorithms for replicated database
 //! maintenance", 1987):
 //!
-//! - **Rumours.** What is new to a node is pushed to [`RUMOUR_FANOUT`] random peers, to the first at once
-//!   ([`rumours`]); who finds it new does the same. Fast, and cheap, and on a lossy network not certain.
-//! - **Anti-entropy.** Each [`SYNC_INTERVAL`], a node sends the hash of everything it holds to one
-//!   random peer. One that holds something else compares with it, range by range ([`reconcile`]).
-//!   What the first way missed, the second finds.
+//! - **Rumours.** A node pushes each new record to [`RUMOUR_FANOUT`] random peers, to the first at
+//!   once ([`rumours`]). Each peer to which it is new does the same. This is fast and cheap, but
+//!   unreliable on a lossy network.
+//! - **Anti-entropy.** Every [`SYNC_INTERVAL`], a node sends the hash of everything it holds to one
+//!   random peer. If the peer's hash differs, they compare range by range ([`reconcile`]). This
+//!   finds whatever the rumours missed.
 //!
-//! Whether the writer of a record may say what it says, [`Rights`] tell, once [`Records::govern`]
-//! named the mesh. They change with the records: one that does not count any more is dropped, and
-//! one that does not count yet, because what entitles its writer is still on its way, is refused
-//! and comes with a later comparison.
+//! Once [`Records::enforce_rights`] has named the mesh, [`Rights`] decide whether a record's writer
+//! is authorized. Rights change with the records. A record that is no longer authorized is dropped.
+//! One whose authorization has not arrived yet is refused, and comes again with a later comparison.
 //!
 //! A record whose clock is too far ahead ([`super::clock::MAX_AHEAD`]) is reported and held back,
-//! outside of the set, until this node's clock is there or the writer's is corrected ([`future`]).
+//! outside of the set, until this node's clock catches up or the writer's is corrected
+//! ([`future`]).
 //!
-//! A mesh is made of cells; how records go from one to another is in [`remote_peers`].
+//! For replication between cells, see [`remote_peers`].
 //!
-//! **What the driver owes.** For each batch of outputs: first make every [`Output::Persist`]
-//! durable, all of them or none, then do the rest. So nothing is acknowledged, shown or passed on
-//! that a crash could take back. If the disk refuses, do none of the rest, and let go of this
-//! state: load it again. In a node, [`super::replicator`] sees to that.
+//! **The driver's duties.** For each batch of outputs, first make every [`Output::Persist`]
+//! durable, atomically, and then execute the rest. So nothing is acknowledged, shown or forwarded
+//! that a crash could undo. If the write fails, execute none of the rest, drop this state and load
+//! it again. In a node, [`super::replicator`] does this.
 //!
-//! Bounds: [`Limits::records`] keys of [`Limits::bytes`] in all, a tombstone of a known key
-//! always excepted; [`Limits::history`] changes that lost, of 64 KiB at most; [`MAX_HELD_BACK`]
-//! records from the future; [`MAX_WANTED`] requests under way; no message above
-//! [`Limits::message_bytes`], no answer above [`Limits::answer_bytes`]; [`MAX_FAULTS`] bad records
-//! of one peer before it is not listened to for a minute.
+//! Bounds: [`Limits::records`] keys of [`Limits::bytes`] in all, except that a tombstone of a known
+//! key always fits; [`Limits::history`] superseded writes of at most 64 KiB; [`MAX_HELD_BACK`]
+//! records from the future; [`MAX_WANTED`] requests in flight; no message above
+//! [`Limits::message_bytes`], no response above [`Limits::answer_bytes`]; [`MAX_FAULTS`] invalid
+//! records from one peer before it is ignored for a minute.
 
 mod accept;
 mod batch;
@@ -77,56 +79,56 @@ use future::Corrections;
 use rumours::Rumours;
 use set::Set;
 
-/// How often a node compares what it holds with a random peer.
+/// Interval at which a node compares its records with a random peer.
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a node that finds a difference waits for its next round at most: there may be more.
+/// Maximum delay of the next round after a difference was found, since there may be more.
 pub const FAST_ROUND_DELAY: Duration = Duration::from_millis(400);
 
-/// A node with so many peers or fewer greets at once one that comes up.
+/// Maximum number of peers with which a node still syncs at once with a newly connected one.
 const EAGER_SYNC_PEERS: usize = 8;
 
-/// A comparison with a peer under way is given so long before another one with it is begun.
+/// Time that a comparison in progress is given before another one begins.
 const SYNC_RESTART_DELAY: Duration = Duration::from_millis(200);
 
-/// How many rounds are hurried because a peer holds something else, until something comes of it.
-/// A peer that will never agree, because it is full or its clock is wrong, costs no more.
+/// Maximum number of early rounds that a difference triggers without yielding a new record. This
+/// bounds the cost of a peer that never converges, because it is full or its clock is wrong.
 pub const MAX_UNPRODUCTIVE_ROUNDS: u8 = 10;
 
-/// To how many peers a rumour is sent.
+/// Number of peers to which a rumour is sent.
 pub const RUMOUR_FANOUT: u32 = 7;
 
-/// The same after a partition, when every node compares with the other side and soon knows all
-/// there is; and how long such a rumour waits first, for what else comes.
+/// The fan-out after a partition, when every node compares with the other side and soon has
+/// everything anyway; and the delay in which such rumours are batched.
 const RUMOUR_FANOUT_AFTER_PARTITION: u32 = 2;
 const RUMOUR_BATCH_DELAY: Duration = Duration::from_millis(100);
 
-/// As long as it tells rumours, a node compares in one of so many rounds.
+/// While a node is spreading rumours, it compares only once in this many rounds.
 const SYNC_EVERY_N_ROUNDS_WHILE_GOSSIPING: u32 = 3;
 
-/// How many records from the future are held back.
+/// Maximum number of held-back records from the future.
 pub const MAX_HELD_BACK: usize = 256;
 
-/// How many records may be asked for and not have come.
+/// Maximum number of requested records that have not arrived.
 pub const MAX_WANTED: usize = 65_536;
 
-/// How long to wait for a record that was asked for before asking another peer.
+/// Timeout of a request for a record, after which another peer is asked.
 const RECORD_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Who has sent so much that no honest peer sends is not listened to for [`PEER_SILENCE_TIME`].
+/// Number of invalid records after which a peer is ignored for [`PEER_SILENCE_TIME`].
 pub const MAX_FAULTS: usize = 100;
 
-/// How long a peer's faults are remembered, and how long one with too many is not listened to.
+/// Time for which a peer's faults are remembered, and for which a peer with too many is ignored.
 pub const PEER_SILENCE_TIME: Duration = Duration::from_secs(60);
 
-/// News in one message up to this size, in bytes, are passed on as rumours, and as many are told
-/// again. A node that catches up gets more, and nobody else needs that.
+/// Maximum size in bytes of the new records in one message that are forwarded as rumours, and of
+/// all active rumours. A node that is catching up receives more, which no other node needs.
 const RUMOUR_BYTES: usize = 64 * 1024;
 
-/// So many bytes of what was heard lately are given to a peer that knows something else.
+/// Maximum size in bytes of the recent records that are sent to a peer whose hash differs.
 const FRESH_BYTES: usize = 32 * 1024;
 
-/// More news than this in one message are sent to one peer, and not passed on.
+/// Number of new records in one message above which they are forwarded to only one peer.
 const BULK_UPDATE_THRESHOLD: usize = 4;
 
 /// The time by this node's monotonic clock and by its wall clock.
@@ -139,10 +141,10 @@ pub struct Records {
     limits: Limits,
     clock: Clock,
     set: Set,
-    /// Who may write what; `None` where rights are not enforced.
+    /// The write permissions; `None` if rights are not enforced.
     rights: Option<Rights>,
-    /// When the rights were computed from all records, and when they have to be, for what members
-    /// have written since.
+    /// The time at which the rights were last computed from all records. `revalidate_at` is when
+    /// members' writes require it again.
     revalidated: Option<Time>,
     revalidate_at: Time,
     held_back: BTreeMap<RecordKey, Record>,
@@ -152,10 +154,10 @@ pub struct Records {
     /// Peers of other cells ([`remote_peers`]).
     remote_peers: BTreeSet<NodeId>,
     next_remote_round: Time,
-    /// Those among the peers that came up, and were not compared with since.
+    /// The newly connected peers that have not been compared with yet.
     fresh: BTreeSet<NodeId>,
-    /// The comparison that may be under way: with whom, and when it last went on. One at a time:
-    /// two would mostly find the same.
+    /// The peer of the comparison that may be in progress, and the time of its last step. There is
+    /// only one at a time, since two would mostly find the same differences.
     comparing: Option<(NodeId, Time)>,
     /// The peer that was last sent the root, and when.
     asked: Option<(NodeId, Time)>,
@@ -163,13 +165,13 @@ pub struct Records {
     next_round: Time,
     unproductive_rounds: u8,
     rumours: Rumours,
-    /// What no honest peer sends: how much of it came from whom, and since when.
+    /// The number of invalid records from each peer, and the time since which they are counted.
     faults: BTreeMap<NodeId, (usize, Time)>,
 }
 
 impl Records {
-    /// The set as it was stored. What is stored and is not genuine, because a disk failed or
-    /// it was tampered with, is reported in `out` and left out; peers will bring it again.
+    /// Loads the stored records. Those that fail verification, because of a disk fault or
+    /// tampering, are reported in `out` and left out; peers will send them again.
     pub fn load(
         me: NodeId,
         limits: Limits,
@@ -219,8 +221,8 @@ impl Records {
         }
     }
 
-    /// Signs a record that takes the place of the current one of its key, with a version after
-    /// that one's. `signer` is this node's key.
+    /// Signs a record that replaces the current one of its key, with a later version. `signer` is
+    /// this node's key.
     pub fn sign(
         &mut self,
         wall: UnixMillis,
@@ -236,7 +238,7 @@ impl Records {
         Record::sign_after(signer, key, at, previous, body)
     }
 
-    /// Where the next record of `key` stands, for an operator to sign it.
+    /// The causal context for the next record of `key`, for an operator to sign.
     pub fn causal_context(&mut self, wall: UnixMillis, key: &RecordKey) -> CausalContext {
         let previous = self.set.get(key);
         let previous = previous.map(|record| (record.version, record.ancestry.clone()));
@@ -247,7 +249,7 @@ impl Records {
         self.clock.after_record(wall, self.set.version(key).map(|version| version.at))
     }
 
-    /// Takes a record that was written here.
+    /// Inserts a record that was written on this node.
     pub fn put(
         &mut self,
         now: Time,
@@ -261,8 +263,8 @@ impl Records {
         {
             return Err(Refusal::Older { key: record.key, known });
         }
-        // The caller is told that it is not taken: so it must not be held back either, to
-        // come true when nobody expects it any more.
+        // The caller is told that the record is refused, so it must not be held back and take
+        // effect unexpectedly later.
         if let Err(why) = self.check_date(wall, &record) {
             return Err(Refusal::TooFarAhead { key: record.key, why });
         }
@@ -271,7 +273,7 @@ impl Records {
         Ok(())
     }
 
-    /// Takes in a message from a peer.
+    /// Handles a message from a peer.
     pub fn handle(
         &mut self,
         now: Time,
@@ -313,8 +315,8 @@ impl Records {
         })
     }
 
-    /// Counts what no honest peer sends. Checking a signature takes time, so a peer that sends
-    /// many bad ones is not listened to for a while.
+    /// Counts a peer's invalid records. Signature checks are expensive, so a peer that sends many
+    /// is ignored for a while.
     fn count_faults(&mut self, now: Time, from: NodeId, out: &[Output]) {
         let is_fault = |output: &&Output| match output {
             Output::Refused { from: Some(by), reason } => *by == from && reason.is_fault(),
@@ -332,18 +334,20 @@ impl Records {
         }
     }
 
-    /// A peer can be talked to.
+    /// Handles a newly connected peer.
     pub fn peer_up(&mut self, now: Time, peer: NodeId, out: &mut Vec<Output>) {
         if self.peers.insert(peer) {
             self.sync_eagerly(now, peer, self.peers.len(), out);
         }
     }
 
-    /// Compares with a peer that came up, one of so many of its kind, at once or soon.
+    /// Compares with a newly connected peer, at once or soon. `count` is the number of peers of its
+    /// kind (local or remote).
     fn sync_eagerly(&mut self, now: Time, peer: NodeId, count: usize, out: &mut Vec<Output>) {
-        // One of the two begins at once, so that a partition heals in a round trip and not in a round.
-        // In a larger mesh another node's next round is as soon, and many who begin at once would all
-        // find the same. Of those that come up together, the others have their turn in the next rounds.
+        // One of the two starts at once, so that a partition heals in a round trip instead of a
+        // round. In a larger mesh, some node's next round comes just as soon, and many simultaneous
+        // comparisons would all find the same. If several peers connect together, the others get
+        // their turn in the next rounds.
         if count <= EAGER_SYNC_PEERS && self.me < peer && self.next_eager_sync <= now {
             self.next_eager_sync = now.plus(SYNC_INTERVAL);
             self.ask(now, peer, out);
@@ -352,14 +356,14 @@ impl Records {
         }
     }
 
-    /// A peer can't be talked to.
+    /// Handles a disconnected peer.
     pub fn peer_down(&mut self, peer: NodeId) {
         self.peers.remove(&peer);
         self.remote_peers.remove(&peer);
         self.fresh.remove(&peer);
     }
 
-    /// Does what is due: a round, and records that were held back.
+    /// Does the work that is due: a round, and the release of held-back records.
     pub fn tick(&mut self, now: Time, wall: UnixMillis, rng: &mut impl Rng, out: &mut Vec<Output>) {
         if self.rumours.next_at() <= now {
             self.tell(now, None, rng, out);
@@ -376,7 +380,7 @@ impl Records {
             self.next_round = at.plus(SYNC_RESTART_DELAY);
             return;
         }
-        // Rounds of different nodes are not to fall together.
+        // Jitter keeps the rounds of different nodes apart.
         self.next_round = now.plus(SYNC_INTERVAL.mul_f64(rng.random_range(0.9..1.1)));
         self.wanted.retain(|_, (_, asked)| now.since(*asked) < RECORD_REQUEST_TIMEOUT);
         self.release((now, wall), rng, out);
@@ -393,8 +397,8 @@ impl Records {
         }
     }
 
-    /// Whether no peers have come up that are still to be compared with. Else much may come in on all
-    /// sides at once, as after a partition: then a node says less of its own accord.
+    /// Whether all newly connected peers have been compared with. Until then, many records may
+    /// arrive from all sides, as after a partition, so the node sends fewer unsolicited messages.
     fn is_settled(&self) -> bool {
         self.fresh.is_empty()
     }
@@ -406,7 +410,7 @@ impl Records {
         out.push(Output::Send { to, message });
     }
 
-    /// When [`Records::tick`] has something to do.
+    /// The next time at which [`Records::tick`] has work.
     pub fn wake_at(&self) -> Time {
         self.next_round.min(self.rumours.next_at()).min(self.revalidate_at)
     }

@@ -1,21 +1,22 @@
-//! Whom to dial, where, and when: the loop that brings a mesh together, and back together.
+//! Decides which nodes to dial, at which addresses and when. This loop forms a mesh, and heals it
+//! after a partition.
 //!
-//! Hints come from everywhere and rank by what they are worth ([`Source`]). A node that was ever
-//! admitted is never forgotten and never given up, because every mesh that gave up on its dead
-//! stayed cut in two. Attempts on one target back off exponentially with jitter (the "equal
-//! jitter" of Brooker, "Exponential Backoff and Jitter", 2015) to [`Config::slowest`]; first-hand
-//! news that it is there starts them afresh. So does the return of a node that was lost at about the
-//! same time: what had taken both is most likely over.
+//! Hints come from many sources, and are ranked by trustworthiness ([`Source`]). A node that was
+//! ever admitted is never forgotten or given up, because a mesh that gives up on dead nodes stays
+//! partitioned. Attempts on one target back off exponentially with jitter (the "equal jitter" of
+//! Brooker, "Exponential Backoff and Jitter", 2015) up to [`Config::slowest`]. First-hand evidence
+//! that the target is up resets the backoff. So does the return of a node that was lost at about
+//! the same time, since their common cause is most likely over.
 //!
-//! The driver asks [`Redial::due`] for what to dial, not later than [`Redial::wake_at`], and
-//! reports how each attempt ended with [`Redial::connected`], [`Redial::answered`] or
+//! The driver gets the targets to dial from [`Redial::due`], no later than at [`Redial::wake_at`],
+//! and reports the result of each attempt with [`Redial::connected`], [`Redial::answered`] or
 //! [`Redial::failed`].
 //!
-//! Bounds: [`MAX_HINTED`] targets that were never admitted, the least worthy and oldest of which go
-//! when others come; [`MAX_ADDRESSES`] addresses for each; [`Config::at_once`] attempts at once,
-//! and fewer while this node is late ([`Redial::late`]), of which hints have half at the most
-//! (`dial_slots`). Nodes that were admitted are bounded by the certificates that the mesh's
-//! authority has signed.
+//! Bounds: [`MAX_HINTED`] targets that were never admitted, of which the least trustworthy and
+//! oldest are evicted; [`MAX_ADDRESSES`] addresses for each; [`Config::at_once`] concurrent
+//! attempts, or fewer while this node is late ([`Redial::late`]), of which hints get at most half
+//! (`dial_slots`). Admitted nodes are bounded by the certificates that the mesh's authority has
+//! signed.
 
 mod connection;
 mod dial_slots;
@@ -37,38 +38,38 @@ use super::time::Time;
 use dial_slots::DialSlots;
 use target::Entry;
 
-/// How many targets are kept that were never admitted.
+/// Maximum number of targets that were never admitted.
 pub const MAX_HINTED: usize = 4096;
 
-/// How many addresses are kept for one target.
+/// Maximum number of addresses for one target.
 pub const MAX_ADDRESSES: usize = 16;
 
 /// The longest address, in bytes.
 pub const MAX_ADDRESS: usize = 256;
 
-/// How eagerly to dial.
+/// Timing and limits of dialling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
     /// The wait after the first failure. Each further one doubles it.
     pub first: Duration,
     /// The longest wait, for a target that has failed many times.
     pub slowest: Duration,
-    /// How often news of one target may start its attempts afresh.
+    /// Minimum interval between two resets of a target's backoff.
     pub fresh_every: Duration,
-    /// How long the higher of two node ids waits before it dials one that it was just told of:
-    /// most likely that one dials too, and one connection is enough.
+    /// Delay before the node with the higher id dials a node that it has just learned of. The other
+    /// node most likely dials too, and one connection is enough.
     pub courtesy: Duration,
-    /// How long an attempt may take before it counts as failed, if nothing is reported.
+    /// Timeout of an attempt whose result is not reported.
     pub timeout: Duration,
-    /// How many attempts at once.
+    /// Maximum number of concurrent attempts.
     pub at_once: usize,
-    /// A node that is later than this is busy.
+    /// Delay of its timeouts above which a node counts as busy.
     pub late: Duration,
-    /// Nodes that were lost within so long of each other were most likely taken by the same
+    /// Nodes that were lost within this time of each other were most likely lost to the same
     /// partition.
     pub same_cut: Duration,
-    /// When one of them is back, the others are tried within so long by the lower of the two node
-    /// ids, and within as long after that by the higher.
+    /// Once one of those nodes is back, the others are tried within this time by the side with the
+    /// lower id, and within the same time after that by the higher.
     pub spread: Duration,
 }
 
@@ -91,9 +92,9 @@ impl Default for Config {
 /// An attempt to make.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dial {
-    /// Whom.
+    /// The target to dial.
     pub target: Target,
-    /// Where, the most promising address first.
+    /// Its addresses, the most promising first.
     pub addresses: Vec<String>,
 }
 
@@ -106,11 +107,11 @@ pub struct Redial {
     /// Attempts under way.
     dialling: BTreeSet<Target>,
     linked: BTreeSet<NodeId>,
-    /// Nodes that are left alone.
+    /// Nodes that are not dialled.
     resting: Arc<BTreeSet<NodeId>>,
-    /// When those were lost that were tried in vain and have just come back.
+    /// The times at which the nodes were lost that have just returned after failed attempts.
     back: BTreeSet<Time>,
-    /// How many attempts at once, as long as this node keeps up.
+    /// The current limit of concurrent attempts, which is lowered while this node is late.
     at_once: usize,
 }
 
@@ -129,11 +130,10 @@ impl Redial {
         }
     }
 
-    /// How late this node is with what it does by the clock. Handshakes are the dearest thing that
-    /// it does of its own accord: one that can't keep up begins half as many at once each time it
-    /// says so, and one more each time it is in time again. Where many nodes share a machine and all
-    /// start together, each handshake would else wait for so many others that none ends in time, and
-    /// all are begun again.
+    /// Reports the delay with which this node handles its timeouts. Handshakes are the most
+    /// expensive work that it starts itself, so each late report halves the concurrent attempts,
+    /// and each timely one adds one. Otherwise, when many nodes start together on one machine, the
+    /// handshakes would delay each other until all time out and start again.
     pub fn late(&mut self, by: Duration) {
         self.at_once = match by > self.config.late {
             true => (self.at_once / 2).max(1),
@@ -141,7 +141,7 @@ impl Redial {
         };
     }
 
-    /// Leaves exactly these nodes alone: they are remembered, and not dialled.
+    /// Sets the nodes that are remembered but not dialled.
     pub fn rest(&mut self, nodes: Arc<BTreeSet<NodeId>>) {
         self.resting = nodes;
     }
@@ -153,8 +153,7 @@ impl Redial {
         }
     }
 
-    /// A source says that `target` may be reached at `addresses`. Whether one of them was not
-    /// known.
+    /// Adds a hint that `target` may be reached at `addresses`. Returns whether any address is new.
     pub fn hint(
         &mut self,
         now: Time,
@@ -192,8 +191,8 @@ impl Redial {
         news
     }
 
-    /// There is an admitted connection to `node` now, by whichever side it was dialled, and if it
-    /// was this one, at the address given.
+    /// Records an admitted connection to `node`, dialled by either side. `address` is set if this
+    /// node dialled.
     pub fn connected(&mut self, now: Time, node: NodeId, address: Option<String>) {
         self.linked.insert(node);
         self.dialling.remove(&Target::Node(node));
@@ -243,8 +242,8 @@ impl Redial {
         self.dialling.contains(target)
     }
 
-    /// Takes the attempts that are to be begun now: of the sure and of the hints as many as there are
-    /// places for, those first that have waited longest.
+    /// Takes the attempts to begin now: as many trusted targets and hints as there are slots for,
+    /// longest waiting first.
     pub fn due(&mut self, now: Time, rng: &mut impl Rng) -> Vec<Dial> {
         self.expire(now, rng);
         self.try_companions(now, rng);
@@ -274,7 +273,8 @@ impl Redial {
         dials
     }
 
-    /// When [`Redial::due`] may next have something, if nothing is reported before.
+    /// The next time at which [`Redial::due`] may return something, unless a result is reported
+    /// first.
     pub fn wake_at(&self) -> Time {
         let timeout = self.config.timeout;
         let expiry = |target| self.targets.get(target).map(|entry| entry.begun().plus(timeout));
@@ -298,7 +298,7 @@ impl Redial {
         self.learned(Time::ZERO)
     }
 
-    /// Those of [`Redial::to_remember`] of which something was learned at `since` or later.
+    /// The nodes of [`Redial::to_remember`] about which something was learned at `since` or later.
     pub fn learned(&self, since: Time) -> impl Iterator<Item = (NodeId, Vec<String>)> + '_ {
         self.targets.iter().filter_map(move |(target, entry)| match target {
             Target::Node(node) if entry.was_admitted() && entry.learned() >= since => {
@@ -327,12 +327,12 @@ impl Redial {
         addresses.iter().all(|address| entry.is_some_and(|entry| entry.knows(address)))
     }
 
-    /// How `target` was first learned of.
+    /// The source from which `target` was first learned.
     pub fn found_by(&self, target: &Target) -> Option<Source> {
         self.targets.get(target).map(Entry::found_by)
     }
 
-    /// How many targets are known, and how many attempts are under way.
+    /// The numbers of known targets and of attempts in progress.
     pub fn counts(&self) -> (usize, usize) {
         (self.targets.len(), self.dialling.len())
     }
@@ -364,7 +364,8 @@ impl Redial {
             && !self.dialling.contains(target)
     }
 
-    /// Some were tried in vain and are back: those that were lost when they were are tried soon.
+    /// After unreachable nodes have returned, retries the nodes that were lost at about the same
+    /// time.
     fn try_companions(&mut self, now: Time, rng: &mut impl Rng) {
         let Config { same_cut, spread, fresh_every, .. } = self.config;
         let back = std::mem::take(&mut self.back);
@@ -380,14 +381,14 @@ impl Redial {
             if self.linked.contains(node) || !entry.was_in_vain().is_some_and(together) {
                 continue;
             }
-            // Each of the two thinks so: one connection is enough.
+            // Both sides do this, and one connection is enough.
             let first = if *node < self.me { now.plus(spread) } else { now };
             let at = first.plus(spread.mul_f64(rng.random_range(0.0..=1.0)));
             entry.start_afresh(now, at, fresh_every);
         }
     }
 
-    /// Counts attempts of which nothing was heard as failed.
+    /// Fails the attempts that have timed out.
     fn expire(&mut self, now: Time, rng: &mut impl Rng) {
         let timeout = self.config.timeout;
         let silent = |target: &&Target| {
@@ -399,8 +400,8 @@ impl Redial {
         }
     }
 
-    /// Whether one more target may be kept that was not admitted. If there are too many, the
-    /// eighth that is worth least goes, unless all are worth more than the newcomer.
+    /// Whether there is room for another target that was never admitted. If there are too many, the
+    /// least trustworthy eighth is evicted, unless all rank above the newcomer.
     fn has_room_for(&mut self, newcomer: Source) -> bool {
         let hinted = |entry: &Entry| !entry.was_admitted();
         if self.targets.len() < MAX_HINTED

@@ -1,16 +1,16 @@
-//! Whose certificate is renewed, and when: what a node decides to which the authority has delegated
-//! that.
+//! Decides which certificates a renewer renews, and when. A renewer is a node to which the
+//! authority has delegated this.
 //!
-//! A certificate's turn comes when a third of its time is left, or of that which the renewer gives,
-//! where that is less. Of several renewers one begins, and the others follow one after the other as
-//! long as nothing has come of it: so a certificate is mostly renewed once, and on both sides of a
-//! cut by a renewer that is there. Who begins is another one for each certificate, and every
-//! renewer computes the same.
+//! A certificate is due when a third of its lifetime is left, or a third of the lifetime that the
+//! renewer grants if that is shorter. With several renewers, one starts and the others follow in
+//! turn as long as no renewal appears. So a certificate is usually renewed once, and on each side
+//! of a partition by a renewer on that side. The order differs for each certificate, and all
+//! renewers compute the same one.
 //!
-//! Only members that are alive have their turn: one that was not seen until the end of its
-//! [`GRACE_PERIOD`] is no member any more, and needs the authority to come back.
+//! Only live members are renewed. A node that was not seen by the end of its [`GRACE_PERIOD`] is no
+//! longer a member, and needs the authority to rejoin.
 //!
-//! Bounds: [`MAX_AT_ONCE`] certificates at a time, and as many remembered as were given in
+//! Bounds: [`MAX_AT_ONCE`] certificates at a time, and as many remembered as were issued within
 //! [`RETRY_INTERVAL`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,17 +21,16 @@ use wattle_contracts::trust::{DelegationBody, UnixMillis, ValidityPeriod};
 
 use super::rights::GRACE_PERIOD;
 
-/// A certificate is renewed when one in so many parts of its time is left.
+/// A certificate is renewed when its lifetime divided by this number is left.
 pub const RENEWAL_FRACTION: u32 = 3;
 
-/// So many certificates are renewed at a time.
+/// Maximum number of certificates renewed at a time.
 pub const MAX_AT_ONCE: usize = 16;
 
-/// A certificate that was renewed and of which nothing is heard is renewed again after so long, at
-/// the latest.
+/// Maximum time after which a renewal that has had no effect is repeated.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// So many renewers have each a turn of their own; all others share the last.
+/// Number of renewers that get a turn of their own. All others share the last turn.
 const MAX_STAGGERED_RENEWERS: u32 = 5;
 
 /// A member whose certificate expires.
@@ -39,11 +38,11 @@ const MAX_STAGGERED_RENEWERS: u32 = 5;
 pub struct Member {
     /// The node.
     pub node: NodeId,
-    /// From when until when its certificate is valid.
+    /// The validity period of its certificate.
     pub validity: ValidityPeriod,
 }
 
-/// What one renewer has given.
+/// The recent renewals of one renewer.
 #[derive(Debug)]
 pub struct Renewals {
     me: NodeId,
@@ -51,13 +50,13 @@ pub struct Renewals {
 }
 
 impl Renewals {
-    /// A renewer that has given nothing yet.
+    /// A renewer that has renewed nothing yet.
     pub fn new(me: NodeId) -> Self {
         Self { me, given: BTreeMap::new() }
     }
 
-    /// The members, of those that are alive, to whom this node gives a new certificate now.
-    /// `renewers` are those that are there.
+    /// The live members whose certificates this node renews now. `renewers` are the available
+    /// renewers.
     pub fn due(
         &mut self,
         now: UnixMillis,
@@ -96,7 +95,8 @@ fn last_part(validity: ValidityPeriod, certificate_lifetime: Duration) -> Durati
     validity.length().min(certificate_lifetime) / RENEWAL_FRACTION
 }
 
-/// The how manieth this renewer is to renew the certificate of `node`, from nought.
+/// This renewer's position, from zero, in the order in which renewers renew the certificate of
+/// `node`.
 fn turn(me: NodeId, node: NodeId, renewers: &BTreeSet<NodeId>) -> u32 {
     let rank =
         |renewer: NodeId| Digest::of(&[node.as_bytes().as_slice(), renewer.as_bytes()].concat());

@@ -1,17 +1,21 @@
-//! One node's part in the replication of records: what is declared here and what peers send reaches the disk before anything
-//! else is done with it.
+//! One node's part in replication: local declarations and records from peers are written to disk
+//! before anything else happens with them.
 //!
-//! The network (`wattle_mesh_net`) and the simulator drive this same machine. A driver hands in what comes, and calls
-//! [`Replicator::handle_timeout`] after that, and no later than at [`Replicator::next_deadline`]. After each call it does what
-//! [`Replicator::poll_output`] gives, until there is nothing more.
+//! The network (`wattle_mesh_net`) and the simulator drive this same machine. A driver passes in
+//! the inputs, and calls [`Replicator::handle_timeout`] after that and no later than at
+//! [`Replicator::next_deadline`]. After each call, it executes the actions from
+//! [`Replicator::poll_output`] until there are no more.
 //!
-//! What has come by then is a batch, and shares one write; what comes during the write waits for the next. Nothing of a batch
-//! is shown, sent or acknowledged before its write is done, so no crash can take it back.
+//! The inputs received so far form a batch, and share one write; those that arrive during the write
+//! wait for the next. Nothing in a batch is shown, sent or acknowledged before its write is done,
+//! so no crash can undo it.
 //!
-//! When the disk fails, the set in memory is ahead of it and must not be believed: it is dropped, and loaded again after
-//! [`DISK_RETRY_DELAY`]. Declarations wait for that. Messages don't: the next comparison with the peers brings what was in them.
+//! When a write fails, the set in memory is ahead of the disk and can't be trusted: it is dropped,
+//! and reloaded after [`DISK_RETRY_DELAY`]. Declarations wait for that. Messages are dropped, since
+//! the next comparison with the peers recovers their content.
 //!
-//! Bounds: [`MAX_MESSAGES`] and [`MAX_PUTS`] wait for a write, [`MAX_POSTPONED_PUTS`] for a disk that has failed.
+//! Bounds: [`MAX_MESSAGES`] and [`MAX_PUTS`] wait for a write, [`MAX_POSTPONED_PUTS`] for a disk
+//! that has failed.
 
 mod error;
 
@@ -31,94 +35,95 @@ use super::records::{self, Records, Write};
 use super::time::Time;
 pub use error::{PutError, StoreError};
 
-/// So many messages and declarations share one write to the disk.
+/// Maximum batch size of one write.
 pub const MAX_BATCH: usize = 64;
 
-/// No more messages are taken while so many inputs wait for a write.
+/// Number of queued inputs at which further messages are dropped.
 pub const MAX_MESSAGES: usize = 128;
 
-/// No more declarations are taken while so many inputs wait for a write.
+/// Number of queued inputs at which further declarations are refused.
 pub const MAX_PUTS: usize = 1024;
 
-/// So many declarations wait for a disk that has failed.
+/// Maximum number of declarations that wait for a failed disk.
 pub const MAX_POSTPONED_PUTS: usize = 64;
 
-/// After a failure of the disk, it is asked again after so long, and not before: to read every
-/// record again for each message would keep a disk that is full busy as well.
+/// Delay before the disk is retried after a failure. Reloading every record for each message would
+/// keep a full disk busy as well.
 pub const DISK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What a node asks of its own records. `P` waits for what becomes of a declaration, `C` for a causal context.
+/// A local request to the records. `P` receives the result of a declaration, and `C` a causal
+/// context.
 #[derive(Debug)]
 pub enum Put<P, C> {
-    /// Sign this with the node's key, and take it.
+    /// Sign this record with the node's key, and insert it.
     Sign {
-        /// What it is about.
+        /// The key of the record.
         key: RecordKey,
-        /// What it says.
+        /// The body of the record.
         body: RecordBody,
-        /// Who waits for it.
+        /// The receiver of the result.
         answer: P,
     },
-    /// Take this, which another signer has signed.
+    /// Insert a record that another key has signed.
     Take {
         /// The record.
         record: Box<Record>,
-        /// Who waits for it.
+        /// The receiver of the result.
         answer: P,
     },
-    /// Say where the next record of this key stands.
+    /// Return the causal context for the next record of this key.
     CausalContext {
         /// The key.
         key: RecordKey,
-        /// Who waits for it.
+        /// The receiver of the result.
         answer: C,
     },
 }
 
-/// What a replicator wants done.
+/// An action for the driver.
 #[derive(Debug)]
 pub enum Output<P, C> {
     /// Read the records from the disk, and report that with [`Replicator::handle_loaded`].
     Load,
     /// Make these durable, all or none, and report that with [`Replicator::handle_written`].
     Write(Vec<Write>),
-    /// Do what follows from a batch that is on the disk.
+    /// Execute the effects of a batch that is on disk.
     Publish(Batch<P>),
-    /// A declaration is not taken.
+    /// Report that a declaration was refused.
     Refuse {
-        /// Who waits for it.
+        /// The receiver of the result.
         to: P,
-        /// Why not.
+        /// The reason.
         why: PutError,
     },
-    /// Where the next record of a key stands.
+    /// Return the causal context for the next record of a key.
     CausalContext {
-        /// Who waits for it.
+        /// The receiver of the result.
         to: C,
-        /// There.
+        /// The causal context.
         context: CausalContext,
     },
 }
 
-/// What follows from inputs that shared a write.
+/// The effects of the inputs that shared a write.
 #[derive(Debug)]
 pub struct Batch<P> {
-    /// What the records want done, without what was to be persisted.
+    /// The outputs of the record set, without the writes.
     pub outputs: Vec<records::Output>,
-    /// How many records are others by what peers sent.
+    /// Number of records that messages from peers have changed.
     pub received: usize,
-    /// The declarations that are taken, each with who waits for it, who is answered last.
+    /// The accepted declarations, each with the receiver of its result. These are answered last.
     pub taken: Vec<(P, Record)>,
     /// The clock correction that the replicator has written by itself.
     correction: Option<Box<Record>>,
 }
 
-/// What only a driver knows. Asked about each record that is declared here.
+/// The facts that only the driver knows. They are queried for each record that is declared here.
 pub trait Host {
-    /// The members that don't read this version of the wire, as far as this node has heard.
+    /// The members that can't read this wire version, as far as this node knows.
     fn behind(&self, version: u16, wall: UnixMillis) -> Vec<NodeId>;
 
-    /// What has to be recorded before this record, and is not: how the node came whose certificate it brings.
+    /// The membership record that must be written before this certificate record, if it is missing.
     fn missing_membership(&self, _: &Record) -> Option<(RecordKey, RecordBody)> {
         None
     }
@@ -130,22 +135,22 @@ enum Input<P, C> {
     Put(Put<P, C>),
 }
 
-/// The machine. Its records are there once they were loaded.
+/// The state machine. It has no records until they are loaded.
 #[derive(Debug)]
 pub struct Replicator<P, C> {
     signer: Arc<SigningKey>,
-    /// None after the disk has failed, until it was read again.
+    /// `None` from a disk failure until the records are reloaded.
     set: Option<Records>,
     /// While there is no set, the disk is not read before this moment.
     retry_at: Time,
-    /// The version of the wire that one has to read for what is on the disk.
+    /// The wire version that is needed to read the stored records.
     needs: u16,
     /// The peers that the set knows of, each with whether it is of this node's cell.
     up: BTreeSet<(NodeId, bool)>,
-    /// Those that it is to know of, if they are others.
+    /// The new set of peers, if it has changed.
     connected: Option<BTreeSet<(NodeId, bool)>>,
     waiting: VecDeque<Input<P, C>>,
-    /// What follows once the write under way is done.
+    /// The batch whose write is in progress.
     writing: Option<Batch<P>>,
     out: VecDeque<Output<P, C>>,
 }
@@ -166,19 +171,19 @@ impl<P, C> Replicator<P, C> {
         }
     }
 
-    /// What is to be done next, if there is anything.
+    /// Returns the next action, if there is one.
     pub fn poll_output(&mut self) -> Option<Output<P, C>> {
         self.out.pop_front()
     }
 
-    /// A message has come from a peer.
+    /// Queues a message from a peer.
     pub fn handle_message(&mut self, from: NodeId, message: RecordMessage) {
         if self.set.is_some() && self.waiting.len() < MAX_MESSAGES {
             self.waiting.push_back(Input::Message(from, message));
         }
     }
 
-    /// Something is declared here.
+    /// Queues a local request.
     pub fn handle_put(&mut self, put: Put<P, C>) {
         match self.waiting.len() {
             count if self.set.is_none() && count >= MAX_POSTPONED_PUTS => {
@@ -196,7 +201,7 @@ impl<P, C> Replicator<P, C> {
         self.connected = (connected != self.up).then_some(connected);
     }
 
-    /// The disk was read; none if that failed.
+    /// Handles the records loaded from disk; `None` if loading failed.
     pub fn handle_loaded(&mut self, now: Time, loaded: Option<Records>) {
         let Some(set) = loaded else {
             self.retry_at = now.plus(DISK_RETRY_DELAY);
@@ -211,7 +216,7 @@ impl<P, C> Replicator<P, C> {
         self.set = Some(set);
     }
 
-    /// The write under way has ended.
+    /// Handles the end of the write in progress.
     pub fn handle_written(&mut self, now: Time, written: Result<(), StoreError>) {
         let Some(batch) = self.writing.take() else { return };
         let Err(error) = written else { return self.publish(batch) };
@@ -225,7 +230,7 @@ impl<P, C> Replicator<P, C> {
         }
     }
 
-    /// Takes a batch of what has come, and does what is due by the clock, unless a write is under way.
+    /// Processes a batch of inputs and the work that is due, unless a write is in progress.
     pub fn handle_timeout(
         &mut self,
         now: Time,
@@ -287,12 +292,13 @@ impl<P, C> Replicator<P, C> {
         self.write(Batch { outputs: out, received, taken, correction });
     }
 
-    /// Whether more has come than the last batch took, and can be taken now.
+    /// Whether inputs are left after the last batch, and can be processed now.
     pub fn has_input(&self) -> bool {
         self.set.is_some() && self.writing.is_none() && !self.waiting.is_empty()
     }
 
-    /// Before this, [`Replicator::handle_timeout`] would find nothing to do, as long as nothing happens.
+    /// The next time at which [`Replicator::handle_timeout`] has work, unless an input arrives
+    /// first.
     pub fn next_deadline(&self) -> Time {
         match &self.set {
             None => self.retry_at,
@@ -302,8 +308,8 @@ impl<P, C> Replicator<P, C> {
         }
     }
 
-    /// The records, unless the disk has failed. During a write they are ahead of the disk: what others see is taken from them
-    /// with [`Output::Publish`].
+    /// The records, unless the disk has failed. During a write they are ahead of the disk, so
+    /// expose them only on [`Output::Publish`].
     pub fn records(&self) -> Option<&Records> {
         self.set.as_ref()
     }
@@ -313,19 +319,20 @@ impl<P, C> Replicator<P, C> {
         self.set.as_mut().map(Records::root)
     }
 
-    /// The version of the wire that one has to read for what is on the disk. It never sinks.
+    /// The wire version that is needed to read the stored records. It never decreases.
     pub fn needs(&self) -> u16 {
         self.needs
     }
 
-    /// The declarations that the write under way is to make durable. A crash may keep them, although nobody was answered.
+    /// The declarations that the write under way is to make durable. A crash may keep them,
+    /// although nobody was answered.
     pub fn unacknowledged(&self) -> impl Iterator<Item = &Record> {
         self.writing.iter().flat_map(|batch| {
             batch.taken.iter().map(|(_, record)| record).chain(batch.correction.as_deref())
         })
     }
 
-    /// Tells the set who came and who went.
+    /// Informs the set of connected and disconnected peers.
     fn update_peers(&mut self, now: Time, out: &mut Vec<records::Output>) {
         let Some(set) = &mut self.set else { return };
         let Some(connected) = self.connected.take() else { return };
@@ -341,7 +348,7 @@ impl<P, C> Replicator<P, C> {
         self.up = connected;
     }
 
-    /// Has the changes of a batch written, if there are any, before the rest of it is done.
+    /// Writes the changes of a batch, if there are any, before its other outputs are executed.
     fn write(&mut self, mut batch: Batch<P>) {
         let mut writes = Vec::new();
         for output in std::mem::take(&mut batch.outputs) {
@@ -380,7 +387,7 @@ impl<P, C> Replicator<P, C> {
         puts.collect()
     }
 
-    /// Who asked for a causal context learns by the end of its channel that there is none.
+    /// Refuses a request. For a causal context, the receiver just sees its channel close.
     fn refuse(&mut self, put: Put<P, C>, why: PutError) {
         if let Put::Sign { answer: to, .. } | Put::Take { answer: to, .. } = put {
             self.out.push_back(Output::Refuse { to, why });
@@ -405,7 +412,7 @@ impl<H: Host> Writer<'_, H> {
         rng: &mut impl Rng,
         out: &mut Vec<records::Output>,
     ) -> Result<Record, PutError> {
-        // A certificate has no place before its node's membership has one.
+        // A certificate is accepted only after its node's membership record.
         let membership = self.host.missing_membership(&record);
         let membership = membership.map(|(key, body)| set.sign(self.wall, self.signer, key, body));
         if record.needs() > self.needs {

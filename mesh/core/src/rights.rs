@@ -1,20 +1,20 @@
-//! Who may write which record, and who is a member: by the records themselves.
+//! Write permissions and membership, derived from the records themselves.
 //!
-//! The authority of the mesh stands above all, by the key that it has now; it makes admins. Admins
-//! revoke nodes, invitations, publishers and operators, and make operators; operators declare their
-//! apps, and viewers, who are operators of none, nothing. Whatever a record says stands only where its
-//! writer may say it, on every node that holds it, whichever peer sent it.
+//! The mesh's authority ranks highest, with its current key; it appoints admins. Admins revoke
+//! nodes, invitations, publishers and operators, and appoint operators. Operators declare their
+//! apps; viewers, who are operators of no app, declare nothing. A record is valid only if its
+//! writer is authorized, on every node that holds it and whichever peer sent it.
 //!
-//! **Why all nodes agree.** Rights are computed from the records by rank, the higher one first:
-//! admins by the authority's word, what is revoked by the admins', operators by both. What stands
-//! on a lower rank never changes a higher one, and no key can be written by two ranks that
-//! disagree about it. So the same records give the same rights in whatever order they came, and a
-//! record that was taken before its writer's revocation was known is dropped afterwards
+//! **Why all nodes agree.** Rights are computed from the records by rank, highest first: admins
+//! from the authority's records, revocations from the admins', and operators from both. A record of
+//! a lower rank never changes a higher one, and no key can be written by two ranks that disagree
+//! about it. So the same records give the same rights in any order of arrival, and a record that
+//! was accepted before its writer's revocation was known is dropped afterwards
 //! ([`Records`](super::records::Records) does it).
 //!
-//! **Why a revocation lists what stays.** A version is what its writer says: a thief writes older
-//! ones. Of what a revoked key signed, only what the revocation names counts; nothing can be added
-//! to that later.
+//! **Why a revocation lists what is retained.** A writer chooses a record's version, so a thief can
+//! backdate records. Of the records that a revoked key signed, only those that the revocation lists
+//! stay valid; nothing can be added later.
 
 mod authority;
 mod authorization;
@@ -45,30 +45,30 @@ use wattle_contracts::trust::{Delegation, KeyRotationChain, NodeCertificate, Uni
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rights {
     mesh: MeshId,
-    /// The keys that the authority had, and who has each one's place.
+    /// The authority's former keys, each with its successor.
     rotated: BTreeMap<AuthorityKey, RotatedKey>,
     known_rotations: KeyRotationChain,
-    /// What nodes had declared before there were operators; `None` while there are none, and every
-    /// member may declare.
+    /// The declarations that nodes had made before there were operators; `None` while there are no
+    /// operators, and every member may declare.
     operators_only: Option<Arc<BTreeSet<Fingerprint>>>,
     admins: BTreeSet<OperatorKey>,
     operators: BTreeMap<OperatorKey, OperatorGrant>,
     revoked: BTreeMap<Revoked, Arc<BTreeSet<Fingerprint>>>,
     admitted: BTreeMap<NodeId, Arc<MembershipRecord>>,
-    /// The nodes that came by each invitation, in their turn.
+    /// The nodes that joined with each invitation, in order.
     by_invitation: BTreeMap<InviteKey, BTreeSet<(AdmissionOrder, NodeId)>>,
     /// The nodes that may renew certificates.
     renewers: BTreeMap<NodeId, Arc<Delegation>>,
-    /// The certificates that nodes were given in the place of those with which they came.
+    /// The certificates that replace those with which nodes joined.
     renewed: BTreeMap<NodeId, Arc<NodeCertificate>>,
-    /// The nodes that go on with another key, by their old ones.
+    /// The key rotations of nodes, by old key.
     replaced_keys: BTreeMap<NodeId, KeyReplaced>,
-    /// The old key of each that goes on so.
+    /// The old key of each rotated node, by new key.
     predecessors: BTreeMap<NodeId, NodeId>,
 }
 
-/// The order in which it was recorded who came. A thief writes as early as he likes: what a key
-/// wrote that is no longer valid comes after all others.
+/// The order in which memberships were recorded. A thief can backdate records, so those of a key
+/// that is no longer valid come last.
 type AdmissionOrder = (bool, Version);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,9 +98,9 @@ impl Rights {
         }
     }
 
-    /// The rights that these records give. Each was proven when it was taken ([`Rights::prove`]). The
-    /// `known_rotations` are proven rotations of the authority's key that are known beside the records: those by
-    /// which this node's own certificate is good.
+    /// The rights that these records grant. Each record was verified when it was accepted
+    /// ([`Rights::prove`]). `known_rotations` are verified rotations of the authority's key from
+    /// outside the records: those on which this node's own certificate depends.
     pub fn of<'a>(
         mesh: MeshId,
         known_rotations: KeyRotationChain,
@@ -131,10 +131,11 @@ impl Rights {
         &self.known_rotations
     }
 
-    /// How high a revocation stands, by [`Rights::rank`].
+    /// The [`Rights::rank`] of a revocation.
     pub const REVOCATION: u8 = 3;
 
-    /// How high a record of this key stands: a lower number decides about a higher one.
+    /// The rank of a record with this key. Records with a lower number decide the validity of those
+    /// with a higher one.
     pub fn rank(key: &RecordKey) -> u8 {
         match key {
             RecordKey::KeyRotation(_) => 0,
@@ -144,7 +145,7 @@ impl Rights {
             RecordKey::NodeKeyRotation(_) => 4,
             RecordKey::Operator(_) => 5,
             RecordKey::Membership(_) | RecordKey::Renewer(_) => 6,
-            // It has a place where it is known how its node came.
+            // It depends on its node's membership record.
             RecordKey::Renewed(_) => 7,
             _ => u8::MAX,
         }
@@ -155,12 +156,12 @@ impl Rights {
         Self::rank(key) < u8::MAX
     }
 
-    /// Whether a record of this key may change the right of others to theirs.
+    /// Whether a record with this key may change the validity of other records.
     pub fn affects_rights(key: &RecordKey) -> bool {
         Self::rank(key) < 6
     }
 
-    /// Takes note of what a record says that was checked.
+    /// Applies a record that has been checked.
     pub fn learn(&mut self, record: &Record) {
         match (&record.key, &record.body) {
             (RecordKey::KeyRotation(former), RecordBody::KeyRotation(rotated)) => {
@@ -204,8 +205,9 @@ impl Rights {
         }
     }
 
-    /// Whether `node`, which shows this proven certificate, is a member at `now`. `others`
-    /// have shown a certificate of the same invitation here, which is not recorded yet.
+    /// Checks that `node`, which presents this verified certificate, is a member at `now`. `others`
+    /// is the number of nodes that have presented a certificate of the same invitation here and are
+    /// not recorded yet.
     pub fn belongs(
         &self,
         node: NodeId,
@@ -220,7 +222,7 @@ impl Rights {
             return Err(NotAMember::KeyReplaced(by.successor));
         }
         self.check_node_key_rotations(certificate)?;
-        // It came under its first name.
+        // It joined under its original id.
         let node = certificate.body.node;
         let Some(invitation) = &certificate.invitation else { return Ok(()) };
         let body = &invitation.body;
@@ -262,7 +264,7 @@ impl Rights {
         self.revoked.contains_key(what)
     }
 
-    /// How a node came, as far as that is recorded.
+    /// The membership record of a node, if there is one.
     pub fn admitted(&self, node: NodeId) -> Option<&Arc<MembershipRecord>> {
         self.admitted.get(&node)
     }

@@ -1,13 +1,16 @@
-//! How an app gets from one version to the next without a leader: in waves, each node proving the new version for itself,
-//! and back again if it fails on one of them.
+//! Leaderless rollouts: an app moves to its next version in waves, each node proves the new version
+//! for itself, and all roll back if it fails on one of them.
 //!
-//! An operator signs one record that holds both versions ([`Update`]). Every node computes from it, and from what it sees,
-//! whether it is its turn: the first node by rank begins, and when the new version has proven itself there, twice as many
-//! may have it. What a node finds it signs ([`UpdateVerdicts`]). From these verdicts each node concludes by itself which
-//! version counts ([`Outcome`]): one that has seen the new version proven on all nodes says so, and one on which it fails
-//! says that. A failure counts more. So both sides of a network partition go on, and have the same version afterwards.
+//! An operator signs one record that holds both versions ([`Update`]). From that record and its
+//! view of the mesh, every node computes whether it is its turn: the first node by rank begins, and
+//! once the new version has proven itself there, twice as many nodes may take it. Each node signs
+//! its findings ([`UpdateVerdicts`]), and derives from all verdicts which version applies
+//! ([`Outcome`]). A node reports when it has seen the new version proven on all nodes, or when it
+//! fails locally; a failure takes precedence. So both sides of a network partition proceed, and
+//! have the same version afterwards.
 //!
-//! A node that missed the update probes the new version all the same, and keeps the previous one until the probe passes.
+//! A node that missed the update still probes the new version, and keeps the previous one until the
+//! probe passes.
 //!
 //! No node writes the app's record. An operator may replace it at any time, and with it the update.
 //!
@@ -35,59 +38,61 @@ pub use probe::{ProbeError, ProbeRequest, StartupProbe};
 pub use trial::replicas_on_trial;
 use trial::{FinalProbe, Placed, Trial};
 
-/// A component that can't be started on a node for so long has failed there. What it lacks may be on its way.
+/// Time for which a component may fail to start on a node before it counts as failed there. A
+/// missing dependency may be on its way.
 pub const START_PATIENCE: Duration = Duration::from_secs(5);
 
-/// So many calls are waited for before their errors count, where the app says how many may fail.
+/// Minimum number of calls before errors count, if the app sets an error limit.
 pub const MIN_CALLS: u64 = 5;
 
-/// The same where it says nothing: then half of so many have to fail.
+/// Minimum number of calls before errors count, if the app sets no limit. Then more than half must
+/// fail.
 pub const MIN_CALLS_BY_DEFAULT: u64 = 30;
 
-/// What was to be written and is not among the records is written again after so long.
+/// Delay before a write that has not appeared in the records is repeated.
 const REWRITE_DELAY: Duration = Duration::from_secs(10);
 
 /// Interval of the checks that no event triggers: the calls of a version on trial, and whether the node has joined.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How a component of the new version is doing on this node.
+/// The health of a component's new version on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
     /// It does not run yet.
     Starting,
-    /// It runs, and this is how its calls went.
+    /// It runs, with these call counts.
     Running {
-        /// How many there were.
+        /// Total number of calls.
         calls: u64,
-        /// How many of them have failed.
+        /// Number of failed calls.
         failures: u64,
     },
     /// It can't be started.
     Failing(String),
 }
 
-/// What the machine wants done.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Write this into the records, as this node's. Once it is on the disk it is handed in with
+    /// Write this node's verdicts into the records. Once they are on disk, pass them to
     /// [`Rollouts::handle_verdicts`].
     Write(UpdateVerdicts),
-    /// What this node goes by of the app has changed: ask [`Rollouts::in_force`].
+    /// The parts of the app that apply on this node have changed: ask [`Rollouts::in_force`].
     Changed(AppName),
     /// Report how an update has ended, or that it has stopped.
     Ended {
         /// The app.
         app: AppName,
-        /// How.
+        /// The outcome.
         outcome: Outcome,
     },
 }
 
-/// What a node knows of the rest of the mesh.
+/// A node's view of the rest of the mesh.
 pub struct Surroundings<P, H> {
     /// The nodes on which a component is to run, best first; as many as [`replicas_on_trial`] returns.
     pub placed: P,
-    /// How a component of a new version is doing on this node.
+    /// Returns the health of a component's new version on this node.
     pub health: H,
     /// Whether this node has had the time to find the others: one that has just started sees nobody.
     pub has_joined: bool,
@@ -97,7 +102,7 @@ pub struct Surroundings<P, H> {
 #[derive(Debug)]
 pub struct Rollouts {
     me: NodeId,
-    /// What each node says. What this one does is ahead of the records.
+    /// The verdicts of each node. This node's own are ahead of the records.
     verdicts: BTreeMap<NodeId, UpdateVerdicts>,
     trials: BTreeMap<AppName, Trial>,
     /// When this node's verdicts are written again, if they are not among the records.
@@ -124,7 +129,8 @@ impl Rollouts {
         }
     }
 
-    /// What a node has written. Of this one, that is what it wrote in an earlier life, or has just written.
+    /// Handles a node's stored verdicts. This node's own are from an earlier run, or have just been
+    /// written.
     pub fn handle_verdicts(&mut self, node: NodeId, report: UpdateVerdicts) {
         if node != self.me {
             self.verdicts.insert(node, report);
@@ -141,8 +147,8 @@ impl Rollouts {
         }
     }
 
-    /// Registers a declaration of `app`, before the node acts on it. `is_assigned` tells whether a component runs here, or is
-    /// being started.
+    /// Registers a declaration of `app`, before the node acts on it. `is_assigned` tells whether a
+    /// component runs here, or is being started.
     pub fn handle_declared(&mut self, app: &App, is_assigned: impl Fn(&LocalName) -> bool) {
         let Some(update) = app.update.as_deref() else { return };
         if self.trial(&app.name, update).is_some() {
@@ -171,7 +177,8 @@ impl Rollouts {
         self.in_force_with(app, |step| step)
     }
 
-    /// The same as a probe sees it: with the links and providers that count once it has passed.
+    /// Like [`Rollouts::in_force`], but as a probe sees it: with the links and providers that apply
+    /// once it has passed.
     pub fn in_force_for_probe(&self, app: &App) -> Option<InForce> {
         self.in_force_with(app, |step| Step { has_passed: true, ..step })
     }
@@ -199,12 +206,13 @@ impl Rollouts {
         Some(InForce::new(app, update, outcome, &steps, is_under_way && trial.is_bystander))
     }
 
-    /// How the update of `app` stands.
+    /// The state of the update of `app`.
     pub fn outcome(&self, app: &AppName, update: &Update) -> Outcome {
         Outcome::of(update, self.verdicts.values().filter_map(|report| report.apps.get(app)))
     }
 
-    /// How far the update of `app` has come, where `placed` are the nodes on which a component is to run.
+    /// The progress of the update of `app`. `placed` returns the nodes on which a component is to
+    /// run.
     pub fn progress(
         &self,
         app: &App,
@@ -224,8 +232,8 @@ impl Rollouts {
         Progress { proven, nodes: nodes.len(), unplaced }
     }
 
-    /// Does what is due: to be called whenever something has changed, and no later than at [`Rollouts::next_deadline`].
-    /// `apps` are all that are declared.
+    /// Does the work that is due. Call it whenever something has changed, and no later than at
+    /// [`Rollouts::next_deadline`]. `apps` are all that are declared.
     pub fn handle_timeout<'a, P, H>(
         &mut self,
         now: Time,
@@ -250,7 +258,7 @@ impl Rollouts {
         }
         if has_news {
             let own = self.verdicts.entry(self.me).or_default();
-            // Of what was replaced meanwhile nothing has to be known.
+            // Drop the verdicts on updates that were replaced in the meantime.
             let trials = &self.trials;
             own.apps.retain(|app, verdict| {
                 trials.get(app).is_some_and(|trial| trial.id == verdict.update)
@@ -261,7 +269,7 @@ impl Rollouts {
         self.wakes = self.unwritten.into_iter().fold(self.wakes, Time::min);
     }
 
-    /// Before this, [`Rollouts::handle_timeout`] would find nothing to do, as long as nothing happens.
+    /// The next time at which [`Rollouts::handle_timeout`] has work, unless an input arrives first.
     pub fn next_deadline(&self) -> Time {
         self.wakes
     }
@@ -297,7 +305,7 @@ impl Rollouts {
         nodes.filter(move |node| self.is_proven(*node, app, &update.id, name))
     }
 
-    /// Whether a component has proven itself on a node, by what that says.
+    /// Whether a node reports that a component has proven itself there.
     pub fn is_proven(&self, node: NodeId, app: &AppName, id: &str, name: &LocalName) -> bool {
         let verdict = self.verdicts.get(&node).and_then(|report| report.apps.get(app));
         verdict.is_some_and(|verdict| verdict.update == id && verdict.healthy.contains(name))

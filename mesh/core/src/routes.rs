@@ -1,5 +1,4 @@
-//! Which component answers a request over HTTP: of all routes that are declared, the most exact one
-//! that fits.
+//! HTTP routing: a request goes to the component of the most exact declared route that matches.
 
 use std::cmp::Reverse;
 

@@ -1,28 +1,26 @@
-//! Where one call goes, when several nodes could answer it.
+//! Chooses the node for a call when several nodes could serve it.
 //!
-//! What a link asks for comes before all of it: [`NodeSelector`] applies it. Then this node
-//! first: a target that runs here is called here, and the router is not asked. It is asked to choose
-//! among the others, in this order:
+//! The link's requirements come first; [`NodeSelector`] applies them. Next comes this node: a
+//! target that runs here is called here, without the router. The router chooses among the other
+//! nodes, in this order:
 //!
-//! 1. **Not the broken**: a node whose [breaker](BreakerState) is open is left out as long as
-//!    another one is not.
-//! 2. **The nearest**: those whose round trip is at most one and a half times the shortest one, or
-//!    at most [`MAX_EXTRA_ROUND_TRIP`] longer. So all of a local network is equally near, and a
-//!    call crosses a wide one only if it must. A round trip that is not known counts as longer than
-//!    any that is. One through a third node counts as [`DETOUR_PENALTY`] longer: it costs that node
-//!    work.
-//! 3. **The idler of two**: of two drawn at random, the one with fewer calls under way
-//!    (Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing", 2001). What a node
-//!    reports is old by then, and alone would send everybody to the same idle node; so the calls
-//!    that this node has under way to it are added.
+//! 1. **Healthy**: a node whose [breaker](BreakerState) is open is skipped, unless all are.
+//! 2. **Nearest**: nodes whose round trip is at most one and a half times the shortest, or at most
+//!    [`MAX_EXTRA_ROUND_TRIP`] longer. So all nodes of a local network are equally near, and a call
+//!    crosses a wide area network only if it must. An unknown round trip counts as longer than any
+//!    known one. A relayed one counts as [`DETOUR_PENALTY`] longer, since it costs the relay work.
+//! 3. **Less busy of two**: of two random nodes, the one with fewer calls in flight (Mitzenmacher,
+//!    "The Power of Two Choices in Randomized Load Balancing", 2001). A node's reported load is
+//!    stale, and alone would send everybody to the same idle node, so this node's own calls in
+//!    flight to it are added.
 //!
-//! A breaker belongs to a node, not to a component: one component that fails there while others
-//! answer does not open it, and if it does open, it changes the order, never whether a call is
-//! made. The caller reports [`Router::began`] for each, picked here or not, and then exactly
-//! once [`Router::ended`], however it ends, also if it could not be sent. To try again elsewhere,
-//! leave out of the candidates the nodes already tried.
+//! A breaker belongs to a node, not to a component: one failing component does not open it while
+//! others respond. An open breaker changes only the order, never whether a call is made. The caller
+//! reports [`Router::began`] for each call, picked here or not, and then [`Router::ended`] exactly
+//! once, even if the call could not be sent. To retry elsewhere, leave the nodes already tried out
+//! of the candidates.
 //!
-//! Bound: [`MAX_PEERS`] nodes are remembered, and only those with a call under way or a fault.
+//! Bound: [`MAX_PEERS`] nodes are remembered, and only those with a call in flight or a fault.
 
 mod candidates;
 #[cfg(test)]
@@ -48,27 +46,27 @@ use wattle_contracts::id::NodeId;
 
 use crate::time::Time;
 
-/// How much longer than the shortest a round trip may be and still count as near.
+/// Margin above the shortest round trip within which a node still counts as near.
 pub const MAX_EXTRA_ROUND_TRIP: Duration = Duration::from_millis(1);
 
-/// What is added to the round trip to a node that is reached through another one.
+/// Penalty that is added to the round trip of a relayed node.
 pub const DETOUR_PENALTY: Duration = Duration::from_millis(10);
 
-/// How many faults in a row open a breaker.
+/// Number of consecutive faults that open a breaker.
 pub const FAULTS_TO_OPEN: u32 = 3;
 
-/// How long a breaker is open for the first time; twice as long after each probe that fails.
+/// Time for which a breaker first stays open. It doubles after each failed probe.
 pub const FIRST_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The longest that a breaker is open without a probe.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// How many nodes a router remembers. Calls to one above that are made, but not counted, and its
-/// breaker stays closed.
+/// Maximum number of nodes that a router tracks. Calls to further nodes are made but not counted,
+/// and their breakers stay closed.
 pub const MAX_PEERS: usize = 4096;
 
-/// A node, other than this one, that could answer a call. One that drains, or that is reached
-/// neither by itself nor through another, is no candidate.
+/// Another node that could serve a call. A node that is draining, or is reachable neither directly
+/// nor through a relay, is not a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
     /// The node.
@@ -77,22 +75,22 @@ pub struct Candidate {
     pub rtt: Option<Duration>,
     /// Whether it is reached through another node only ([`relay`]).
     pub detour: bool,
-    /// How many calls of the target are under way there, by its last report.
+    /// Number of the target's calls in flight there, according to its last report.
     pub busy: u32,
 }
 
 /// Whether calls are sent to a node (the circuit breaker of Nygard, "Release It!", 2007).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BreakerState {
-    /// They are.
+    /// Calls are sent.
     Closed,
-    /// They are not, as long as there is another node.
+    /// Calls are not sent, as long as there is another node.
     Open {
         /// When the next probe is due.
         until: Time,
     },
-    /// The next one, if the node is among the nearest, is its probe: picking it opens the breaker
-    /// again until the probe has ended, or for another backoff if nothing is heard of it.
+    /// The next call is a probe, if the node is among the nearest. Picking it reopens the breaker
+    /// until the probe ends, or for another backoff if its end is never reported.
     HalfOpen,
 }
 
@@ -159,7 +157,7 @@ impl Router {
         }
     }
 
-    /// Notes how a call to `node` that began has ended: what its answer was, or why there is none.
+    /// Records the outcome of a call to `node` that began earlier.
     pub fn ended(&mut self, now: Time, node: NodeId, outcome: Result<(), ErrorKind>) {
         let Some(peer) = self.peer_mut(node) else {
             return;
@@ -173,7 +171,7 @@ impl Router {
                 | ErrorKind::Overloaded
                 | ErrorKind::Deadline
                 | ErrorKind::Internal => peer.breaker.fault(now),
-                // The node has answered, and does its work: so it answers this call.
+                // The node has responded and is working, so this is not its fault.
                 ErrorKind::NotLinked | ErrorKind::NotAllowed | ErrorKind::Trapped => {
                     peer.breaker = Breaker::default();
                 }
@@ -184,8 +182,8 @@ impl Router {
         self.drop_if_blank(node);
     }
 
-    /// Notes that another node has answered a call that `node` was asked first, and has not answered
-    /// in the time that it usually takes: three times in a row, and others are asked first.
+    /// Records that `node` was called first but was slower than usual, and another node responded
+    /// before it. After three times in a row, other nodes are preferred.
     pub fn lost_hedge(&mut self, now: Time, node: NodeId) {
         if let Some(peer) = self.peer_mut(node) {
             peer.breaker.fault(now);
@@ -211,7 +209,7 @@ impl Router {
         self.peers.get(&node).map_or(BreakerState::Closed, |peer| peer.breaker.state(now))
     }
 
-    /// How many calls this node has under way to `node`.
+    /// Number of this node's calls in flight to `node`.
     pub fn under_way(&self, node: NodeId) -> u32 {
         self.peers.get(&node).map_or(0, |peer| peer.under_way)
     }

@@ -1,13 +1,14 @@
-//! How many replicas a component has whose number follows its load.
+//! Autoscaling: computes the replica count of a component from its load.
 //!
-//! There is no leader. Each node reports how busy a component is there ([`Meter`]), and computes the number from what all of
-//! them report: the load of all replicas together, divided by how busy one is to be. Where nodes have heard the same, that is
-//! the same number, and [`placement`](super::placement) makes replicas of it. Each side of a partition hears of its own load,
-//! and runs what that needs.
+//! There is no leader. Each node reports a component's local load ([`Meter`]), and computes the
+//! count from all reports: the total load of all replicas, divided by the target load of one. Nodes
+//! with the same reports get the same count, which [`placement`](super::placement) turns into
+//! replicas. Each side of a partition sees its own load, and runs what that needs.
 //!
-//! A higher number counts at once. A lower one counts once it has been enough for the whole cooldown, so a load that goes up
-//! and down starts and stops nothing. Two thresholds with a gap between them would do that as well; but a load within the
-//! gap leaves the number at what it was, which is not the same on a node that has just joined.
+//! A higher count applies at once. A lower one applies after it has been sufficient for the whole
+//! cooldown, so a fluctuating load starts and stops nothing. Two thresholds with a gap between them
+//! would do that too. But a load within the gap would keep the previous count, which differs on a
+//! node that has just joined.
 
 mod meter;
 
@@ -21,15 +22,15 @@ use super::placement::Candidate;
 use super::routing::carries;
 use super::time::Time;
 
-/// What is known of a component on a node.
+/// The known state of a component on a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Report {
     /// Whether it runs there.
     pub is_running: bool,
     /// Whether it is assigned there and fails to start.
     pub is_failing: bool,
-    /// How busy it is, in percent of the calls that it takes at once there; `None` where the node says nothing of that, as
-    /// those of other cells. A node that does not run it may report calls that wait for it.
+    /// Its load, in percent of its concurrency there; `None` if the node reports none, as for nodes
+    /// of other cells. A node that does not run it may report calls that wait for it.
     pub busy_percent: Option<u32>,
 }
 
@@ -37,26 +38,27 @@ pub struct Report {
 #[derive(Debug, Clone, Default)]
 pub struct Scaling {
     components: BTreeMap<ComponentId, Scaled>,
-    /// Whether this is more than the first look at what is declared.
+    /// Whether the declarations have been processed before.
     has_begun: bool,
 }
 
-/// Of one component.
+/// The scaling state of one component.
 #[derive(Debug, Clone)]
 struct Scaled {
     digest: Digest,
     range: ReplicaRange,
-    /// What the load needs, or needed until a while ago.
+    /// The replica count that the load needs, or needed recently.
     needed: u32,
-    /// Since when fewer are enough, and the most that were needed since then.
+    /// The time since which fewer replicas have been enough, and the highest count needed since
+    /// then.
     calm: Option<(Time, u32)>,
-    /// How many nodes may run it.
+    /// Number of nodes that may run it.
     nodes: u32,
 }
 
 impl Scaling {
-    /// Takes over the load of the components of `apps`. The `candidates` are all nodes that are alive, and `report` is what
-    /// is known of each.
+    /// Updates the replica counts of the components of `apps` from their load. `candidates` are all
+    /// live nodes, and `report` returns a component's state on each.
     pub fn update<'a>(
         &mut self,
         now: Time,
@@ -73,7 +75,8 @@ impl Scaling {
                     candidates.iter().map(|candidate| report(&component, candidate.node)).collect();
                 let mut needed = needed(range, &reports);
                 let known = before.remove(&component);
-                // What is declared anew runs once in any case: whoever declares it is to know whether it can.
+                // A newly declared component always runs once, so that its operator learns whether
+                // it can.
                 let is_new =
                     known.as_ref().map_or(self.has_begun, |known| known.digest != spec.digest);
                 // A component that can't start must not pass for one that sleeps.
@@ -83,7 +86,8 @@ impl Scaling {
                 let scaled = match known {
                     Some(known) => known.follow(now, range, needed),
                     None => {
-                        // A node that joins, or starts again, knows nothing of the load before: what runs was needed.
+                        // A node that joins or restarts does not know the earlier load, so it
+                        // assumes that the running replicas were needed.
                         let running = reports.iter().filter(|report| report.is_running).count();
                         let running = u32::try_from(running).unwrap_or(u32::MAX);
                         let needed = within(range, needed.max(running));
@@ -104,7 +108,7 @@ impl Scaling {
         self.has_begun = true;
     }
 
-    /// On how many nodes a component is to run now.
+    /// The current replica count of a component.
     pub fn replicas(&self, component: &ComponentId, spec: &ComponentSpec) -> u32 {
         match (&spec.range, self.components.get(component)) {
             (None, _) => spec.replicas,
@@ -118,7 +122,7 @@ impl Scaling {
         self.components.iter().map(|(component, scaled)| (component, scaled.replicas()))
     }
 
-    /// When a number may become lower although nothing else has changed, if at all.
+    /// The next time at which a count may drop although nothing else has changed, if any.
     pub fn next_update(&self) -> Option<Time> {
         let ends = |scaled: &Scaled| Some(scaled.calm?.0.plus(scaled.range.cooldown()));
         self.components.values().filter_map(ends).min()
@@ -126,7 +130,8 @@ impl Scaling {
 }
 
 impl Scaled {
-    /// No more than there are nodes: what is missing is only what the range needs in any case.
+    /// The count is capped at the number of nodes, so only the range's minimum can be reported as
+    /// missing.
     fn replicas(&self) -> u32 {
         self.needed.min(self.nodes.max(self.range.min).max(1))
     }
@@ -144,7 +149,7 @@ impl Scaled {
         let most = most.max(needed);
         self.calm = Some((since, most));
         if now.since(since) >= range.cooldown() {
-            // What is needed now may be less still: that begins to count now.
+            // The current need may be lower still, and its cooldown starts now.
             self.calm = (needed < most).then_some((now, needed));
             self.needed = most;
         }
@@ -157,7 +162,8 @@ fn needed(range: &ReplicaRange, reports: &[Report]) -> u32 {
     let target = u64::from(range.target_percent.max(1));
     let load = |report: &Report| match (report.busy_percent, report.is_running) {
         (Some(percent), _) => u64::from(percent),
-        // Of those that say nothing, each is taken for as busy as it is to be: it needs one replica, itself.
+        // A replica without a reported load is assumed to be at its target, so it needs exactly
+        // itself.
         (None, true) => target,
         (None, false) => 0,
     };
@@ -166,6 +172,6 @@ fn needed(range: &ReplicaRange, reports: &[Report]) -> u32 {
 }
 
 fn within(range: &ReplicaRange, number: u32) -> u32 {
-    // Not `clamp`, which panics where a record has them the wrong way round.
+    // Not `clamp`, which panics if a record has the minimum above the maximum.
     number.max(range.min).min(range.max)
 }

@@ -1,4 +1,4 @@
-//! What a node says of itself: the statements inside the signed facts of gossip.
+//! The statements that a node signs and gossips about itself.
 
 use std::collections::BTreeMap;
 
@@ -8,63 +8,63 @@ pub use wattle_contracts::record::Declaration;
 
 use super::membership::{LEFT, reach};
 
-/// What a node is. Changes rarely.
+/// The description of a node. Changes rarely.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct About {
     /// Its labels.
     pub labels: Labels,
     /// The version of its software.
     pub version: String,
-    /// Where its HTTP gateway listens, if it has one.
+    /// The address of its HTTP gateway, if it has one.
     pub http: Option<String>,
 }
 
-/// What a node runs and holds. Changes when something is placed.
+/// The components and artifacts of a node. Changes when something is placed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Runs {
     /// The components and providers that it serves now.
     ///
-    /// With each, by which declaration: what is served by an older one can be told from what is
-    /// served by the current one.
+    /// Each comes with its declaration, so that outdated replicas can be told from current ones.
     pub components: BTreeMap<ComponentId, Declaration>,
     /// The artifacts that it holds, and others may fetch.
     pub artifacts: Vec<Digest>,
-    /// What it should run and can't.
+    /// The components that it should run but can't.
     pub failing: BTreeMap<ComponentId, Failure>,
 }
 
-/// Why something can't be run.
+/// A failure to run a component.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Failure {
-    /// As it was declared when it was tried.
+    /// The declaration that was tried.
     pub declaration: Declaration,
-    /// Why, for the operator.
+    /// The reason, for the operator.
     pub why: String,
 }
 
-/// How busy a node is. Changes all the time.
+/// The load of a node. Changes constantly.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Load {
     /// Calls under way.
     pub busy: u32,
-    /// Calls that it takes at once.
+    /// Maximum number of concurrent calls.
     pub capacity: u32,
     /// Resident memory of its process, in bytes.
     pub memory_bytes: u64,
-    /// How busy each component is that it runs, or for which calls wait here: a [`ComponentLoad`] as one number.
+    /// The load of each component that it runs or for which calls wait here: a [`ComponentLoad`]
+    /// packed into one number.
     pub components: BTreeMap<ComponentId, u32>,
 }
 
-/// How busy a component is on a node.
+/// The load of a component on a node.
 ///
-/// The first version of Wattle knows of the calls alone, and there is no place for more in what it reads. So the percentage
-/// stands in the upper half of the same number, and is only there for components with a range of replicas, of which that
-/// version does not know.
+/// The first version of Wattle knows only the calls, and its format has no room for more. So the
+/// percentage is packed into the upper half of the same number. It is set only for components with
+/// a replica range, which that version does not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ComponentLoad {
     /// Calls under way.
     pub calls: u16,
-    /// In percent of the calls that it takes at once there, smoothed; 0 where its number of replicas is fixed.
+    /// The smoothed load in percent of its capacity there; 0 if its replica count is fixed.
     pub busy_percent: u16,
 }
 
@@ -82,44 +82,44 @@ impl From<u32> for ComponentLoad {
 }
 
 impl Load {
-    /// How busy a component is.
+    /// The load of a component.
     pub fn of(&self, component: &ComponentId) -> ComponentLoad {
         self.components.get(component).copied().unwrap_or_default().into()
     }
 }
 
-/// What is said on the topic `about`: what the node above says, and where it is reached.
+/// The statement on the topic `about`: the node's description and its addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AboutStatement {
-    /// What it is.
+    /// The node's description.
     pub about: About,
-    /// Where it is reached.
+    /// Its addresses.
     pub addresses: Vec<String>,
 }
 
 /// The topics of gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Topic {
-    /// What it is.
+    /// The node's description.
     About,
-    /// What it runs and holds.
+    /// Its components and artifacts.
     Runs,
-    /// How busy it is.
+    /// Its load.
     Load,
-    /// Whom it reaches.
+    /// Its reachability report.
     Reach,
-    /// How far its audit log reaches.
+    /// The head of its audit log.
     Audit,
-    /// That it leaves. Not gossiped: who leaves tells its peers.
+    /// Its goodbye. This is not gossiped: a leaving node sends it to its peers.
     Left,
 }
 
 impl Topic {
-    /// Those that are gossiped.
+    /// The topics that are gossiped.
     pub const GOSSIPED: [Topic; 5] =
         [Topic::About, Topic::Runs, Topic::Load, Topic::Reach, Topic::Audit];
 
-    /// How it is called on the wire.
+    /// The topic's name on the wire.
     pub fn name(self) -> &'static str {
         match self {
             Topic::About => "about",

@@ -1,10 +1,10 @@
-//! The time by which the state machines measure: monotonic, and only ever handed in.
+//! The monotonic time that the state machines use. It is always passed in.
 
 use std::fmt;
 use std::time::Duration;
 
-/// A moment on one node's monotonic clock: microseconds since that node started. Says nothing to
-/// another node, and nothing after a restart; what must, uses
+/// A moment on one node's monotonic clock, in microseconds since that node started. It is
+/// meaningless on another node or after a restart; for those, use
 /// [`wattle_contracts::trust::UnixMillis`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(u64);
@@ -12,15 +12,15 @@ pub struct Time(u64);
 impl Time {
     /// When the node started.
     pub const ZERO: Self = Self(0);
-    /// Later than any other moment: for what is never due.
+    /// A moment later than any other, for things that are never due.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// The moment at which the node has run for so long.
+    /// The moment at which the node has run for `elapsed`.
     pub fn since_start(elapsed: Duration) -> Self {
         Self(micros(elapsed))
     }
 
-    /// How long the node had run.
+    /// The node's uptime at this moment.
     pub fn elapsed(self) -> Duration {
         Duration::from_micros(self.0)
     }
@@ -30,7 +30,7 @@ impl Time {
         Self(self.0.saturating_add(micros(duration)))
     }
 
-    /// How long ago `earlier` was; zero if it lies ahead.
+    /// The time since `earlier`; zero if that is in the future.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }

@@ -1,20 +1,21 @@
-//! Which node runs a timer, and for which of its times. There is no leader: every node computes the same answer from
-//! what it sees, and goes on from what the others have written.
+//! Decides which node runs a timer, and for which planned times. There is no leader: every node
+//! computes the same answer from its view, and continues from the others' records.
 //!
-//! Of the nodes that are alive and run the component, the first by rank runs the timer. Before it calls the
-//! component, it writes so into the records ([`TimerRuns`]), and afterwards how that went. When it is gone, the next
-//! one by rank takes over, and knows from the records what is left to do.
+//! Among the live nodes that run the component, the first by rank runs the timer. It records the
+//! run before it calls the component ([`TimerRuns`]), and the result afterwards. When it is gone,
+//! the next node by rank takes over, and learns from the records what is left to do.
 //!
-//! A node is first in its own eyes before the others know, or after they have given it up. So it waits:
-//! [`SETTLE_TIME`] until what the others have written is here. That is enough as long as nodes see each other. In a
-//! network partition it is not, and the app says what is to happen ([`DuringPartition`]):
+//! A node may consider itself first before the others know of it, or after they have given up on
+//! it. So it waits [`SETTLE_TIME`] for their records to arrive. That is enough as long as the nodes
+//! see each other. In a network partition it is not, and the app chooses the behaviour
+//! ([`DuringPartition`]):
 //!
-//! - each side runs the timer. Nothing is left out, and both may run it for the same time;
-//! - the side with most of the members runs it, and never for a time at which a node on the other side may not have
-//!   noticed yet that it is cut off ([`HANDOVER_TIME`]). Nothing is run twice, and a time at which a node is lost may
-//!   be left out.
+//! - Each side runs the timer. Nothing is skipped, but both sides may run it for the same time.
+//! - The side with the majority of the members runs it, but never for a time at which a node on the
+//!   other side may not have noticed the partition yet ([`HANDOVER_TIME`]). Nothing runs twice, but
+//!   a time at which a node is lost may be skipped.
 //!
-//! Afterwards the nodes that have run it compare what they have written, and report it once.
+//! Afterwards, the nodes that have run it compare their records, and report the result once.
 //!
 //! Bounds: [`TimerSpec::MAX_PER_APP`] timers of each app, and one run of each on each node.
 //!
@@ -42,41 +43,43 @@ pub use output::{Firing, Output, TimerId};
 use runs::{begin, end};
 use timer::{Due, Phase, Timer};
 
-/// A node that is to run a timer waits so long for what others have written of it.
+/// Time for which a node waits for the others' records before it runs a timer.
 pub const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// So long after a network partition has begun, both sides have noticed it, and their clocks may differ by some
-/// seconds.
+/// Time within which both sides notice a network partition, including a few seconds of clock skew.
 pub const HANDOVER_TIME: Duration = Duration::from_secs(10);
 
-/// When all members have been there for so long, what any of them has written is known.
+/// Time for which all members must have been alive before all their records count as known.
 pub const COMPLETE_TIME: Duration = Duration::from_secs(30);
 
-/// A node that sees nobody after its start believes that after so long.
+/// Time after its start at which a node that sees no other node accepts that it is alone.
 pub const JOIN_TIME: Duration = Duration::from_secs(30);
 
-/// A time that is so long ago was missed. Until then it is only late, as another node has to take over.
+/// Delay after which a planned time counts as missed. Until then it is only late, since another
+/// node may have to take over.
 pub const MISSED_AFTER: Duration = Duration::from_secs(60);
 
-/// So often a node calls the component for one time, if it fails.
+/// Maximum number of calls that a node makes for one planned time, if they fail.
 pub const MAX_ATTEMPTS: u32 = 5;
 
-/// After the first failure the component is called again after so long, and then after twice as long each time.
+/// Delay before the first retry. It doubles after each further failure.
 pub const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// What began so long ago, and of which no end was written, is not under way any more: two calls as long as any may be.
+/// Time after which a run without a recorded end no longer counts as running: two calls of maximum
+/// length.
 pub const MAX_RUN_TIME: Duration = Duration::from_secs(2 * 3600);
 
-/// A run or a declaration that is dated further ahead than this comes from a wrong clock, and does not delay the timer.
+/// A run or a declaration that is dated further ahead than this comes from a wrong clock, and does
+/// not delay the timer.
 pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(120);
 
-/// What was to be written and is not among the records is written again after so long.
+/// Delay before a write that has not appeared in the records is repeated.
 const REWRITE_DELAY: Duration = Duration::from_secs(10);
 
-/// How often it is looked again while a node waits to be certain.
+/// Interval of the checks while a node waits to be certain that it should run a timer.
 const CERTAINTY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the wall clock is looked at, which somebody may set.
+/// Maximum interval between checks of the wall clock, which may be set at any time.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The timers of a mesh, as one node runs them.
@@ -88,7 +91,7 @@ pub struct Timers {
     unknown: BTreeSet<TimerId>,
     /// The last run of each timer on each node. Those of this node are ahead of the records.
     runs: BTreeMap<TimerId, BTreeMap<NodeId, TimerRun>>,
-    /// The apps of which this node has something to write, and when it is written again.
+    /// The apps whose runs this node has yet to store, each with the time of the next write.
     unwritten: BTreeMap<AppName, Time>,
     wakes: Time,
     /// The wall clock at the last step.
@@ -115,14 +118,15 @@ impl Timers {
         self.timers.is_empty() && self.unwritten.is_empty()
     }
 
-    /// Takes over the timers of the desired state.
+    /// Loads the timers of the desired state.
     pub fn handle_desired(&mut self, desired: &DesiredState, out: &mut Vec<Output>) {
         let declared_at = |app: &App| Some(desired.version(&app.name)?.at.written());
         self.handle_apps(desired.apps().filter_map(|app| Some((app, declared_at(app)?))), out);
     }
 
-    /// Does what is due: call it after every other input, and no later than at [`Timers::next_deadline`]. `members` belong to
-    /// the mesh according to the records, and `serves_here` returns whether this node runs a component.
+    /// Does the work that is due. Call it after every other input, and no later than at
+    /// [`Timers::next_deadline`]. `members` belong to the mesh according to the records, and
+    /// `serves_here` returns whether this node runs a component.
     pub fn advance(
         &mut self,
         (now, wall): (Time, UnixMillis),
@@ -141,7 +145,7 @@ impl Timers {
         self.handle_timeout(now, wall, runs_on, out);
     }
 
-    /// What is declared now: each app with the time at which it was.
+    /// Sets the declared apps, each with the time of its declaration.
     pub fn handle_apps<'a>(
         &mut self,
         apps: impl IntoIterator<Item = (&'a App, UnixMillis)>,
@@ -165,7 +169,7 @@ impl Timers {
                 };
                 match timer {
                     Ok(mut timer) => {
-                        // What is under way ends, whatever is declared meanwhile.
+                        // A run in progress finishes, even if the declaration changes.
                         timer.phase = phase.unwrap_or(Phase::Idle);
                         self.timers.insert(id, timer);
                     }
@@ -181,12 +185,12 @@ impl Timers {
         let (me, timers) = (self.me, &self.timers);
         self.runs.retain(|id, runs| {
             let is_under_way = runs.get(&me).is_some_and(|run| run.ended.is_none());
-            // Of an app that is not there, it may come back.
+            // Keep the runs of a missing app, since it may come back.
             is_under_way || timers.contains_key(id) || !declared.contains(&id.app)
         });
     }
 
-    /// Who belongs to the mesh, and who of them is alive. This node is both.
+    /// Sets the members of the mesh, and those that are alive. This node is in both sets.
     pub fn handle_members(
         &mut self,
         now: Time,
@@ -196,7 +200,7 @@ impl Timers {
         self.members.update(now, members, alive);
     }
 
-    /// The component has ended.
+    /// Handles the end of a call of the component.
     pub fn handle_ended(
         &mut self,
         now: Time,
@@ -234,8 +238,8 @@ impl Timers {
         self.write(now, firing.timer.app.clone(), out);
     }
 
-    /// Does what is due: to be called after each of the others, and no later than at [`Timers::next_deadline`].
-    /// `runs_on` says whether a node runs a component.
+    /// Does the work that is due. Call it after every other input, and no later than at
+    /// [`Timers::next_deadline`]. `runs_on` returns whether a node runs a component.
     pub fn handle_timeout(
         &mut self,
         now: Time,
@@ -310,12 +314,12 @@ impl Timers {
         self.wakes = self.unwritten.values().copied().fold(wakes, Time::min);
     }
 
-    /// Before this, [`Timers::handle_timeout`] would find nothing to do, as long as nothing happens.
+    /// The next time at which [`Timers::handle_timeout`] has work, unless an input arrives first.
     pub fn next_deadline(&self) -> Time {
         self.wakes
     }
 
-    /// Has what this node has run of an app's timers written.
+    /// Requests a write of this node's runs of an app's timers.
     fn write(&mut self, now: Time, app: AppName, out: &mut Vec<Output>) {
         out.push(Output::Write(self.own_runs(&app)));
         self.unwritten.insert(app, now.plus(REWRITE_DELAY));

@@ -1,10 +1,11 @@
-//! Which version of the wire the members of a mesh read, so that nothing is written into its records that one of them
+//! Tracks the wire version that each member can read, so that no record is written that a member
 //! can't read.
 //!
-//! Every node says in a label of its own what it reads; nodes of Wattle 0.1 pass that on, and say nothing. What a member
-//! said last counts, also while it is away: silence is version [`VERSION`]. A record that needs more is taken only once
-//! every member reads it. From then on it stands in the records what the mesh needs ([`Record::needs`]), so all nodes
-//! agree on it, and it never sinks.
+//! Every node announces its version in a label. Nodes of Wattle 0.1 pass that label on, but have
+//! none themselves. A member's last announcement counts, even while it is unreachable; no
+//! announcement means [`VERSION`]. A record that needs a newer version is accepted only once every
+//! member can read it. From then on, the records themselves state what the mesh needs
+//! ([`Record::needs`]), so all nodes agree on it, and it never decreases.
 //!
 //! [`Record::needs`]: wattle_contracts::record::Record::needs
 
@@ -13,17 +14,18 @@ use std::collections::BTreeMap;
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::wire::{NEWEST, VERSION};
 
-/// The label by which a node says what it reads.
+/// The label in which a node announces the version that it reads.
 pub const LABEL: &str = "wattle.reads";
 
-/// What the members of a mesh read, by what each said last.
+/// The wire version that each member last announced.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Versions {
     said: BTreeMap<NodeId, u16>,
 }
 
 impl Versions {
-    /// What was [written](Self::to_text). Lines that can't be read are left out: those nodes are asked again.
+    /// Parses the output of [`to_text`](Self::to_text). Unreadable lines are skipped; those nodes
+    /// are asked again.
     pub fn from_text(text: &str) -> Self {
         let said = text.lines().filter_map(|line| {
             let (node, version) = line.split_once(' ')?;
@@ -32,32 +34,32 @@ impl Versions {
         Self { said: said.collect() }
     }
 
-    /// A line for each node.
+    /// Serializes the versions, with one line for each node.
     pub fn to_text(&self) -> String {
         self.said.iter().map(|(node, version)| format!("{node} {version}\n")).collect()
     }
 
-    /// Says in the labels of this node what it reads.
+    /// Adds the version that this node reads to its labels.
     pub fn announce(labels: &mut Labels) {
         labels.insert(LABEL.into(), NEWEST.to_string());
     }
 
-    /// Takes out of a node's labels what it says there that it reads.
+    /// Removes the announced version from a node's labels, and returns it.
     pub fn take(labels: &mut Labels) -> Option<u16> {
         labels.remove(LABEL).map(|text| text.parse().unwrap_or(VERSION).max(VERSION))
     }
 
-    /// A node has said what it reads.
+    /// Records the version that a node has announced.
     pub fn hear(&mut self, node: NodeId, version: u16) {
         self.said.insert(node, version);
     }
 
-    /// What `node` said last.
+    /// The version that `node` last announced.
     pub fn said(&self, node: NodeId) -> Option<u16> {
         self.said.get(&node).copied()
     }
 
-    /// What `node` reads.
+    /// The version that `node` reads.
     pub fn of(&self, node: NodeId) -> u16 {
         self.said(node).unwrap_or(VERSION)
     }
@@ -67,7 +69,7 @@ impl Versions {
         self.said.values().copied().min()
     }
 
-    /// Forgets who is no member any more.
+    /// Forgets the nodes that are no longer members.
     pub fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
         self.said.retain(|node, _| is_member(*node));
     }
@@ -97,7 +99,7 @@ mod tests {
         assert_eq!(versions.behind(NEWEST, members()), [node(3)]);
         versions.hear(node(3), NEWEST + 1);
         assert_eq!(versions.behind(NEWEST, members()), []);
-        // Put back to the version before.
+        // The node is rolled back to the previous version.
         versions.hear(node(1), VERSION);
         assert_eq!(versions.behind(NEWEST, members()), [node(1)]);
         versions.retain(|member| member != node(2));

@@ -21,7 +21,7 @@ fn hello() -> Box<Hello> {
     Box::new(Hello { certificate, cell: CellName::default() })
 }
 
-/// How an admission between two ends, and what each has said. Every certificate is good.
+/// Runs a handshake, and returns each side's result and messages. Every certificate is valid.
 fn talk(
     ours: MeshId,
     theirs: MeshId,
@@ -89,7 +89,7 @@ fn of_two_meshes_each_says_one_word() {
 #[test]
 fn a_proof_that_was_made_for_others_opens_nothing() {
     let heard = MeshIdProof::new(mesh(7), node(1), node(2));
-    // Somebody else says it, to whom it was said and to another one; and it comes back.
+    // The proof is replayed by another node, replayed to another node, and reflected.
     for (me, them) in [(node(2), node(9)), (node(9), node(1)), (node(1), node(2))] {
         let mut listener = Admission::new(Role::Listener, mesh(7), me, them);
         let answer = listener.received(AdmissionMessage::MeshIdProof(heard.clone()));
@@ -117,7 +117,7 @@ fn another_version_is_named_to_who_knows_the_mesh_and_the_mesh_is_not() {
         let AdmissionMessage::Refused { reason } = side.refusal_for(why) else {
             panic!("not refused")
         };
-        // It is the other one that reads this.
+        // The text is written from the peer's point of view.
         assert!(reason.contains(&format!("it speaks version {NEWEST}")), "{reason}");
         assert!(reason.contains("this node version 99"), "{reason}");
         assert!(!reason.contains("mesh"), "{reason}");
@@ -159,7 +159,7 @@ fn a_refusal_names_the_mesh_to_nobody_and_says_nothing_to_strangers() {
     assert_eq!(side.refusal(&why), AdmissionMessage::Refused { reason });
 }
 
-/// What a peer may say: a valid proof is one of them.
+/// Any message that a peer may send, including a valid proof.
 fn anything() -> impl Strategy<Value = AdmissionMessage> {
     let good = MeshIdProof::new(mesh(7), node(1), node(2));
     let reflected = MeshIdProof::new(mesh(7), node(2), node(1));

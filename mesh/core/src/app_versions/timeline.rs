@@ -1,5 +1,5 @@
-//! The health of an app's earlier versions, and the choice of a version to revert to. Nodes use it to retain versions, the
-//! command line to revert.
+//! The health of an app's earlier versions, and the choice of a version to revert to. Nodes use it
+//! to retain versions, the command line to revert.
 
 use wattle_contracts::record::{App, VersionHealth};
 
@@ -70,7 +70,8 @@ impl<'a> Timeline<'a> {
     }
 }
 
-/// The health of a version. Version 0.2 records none, but the next update names the last healthy version as its fallback.
+/// The health of a version. Version 0.2 records none, but the next update names the last healthy
+/// version as its fallback.
 fn health(version: Earlier<'_>, successor: Option<&App>) -> VersionHealth {
     let (own, next) = (fallback(version.app), fallback(successor));
     match version.health {

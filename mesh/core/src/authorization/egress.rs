@@ -47,7 +47,8 @@ impl<'a> EgressCall<'a> {
         link.options.grant.allows(self.function, &self.asked, 0)
     }
 
-    /// The links of `import` that the call [fits](Self::fits). If there is none, returns the last denial and its link's target.
+    /// The links of `import` that the call [fits](Self::fits). If there is none, returns the last
+    /// denial and its link's target.
     pub fn fitting_links<'t>(
         &self,
         import: &'t Import,
@@ -63,8 +64,8 @@ impl<'a> EgressCall<'a> {
         denial.filter(|_| links.is_empty()).map_or(Ok(links), Err)
     }
 
-    /// Chooses the target of a message about `subject` among the links of `import`. Returns it with the links that lead there,
-    /// one of which must still [`authorize`](super::authorize) the call.
+    /// Chooses the target of a message about `subject` among the links of `import`. Returns it with
+    /// the links that lead there, one of which must still [`authorize`](super::authorize) the call.
     pub fn publish_target<'t>(
         &self,
         desired: &DesiredState,

@@ -1,5 +1,5 @@
-//! Authorization on the callee's node. Whatever source a call claims, the node decides by its own records and its own view of
-//! the mesh.
+//! Authorization on the callee's node. Whatever source a call claims, the node decides by its own
+//! records and its own view of the mesh.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,10 +18,11 @@ use crate::time::Time;
 /// The time that a new link, or the statement that a node runs a component, may take to reach the callee's node.
 const PROPAGATION_TIME: Duration = Duration::from_secs(2);
 
-/// The same for a node that has just started, and hears of all others at once.
+/// The propagation time for a node that has just started, and hears from all others at once.
 const PROPAGATION_TIME_AT_START: Duration = Duration::from_secs(10);
 
-/// The time for which a node may still call for a component that it no longer runs, so that calls in progress can finish.
+/// The time for which a node may still call for a component that it no longer runs, so that calls
+/// in progress can finish.
 const CALLER_GRACE_TIME: Duration = Duration::from_secs(60);
 
 /// The number of recent callers above which the expired ones are dropped.
@@ -29,8 +30,8 @@ const MAX_RECENT_CALLERS: usize = 4096;
 
 /// The links that grant the component `caller` the calls of `route`, as far as the route shows.
 ///
-/// `is_provided` tells that the payload is a request to a provider, which a component may serve in its place. Such a request
-/// is [authorized](super::authorize) once it has been decoded.
+/// `is_provided` tells that the payload is a request to a provider, which a component may serve in
+/// its place. Such a request is [authorized](super::authorize) once it has been decoded.
 pub fn granted_links<'t>(
     desired: &'t DesiredState,
     caller: &ComponentId,
@@ -75,8 +76,8 @@ pub fn check_gateway(desired: &DesiredState, route: &CallRoute) -> Result<(), De
     Err(Denial::new(Rule::Route, format!("no [[http]] route leads to `{}`", route.target)))
 }
 
-/// Checks that another node, `origin`, has an HTTP gateway. `about` is its statement, if it is known. The summary of another
-/// cell does not tell, so a node that is known `from_summary` passes.
+/// Checks that another node, `origin`, has an HTTP gateway. `about` is its statement, if it is
+/// known. The summary of another cell does not tell, so a node that is known `from_summary` passes.
 pub fn check_gateway_node(
     origin: NodeId,
     about: Option<&About>,
@@ -88,8 +89,8 @@ pub fn check_gateway_node(
     Err(Denial::new(Rule::Route, format!("node {} has no HTTP gateway", origin.short())))
 }
 
-/// The time for which a denied call with `time_left` waits to be granted, if it does. The caller's node may have learned of a
-/// link, or started a component, just before the callee's node does.
+/// The time for which a denied call with `time_left` waits to be granted, if it does. The caller's
+/// node may have learned of a link, or started a component, just before the callee's node does.
 pub fn propagation_wait(denial: &Denial, now: Time, time_left: Duration) -> Option<Duration> {
     let is_starting = now.elapsed() < PROPAGATION_TIME_AT_START;
     let wait = if is_starting { PROPAGATION_TIME_AT_START } else { PROPAGATION_TIME };
@@ -138,8 +139,9 @@ impl OperatorAccess {
     }
 }
 
-/// Whether the node `origin` runs the component `caller`: it has stated so for a current declaration, or the placement among
-/// `homes` puts the component there. In both cases it must carry the component's labels.
+/// Whether the node `origin` runs the component `caller`: it has stated so for a current
+/// declaration, or the placement among `homes` puts the component there. In both cases it must
+/// carry the component's labels.
 ///
 /// `member` is the node's labels and its statement about `caller`; `None` if the node is not a member of the mesh.
 pub fn runs_caller<'v>(

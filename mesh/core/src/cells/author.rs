@@ -1,9 +1,8 @@
-//! When a cell's summary is written.
+//! Decides when a cell's summary is written.
 //!
-//! By one node, the first by rank of those that live; only if there is another cell to read it;
-//! only when it changes or gets old; and no faster than [`MAX_BYTES_PER_SECOND`] allows, however
-//! much changes. Two nodes that each take themselves for the first, because they don't see each
-//! other, take turns half a minute long.
+//! The first live node by rank writes it, only if there is another cell to read it, only when it
+//! changes or gets old, and never faster than [`MAX_BYTES_PER_SECOND`] allows. Two nodes that can't
+//! see each other, and both believe that they rank first, take turns every half minute.
 
 use std::time::Duration;
 
@@ -15,20 +14,21 @@ use wattle_contracts::wire;
 use super::ranked;
 use crate::time::Time;
 
-/// A summary that says the same is written again after so long, so that it stays believed.
+/// Interval at which an unchanged summary is rewritten, so that it stays trusted.
 pub const REWRITE_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// Between two that differ, at least.
+/// Minimum interval between two different summaries.
 pub const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How many bytes of summaries a cell writes in a second, in the long run.
+/// Maximum average rate at which a cell writes summaries, in bytes per second.
 pub const MAX_BYTES_PER_SECOND: usize = 1024;
 
-/// The largest summary that is written, in bytes: half of what others take. Of a cell that has more
-/// to say, the nodes that come last by rank are left out.
+/// Maximum size of a written summary, in bytes: half of what other nodes accept. If a cell needs
+/// more, its lowest-ranked nodes are left out.
 const MAX_BYTES: usize = Summary::MAX_BYTES / 2;
 
-/// The summary of a cell with these members, by rank, as many as there is room for; and its bytes.
+/// Builds the summary of a cell from as many members as fit, by rank. Returns it with its size in
+/// bytes.
 pub fn draft(cell: &CellName, members: Vec<CellMember>) -> (Summary, usize) {
     let order = ranked(cell, members.iter().map(|member| member.node));
     let place = |node| order.iter().position(|other| *other == node);
@@ -44,25 +44,25 @@ pub fn draft(cell: &CellName, members: Vec<CellMember>) -> (Summary, usize) {
     }
 }
 
-/// A node that has just started does not know yet who is there: how long until it says so, where
-/// no other node has written one, and where one has written more.
+/// A node that has just started does not know the members yet. It waits this long before it writes
+/// the first summary, and longer before it drops members from an existing one.
 const STARTUP_DELAY: Duration = Duration::from_secs(2);
 const STARTUP_SHRINK_DELAY: Duration = Duration::from_secs(20);
 
-/// Between two where another node writes other ones.
+/// Minimum interval between writes while another node writes conflicting summaries.
 const CONTENDED_WRITE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long two that write are remembered to do so.
+/// Time after this node's last write in which another node's write counts as contention.
 const CONTENTION_WINDOW: Duration = Duration::from_secs(120);
 
 /// The summary of this node's cell, as it was last written.
 #[derive(Debug, Clone, Copy)]
 pub struct Current<'a> {
-    /// By whom.
+    /// The node that wrote it.
     pub writer: NodeId,
-    /// When.
+    /// The time at which it was written.
     pub at: UnixMillis,
-    /// What it says.
+    /// Its content.
     pub summary: &'a Summary,
 }
 
@@ -80,8 +80,8 @@ impl Author {
         Self { me, started: now, wrote: None }
     }
 
-    /// Whether this node, being the first of its cell, is to write `mine`, of so many `bytes`, in
-    /// the place of `current`.
+    /// Whether this node, as the first of its cell, should replace `current` with `mine`, whose
+    /// size is `bytes`.
     pub fn is_due(
         &self,
         now: Time,
@@ -112,7 +112,7 @@ impl Author {
         self.has_waited(now, MIN_WRITE_INTERVAL.max(Duration::from_secs(seconds)))
     }
 
-    /// It was written.
+    /// Records that the summary was written.
     pub fn wrote(&mut self, now: Time) {
         self.wrote = Some(now);
     }

@@ -1,8 +1,8 @@
-//! What a plan was made from, so that it is re-created only when something of that is another.
+//! The inputs of a plan, kept so that it is recomputed only when one of them changes.
 //!
-//! Most of what a node receives from its cell changes nothing here: a report with another round
-//! trip in it, a member that was heard again. What a plan depends on is who is there, which cells
-//! each neighbour holds a connection to, and a few moments at which time alone changes it.
+//! Most messages from the cell don't affect the plan, such as a report with a new round trip or
+//! another sign of life. It depends on which nodes are alive, on the cells to which each neighbour
+//! is connected, and on a few deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,26 +15,26 @@ use crate::time::Time;
 
 #[derive(Debug)]
 pub(super) struct PlanInputs {
-    /// Whether the plan is to be re-created, whatever the time is.
+    /// Whether the plan must be recomputed, regardless of the time.
     pub(super) is_stale: bool,
-    /// Before this, no time changes it.
+    /// The earliest time at which the passing of time changes the plan.
     pub(super) until: Time,
-    /// When the last summary was over that is not believed, and when the first is that is.
+    /// The latest expiry among the expired summaries, and the earliest among the others.
     pub(super) walls: (Option<UnixMillis>, Option<UnixMillis>),
     /// The other live nodes of this cell.
     pub(super) near: BTreeMap<NodeId, Neighbour>,
     pub(super) linked: BTreeSet<NodeId>,
     pub(super) announced_cells: BTreeMap<NodeId, CellName>,
-    /// Grows with each change of which nodes there are, here or in other cells.
+    /// A counter that grows whenever the set of nodes changes, in any cell.
     pub(super) nodes: u64,
-    /// Whether the summaries are others than those of which `members_of` was made.
+    /// Whether the summaries have changed since `members_of` was computed.
     pub(super) is_news: bool,
     /// The live nodes of this cell by rank, this one among them.
     pub(super) own: Vec<NodeId>,
     pub(super) members_of: BTreeMap<CellName, CellMembers>,
-    /// Who is not to be dialled, by who is wanted.
+    /// The nodes not to dial, cached for a set of wanted nodes.
     pub(super) not_dialled: Cached<BTreeSet<NodeId>, BTreeSet<NodeId>>,
-    /// Through whom calls go, by the gates of the cells.
+    /// The relays for calls, cached for the gates of the cells.
     pub(super) gateways: Cached<BTreeMap<CellName, NodeId>, BTreeMap<NodeId, NodeId>>,
 }
 
@@ -43,19 +43,19 @@ pub(super) struct PlanInputs {
 pub(super) struct Neighbour {
     pub(super) node: NodeId,
     pub(super) linked: bool,
-    /// Which cells it holds a connection to, by this report.
+    /// The cells to which it holds a connection, according to `report`.
     pub(super) holds: BTreeSet<CellName>,
     report: Option<Arc<Report>>,
 }
 
-/// Which nodes another cell has.
+/// The nodes of another cell.
 #[derive(Debug, Default)]
 pub(super) struct CellMembers {
     /// Whether there is a summary of it.
     pub(super) is_told: bool,
-    /// Its nodes, the one that is to be its bridge first.
+    /// Its nodes, in the order in which they become bridges.
     pub(super) ranked: Vec<NodeId>,
-    /// Those that said themselves that they are in it.
+    /// The nodes that announced themselves as its members.
     strangers: Vec<NodeId>,
 }
 
@@ -66,7 +66,7 @@ impl CellMembers {
     }
 }
 
-/// Something large, and what it was made from.
+/// A large value, cached with the input from which it was computed.
 #[derive(Debug, Default)]
 pub(super) struct Cached<F, W> {
     pub(super) nodes: u64,
@@ -103,7 +103,7 @@ impl Default for PlanInputs {
 }
 
 impl PlanInputs {
-    /// Whether the last plan is still the one to follow.
+    /// Whether the last plan is still valid.
     pub(super) fn stands(&self, now: Time, wall: UnixMillis) -> bool {
         let (over, young) = self.walls;
         !self.is_stale
@@ -112,7 +112,7 @@ impl PlanInputs {
             && young.is_none_or(|young| wall <= young)
     }
 
-    /// Whether a node that says that it is in `cell` is one of another cell than `own`.
+    /// Whether a node that announces `cell` belongs to a cell other than `own`.
     pub(super) fn is_stranger(
         &self,
         me: NodeId,
@@ -125,14 +125,14 @@ impl PlanInputs {
 }
 
 impl Cells {
-    /// The summaries that are believed are others than before.
+    /// Invalidates the plan after the trusted summaries have changed.
     pub(super) fn summaries_changed(&mut self) {
         self.inputs.is_news = true;
-        // What reports say was read with the names of before.
+        // The reports were interpreted with the old names.
         self.inputs.near.values_mut().for_each(|near| near.report = None);
     }
 
-    /// Takes in how things are, and notes whether that is news.
+    /// Stores the current inputs, and marks the plan as stale if they have changed.
     pub(super) fn notice(
         &mut self,
         near: &[Near],
@@ -156,7 +156,7 @@ impl Cells {
         }
     }
 
-    /// True if other nodes are there than before.
+    /// Returns whether the set of live neighbours has changed.
     fn notice_near(&mut self, near: &[Near]) -> bool {
         let Self { inputs, names, .. } = self;
         let known = |near: &Near| inputs.near.contains_key(&near.node);
@@ -190,7 +190,7 @@ impl Cells {
         others
     }
 
-    /// Which nodes other cells have, by their summaries and by their own word.
+    /// The nodes of the other cells, from their summaries and their own announcements.
     fn members_of(&self) -> BTreeMap<CellName, CellMembers> {
         let live = &self.inputs.near;
         let mut members_of = BTreeMap::<CellName, CellMembers>::new();

@@ -1,11 +1,11 @@
-//! Who comes first, without a message.
+//! Ranks the nodes of a cell without any messages.
 
 use std::cmp::Reverse;
 
 use wattle_contracts::id::{CellName, Digest, NodeId};
 
-/// The nodes of a cell by rank: each by a hash of the cell's name and its own, so that who comes or
-/// goes changes nobody else's place but by one. Part of what nodes must agree on.
+/// The nodes of a cell, ranked by a hash of the cell's name and the node's id. A node that joins or
+/// leaves moves the others by at most one position. All nodes must agree on this order.
 pub fn ranked(cell: &CellName, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
     let mut hashed = cell.as_str().as_bytes().to_vec();
     hashed.push(0);
@@ -16,7 +16,7 @@ pub fn ranked(cell: &CellName, nodes: impl IntoIterator<Item = NodeId>) -> Vec<N
     ranked.into_iter().map(|(_, node)| node).collect()
 }
 
-/// One of `nodes`, for `me` always the same, for different nodes different ones.
+/// Picks one of `nodes` by hash: the choice is stable for `me`, and varies between nodes.
 pub(super) fn nearest_by_hash(
     me: NodeId,
     nodes: impl IntoIterator<Item = NodeId>,

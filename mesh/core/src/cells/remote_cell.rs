@@ -1,4 +1,4 @@
-//! The other cells, seen from here, and what to do about each.
+//! The other cells as this node sees them, and the plan for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,14 +13,15 @@ use super::{Cells, Plan, rank};
 #[derive(Debug)]
 pub(super) struct RemoteCell<'a> {
     members: &'a CellMembers,
-    /// Those to which this node has a connection.
+    /// Its nodes to which this node has a connection.
     pub(super) linked: BTreeSet<NodeId>,
-    /// Who else of this cell has one, and whether this node has one to that.
+    /// The other nodes of this cell that are connected to it, each with whether this node is
+    /// connected to them.
     pub(super) holders: BTreeMap<NodeId, bool>,
 }
 
 impl PlanInputs {
-    /// What is known of each other cell, by `me`, which is in `own`.
+    /// The view of each other cell from the node `me` in the cell `own`.
     pub(super) fn remote_cells(
         &self,
         me: NodeId,
@@ -60,7 +61,7 @@ impl Cells {
         };
         let (holding, others): (Vec<NodeId>, Vec<NodeId>) = own.iter().copied().partition(holds);
         let mut ours: Vec<NodeId> = holding.into_iter().chain(others).take(count).collect();
-        // In the order in which the other side, which does not know who holds what, has them.
+        // Use the same order as the other side, which does not know who holds which connection.
         ours.sort_by_key(|node| own.iter().position(|other| other == node));
         plan.bridges.extend(&ours);
         let theirs: Vec<NodeId> = members.ranked.iter().copied().take(count).collect();
@@ -78,19 +79,19 @@ impl Cells {
             if seeker == self.me {
                 remote_peers.insert(sought);
             }
-            // The usual ones try further nodes, too.
+            // The regular bridges try further nodes, too.
             if place.is_some() {
                 remote_peers.insert(sought);
             }
         }
-        // A way that the other side has found.
+        // Keep a path that the other side has found.
         if (place.is_some() || !members.is_told) && remote_peers.is_disjoint(linked) {
             remote_peers.extend(linked);
         }
         plan.remote_peers.extend(remote_peers);
     }
 
-    /// Through whom each cell is reached, where it is.
+    /// The gate through which each reachable cell is reached.
     pub(super) fn gates(
         &self,
         remote_cells: &BTreeMap<&CellName, RemoteCell<'_>>,
@@ -105,7 +106,7 @@ impl Cells {
         gates.collect()
     }
 
-    /// Who is not to be dialled, as things are.
+    /// The nodes that are currently not to be dialled.
     pub(super) fn plan_resting(&mut self, wanted: &BTreeSet<NodeId>) -> Arc<BTreeSet<NodeId>> {
         let made = &self.inputs.not_dialled;
         if made.nodes != self.inputs.nodes || made.from != *wanted {
@@ -116,13 +117,13 @@ impl Cells {
         Arc::clone(&self.inputs.not_dialled.what)
     }
 
-    /// Through whom calls go, with these gates.
+    /// The relay for calls to each remote node, given the gates of the cells.
     pub(super) fn plan_ways(
         &mut self,
         wall: UnixMillis,
         gates: BTreeMap<CellName, NodeId>,
     ) -> Arc<BTreeMap<NodeId, NodeId>> {
-        // Of a summary that is too old, nothing is believed.
+        // Ignore expired summaries.
         let young = self.young(wall).filter_map(|(cell, _)| gates.get_key_value(cell));
         let gates: BTreeMap<CellName, NodeId> =
             young.map(|(cell, gate)| (cell.clone(), *gate)).collect();
@@ -141,18 +142,18 @@ impl Cells {
     }
 }
 
-/// Whether our bridge at one place and theirs at the other are to be connected: the first with
-/// the first and so on; where one side has fewer, its own take several. Both sides agree on it.
+/// Whether the bridges at these two positions connect to each other: the first to the first and so
+/// on. If one side has fewer bridges, they take several each. Both sides compute the same pairs.
 fn are_a_pair(ours: usize, theirs: usize, our_count: usize, their_count: usize) -> bool {
     theirs.checked_rem(our_count) == Some(ours) || ours.checked_rem(their_count) == Some(theirs)
 }
 
-/// Who tries in a step of a search.
+/// The node that dials in a step of the search.
 fn seeker(own: &[NodeId], step: usize) -> Option<NodeId> {
     own.get(step.checked_rem(own.len())?).copied()
 }
 
-/// With whom: over the steps, every member has tried every node.
+/// The node that is dialled in a step of the search. Over all steps, every member tries every node.
 fn sought(own: &[NodeId], members: &CellMembers, step: usize) -> Option<NodeId> {
     let (round, place) = (step.checked_div(own.len())?, step.checked_rem(own.len())?);
     let turn = round.saturating_add(place);

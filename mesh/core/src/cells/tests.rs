@@ -31,13 +31,13 @@ fn summary(nodes: impl IntoIterator<Item = NodeId>) -> Summary {
     Summary { members: nodes.into_iter().map(member).collect() }
 }
 
-/// The version of what `writer` wrote so many milliseconds after the beginning.
+/// The version of a record that `writer` wrote `millis` milliseconds after the start.
 fn written(writer: NodeId, millis: u64) -> Version {
     Version { at: Hlc { millis: WALL.0 + millis, counter: 0 }, writer }
 }
 
-/// The rule in full, as it stands above the module, with nothing remembered but since when a cell is
-/// not reached and who was called.
+/// A reference implementation of the module's rules. It remembers only since when each cell has
+/// been unreachable, and which nodes were called.
 struct ReferencePlan {
     me: NodeId,
     cell: CellName,
@@ -55,7 +55,7 @@ struct RemoteCell {
     holders: BTreeMap<NodeId, bool>,
 }
 
-/// How things are at one moment.
+/// The inputs at one moment.
 #[derive(Debug, Clone, Default)]
 struct Now {
     near: Vec<Near>,
@@ -184,16 +184,16 @@ impl ReferencePlan {
 const CELLS: usize = 4;
 const NODES: usize = 4;
 
-/// Something that happens between two looks. Numbers stand for nodes, over all cells.
+/// An event between two plans. Numbers identify nodes across all cells.
 #[derive(Debug, Clone)]
 enum Step {
     Wait(u64),
     WallSet(i64),
     /// A neighbour comes or goes.
     Near(usize),
-    /// It can be talked to, or not.
+    /// Its connection becomes usable or unusable.
     Usable(usize),
-    /// It reports connections to these, with round trips of so long.
+    /// It reports connections to these nodes, with this round trip.
     Reports(usize, Vec<usize>, u16),
     Linked(usize),
     CellDirectory(usize, usize),

@@ -1,7 +1,8 @@
-//! Which summaries are believed: those by who is in the cell, as far as this node can know.
+//! Decides which summaries are trusted: those written by a member of the cell, as far as this node
+//! can know.
 //!
-//! All nodes hold the same records. What one of them believes of those depends on whom it has met,
-//! and may differ from what another one does, without harm to what they hold.
+//! All nodes hold the same records, but the summaries that a node trusts depend on the nodes that
+//! it has met. Nodes may differ in that without affecting replication.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +13,13 @@ use wattle_contracts::record::{Summary, Version};
 use super::{Cells, KnownCell, MAX_CELLS, at, ranked, reach};
 
 impl Cells {
-    /// Takes over the summaries that are known now, this cell's own among them or not, each with the
-    /// version of its record. `announced_cells` are the nodes that are connected, each with the cell that it says
-    /// itself that it is in.
+    /// Updates the known summaries, each with the version of its record. This cell's own may be
+    /// among them. `announced_cells` are the connected nodes, each with the cell that it announced.
     ///
-    /// Not believed is a summary of a cell that its writer is not in: of a writer that says itself
-    /// that it is in another one, or that another cell lists, by a summary that was still young, and
-    /// this one did not list before. What was believed of that cell stays so. Gives back who spoke
-    /// for which cell without being in it.
+    /// A summary is rejected if its writer is not in the cell: the writer announced another cell,
+    /// or it is listed in another cell's unexpired summary and was not listed in this cell's. The
+    /// cell's previous summary then stays trusted. Returns the cell and the writer of each rejected
+    /// summary.
     pub fn hear<'a>(
         &mut self,
         summaries: impl Iterator<Item = (&'a CellName, Version, &'a Summary)>,
@@ -28,11 +28,11 @@ impl Cells {
         let others = summaries.filter(|(cell, _, _)| **cell != self.cell);
         let (mut known, mut strangers) = (BTreeMap::new(), Vec::new());
         let mut is_news = false;
-        // Of those that were believed, how many may still come.
+        // Number of already trusted summaries that may still follow.
         let mut waiting = self.known.len();
         for (cell, version, summary) in others {
             let old = self.known.get(cell);
-            // Those that are believed already find a place first.
+            // Already trusted cells get a slot first.
             let has_place = old.is_some() || known.len() + waiting < MAX_CELLS;
             if !has_place {
                 continue;
@@ -65,8 +65,8 @@ impl Cells {
         strangers
     }
 
-    /// Whether the writer may be in that cell: by its own word to this node, else by what was
-    /// believed so far. Of whom nothing is known, it may: it may have come just now.
+    /// Whether the writer may be in `cell`, by its own announcement or else by the summaries
+    /// trusted so far. An unknown writer passes, since it may have just joined.
     fn is_in(
         &self,
         version: Version,

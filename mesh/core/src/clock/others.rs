@@ -1,4 +1,4 @@
-//! Whether this node's wall clock is off, by what the clocks of others say.
+//! Detects a wrong wall clock by comparing it with the clocks of other nodes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,8 +10,8 @@ use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use super::MAX_AHEAD;
 use crate::time::Time;
 
-/// A clock that is earlier than its node's certificate by more than this is wrong. A smaller difference may as well come
-/// from a wrong time zone on the machine that issued the certificate.
+/// A clock that is earlier than its node's certificate by more than this is wrong. A smaller
+/// difference may as well come from a wrong time zone on the machine that issued the certificate.
 const MAX_BEFORE_CERTIFICATE: Duration = Duration::from_secs(26 * 3600);
 
 /// Evidence that this machine's clock is wrong.
@@ -31,10 +31,10 @@ impl WrongClock {
     }
 }
 
-/// The wall clocks of other nodes, as those have reported them.
+/// The wall clocks of other nodes, as they have reported them.
 ///
-/// What is kept is where each stood at this node's start, by its monotonic clock: so it shows at once when this node's wall
-/// clock is set right.
+/// Each is stored as its value at this node's start, computed with the monotonic clock. So a
+/// correction of this node's wall clock shows at once.
 #[derive(Debug, Default)]
 pub struct OtherClocks {
     at_start: BTreeMap<NodeId, i128>,
@@ -43,23 +43,24 @@ pub struct OtherClocks {
 /// A clock that differs from those of more than half of the others by more than [`MAX_AHEAD`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockOff {
-    /// By how much, as exactly as it is shown: to the second below an hour, to the minute below a day, and else to the hour.
+    /// The difference, rounded as it is displayed: to the second below an hour, to the minute below
+    /// a day, and otherwise to the hour.
     pub by: Duration,
     /// Whether it is ahead of them, or behind.
     pub is_ahead: bool,
-    /// From how many.
+    /// Number of clocks from which it differs.
     pub from: usize,
-    /// Of how many others whose clocks are known.
+    /// Number of other clocks that are known.
     pub of: usize,
 }
 
 impl OtherClocks {
-    /// The clock of `node` says `theirs`.
+    /// Records that the clock of `node` reads `theirs`.
     pub fn heard(&mut self, now: Time, node: NodeId, theirs: UnixMillis) {
         self.at_start.insert(node, at_start(now, theirs));
     }
 
-    /// Only these nodes' clocks count.
+    /// Keeps only the clocks of these nodes.
     pub fn retain(&mut self, is_there: impl Fn(NodeId) -> bool) {
         self.at_start.retain(|node, _| is_there(*node));
     }
@@ -77,7 +78,7 @@ impl OtherClocks {
         u64::try_from(median - at_start(now, UnixMillis(0))).ok().map(UnixMillis)
     }
 
-    /// How far this node's clock is off, which says `wall`, if it is.
+    /// The error of this node's clock, which reads `wall`; `None` if it is not off.
     pub fn off(&self, now: Time, wall: UnixMillis) -> Option<ClockOff> {
         let own = at_start(now, wall);
         let most = i128::try_from(MAX_AHEAD.as_millis()).unwrap_or(i128::MAX);
@@ -166,7 +167,7 @@ mod tests {
         };
         assert_eq!(off(&[]), None);
         assert_eq!(off(&[NOON + 50_000, NOON - 50_000]), None);
-        // Another one is off, and not this one.
+        // Another node's clock is off, not this one's.
         assert_eq!(off(&[NOON, NOON + HOUR]), None);
         assert_eq!(off(&[NOON - HOUR, NOON + HOUR]), None);
         assert_eq!(

@@ -24,8 +24,8 @@ struct Replaced {
 }
 
 impl ReplacedLinks {
-    /// Those that there are at `now`, when `after` takes the place of `before`. They differ only in the links of components
-    /// that have `changed`.
+    /// The replaced links at `now`, when `after` replaces `before`. The two differ only in the
+    /// links of the components that have `changed`.
     pub(super) fn next(
         &self,
         (before, after): (&Links, &Links),
@@ -54,7 +54,7 @@ impl ReplacedLinks {
         Self(next)
     }
 
-    /// Those of `from` for `contract` that still count.
+    /// The replaced links of `from` for `contract` that are still in their grace period.
     pub(super) fn of<'t>(
         &'t self,
         from: &ComponentId,
@@ -66,7 +66,7 @@ impl ReplacedLinks {
             .map(|one| (&one.contract, &one.link))
     }
 
-    /// Until when one of them leads to `target`.
+    /// The time until which a replaced link leads to `target`.
     pub(super) fn lead_to(&self, target: &ComponentId) -> Option<Time> {
         self.0
             .values()

@@ -1,4 +1,5 @@
-//! Configuration values that are records of their own, laid over those of the apps.
+//! Configuration overrides: values with records of their own, which take precedence over the apps'
+//! values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,15 +15,15 @@ pub struct Settings {
     components: BTreeMap<ComponentId, Arc<Values>>,
 }
 
-/// Those of one component.
+/// The overrides of one component.
 #[derive(Debug, Default, Clone)]
 struct Values {
     by_name: BTreeMap<ConfigName, Setting>,
-    /// Over the names and versions; 0 as long as nothing declares the component.
+    /// A hash of the names and versions; 0 while the component is not declared.
     hash: u64,
 }
 
-/// A value that is a record of its own.
+/// A configuration override.
 #[derive(Debug, Clone)]
 pub struct Setting {
     /// The value.
@@ -40,13 +41,13 @@ impl Settings {
         Arc::make_mut(values).by_name.insert(key.name.clone(), setting);
     }
 
-    /// The same with `others` in the place of the values of `apps`.
+    /// A copy in which `others` replace the values of `apps`.
     pub(super) fn with_replaced(&self, apps: &BTreeSet<AppName>, others: Self) -> Self {
         let is_replaced = |id: &ComponentId| apps.contains(&id.app);
         Self { components: with_replaced(&self.components, is_replaced, others.components) }
     }
 
-    /// Gives the components of `app` the values that count.
+    /// Applies the overrides to the components of `app`.
     pub(super) fn lay_over(&mut self, app: &mut App) {
         let name = app.name.clone();
         for (local, spec) in &mut app.components {
@@ -61,7 +62,7 @@ impl Settings {
         }
     }
 
-    /// A number for the values of `id` in their versions: another one for others, 0 for none.
+    /// A hash of the overrides of `id` and their versions; 0 if there are none.
     pub(super) fn hash(&self, id: &ComponentId) -> u64 {
         self.components.get(id).map_or(0, |values| values.hash)
     }
@@ -85,7 +86,7 @@ impl Values {
     fn hashed(&self) -> u64 {
         let mut bytes = Vec::new();
         for (name, setting) in &self.by_name {
-            // A name never holds a zero byte, and what follows it is always as long.
+            // A name never contains a zero byte, and the fields after it have a fixed length.
             bytes.extend_from_slice(name.as_str().as_bytes());
             bytes.push(0);
             bytes.extend_from_slice(&setting.version.at.millis.to_le_bytes());

@@ -94,7 +94,7 @@ fn a_value_of_its_own_counts_before_the_apps_until_it_is_taken_back() {
     assert_eq!((added.len(), &*added["bonus"]), (3, "1"));
     let (back, fourth) = of(&[&app, &config("currency", 3, None)]);
     assert_eq!(back, plain);
-    // Told apart by what the nodes say that they run; what was taken back is as if it never was.
+    // The declarations differ, and a removed override leaves no trace.
     assert_eq!((first.config, fourth.config), (0, 0));
     assert!(second.config != third.config && second.config != 0);
     let (_, newer) = of(&[&app, &config("currency", 4, Some("usd"))]);
@@ -177,7 +177,7 @@ fn change(millis: u64, (app, kind, is_removed): (u8, u8, bool)) -> Record {
     record(key, millis, if is_removed { RecordBody::Tombstone } else { body })
 }
 
-/// All that it says.
+/// The whole state, as text.
 fn shown(desired: &DesiredState) -> String {
     let DesiredState { apps, links, settings, routes, updates, .. } = desired;
     let called = (0..3).map(|app| {

@@ -1,5 +1,5 @@
-//! The apps that have two versions, as this node goes by them: each component runs in one of them here, and calls are
-//! taken from and sent to nodes that run the other one.
+//! The apps with two versions, as they apply on this node. Each component runs in one version here,
+//! and exchanges calls with nodes that run the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,26 +12,27 @@ use crate::links::Links;
 use crate::rollout::{InForce, Outcome, StartupCheck, before, on_trial};
 use crate::routes::Routes;
 
-/// An app that is updated, or was.
+/// An app with a current or finished update.
 #[derive(Debug)]
 pub struct AppUpdate {
     /// The app with both versions, as its record declares it.
     pub declared: App,
     /// The state of the update.
     pub outcome: Outcome,
-    /// The components that run here as in the version before.
+    /// The components that run here in the previous version.
     former: BTreeSet<LocalName>,
-    /// Those that have to prove themselves.
+    /// The components that have to prove themselves.
     on_trial: BTreeSet<LocalName>,
-    /// Those whose new version has yet to pass its probe here.
+    /// The components whose new version has yet to pass its probe here.
     pending: BTreeSet<LocalName>,
-    /// The previous version of those that it serves for meanwhile.
+    /// The previous versions that serve in the meantime.
     fallbacks: BTreeMap<LocalName, ComponentSpec>,
     pinned: BTreeSet<LocalName>,
     checks: BTreeMap<LocalName, StartupCheck>,
 }
 
-/// One of both versions of all apps that have two: what other nodes may go by.
+/// The links and routes of either the previous or the new version of all such apps, which other
+/// nodes may be using.
 #[derive(Debug, Default)]
 pub(super) struct OtherVersion {
     pub(super) links: Links,
@@ -39,7 +40,7 @@ pub(super) struct OtherVersion {
 }
 
 impl AppUpdate {
-    /// Takes apart what is in force; the second is the app that this node goes by.
+    /// Splits `in_force` into the update and the app that applies on this node.
     pub(super) fn new(declared: &App, in_force: InForce) -> (Self, App) {
         let InForce { app, outcome, former, pending, fallbacks, pinned, checks } = in_force;
         let previous = declared.update.iter().flat_map(|update| &update.previous.components);
@@ -64,12 +65,12 @@ impl AppUpdate {
         self.outcome.is_mixed() || !self.fallbacks.is_empty()
     }
 
-    /// Both versions, and what the new one has to prove.
+    /// The update: the previous version, and the checks that the new one must pass.
     pub fn update(&self) -> Option<&Update> {
         self.declared.update.as_deref()
     }
 
-    /// Whether a component is to run here as in the new version.
+    /// Whether a component is to run here in the new version.
     pub fn takes(&self, component: &LocalName) -> bool {
         !self.former.contains(component)
     }
@@ -80,8 +81,8 @@ impl AppUpdate {
     }
 }
 
-/// Both versions of the apps in `updates` whose nodes don't all run the same. `overrides` take precedence over the links
-/// of either.
+/// Both versions of the apps in `updates` whose nodes don't all run the same. `overrides` take
+/// precedence over the links of either.
 pub(super) fn other_versions<'a>(
     updates: impl Iterator<Item = (&'a AppUpdate, Version)>,
     overrides: &[(&LinkKey, &Link, Version)],
@@ -139,7 +140,7 @@ impl DesiredState {
         Some(Declaration { app: since, ..self.declaration(id)? })
     }
 
-    /// The declaration by which nodes say that they run `id` in the version that is to run everywhere.
+    /// The declaration that nodes report when they run the target version of `id`.
     pub fn wanted_declaration(&self, id: &ComponentId) -> Option<Declaration> {
         let own = self.declaration(id)?;
         match self.update(&id.app) {
@@ -156,13 +157,13 @@ impl DesiredState {
             .is_some_and(|update| update.outcome.is_mixed() && update.on_trial.contains(&id.name))
     }
 
-    /// The declaration of `id` whose nodes are called before others, if some are: while it is updated, those of both
-    /// versions are alike.
+    /// The declaration of `id` whose nodes are preferred for calls; `None` during an update, when
+    /// both versions are equal.
     pub fn preferred_declaration(&self, id: &ComponentId) -> Option<Declaration> {
         self.declaration(id).filter(|_| !self.is_on_trial(id))
     }
 
-    /// Whether a node that says `said` of `id` runs it in a version that counts.
+    /// Whether a node that reports the declaration `said` for `id` runs an accepted version.
     pub fn accepts(&self, id: &ComponentId, said: &Declaration) -> bool {
         let Some(own) = self.declaration(id) else { return false };
         let update = self.update(&id.app).filter(|_| self.is_on_trial(id));
@@ -171,7 +172,7 @@ impl DesiredState {
         own == *said || (own.config == said.config && [since, new].contains(&Some(said.app)))
     }
 
-    /// What the two versions of an app need, whichever counts in the end.
+    /// The artifacts of both versions of an app.
     pub(super) fn artifacts_of_both(&self, app: &AppName) -> impl Iterator<Item = Digest> {
         self.update(app).into_iter().flat_map(|one| {
             let former = one.update().into_iter().flat_map(|update| artifacts_of(&update.previous));

@@ -9,22 +9,22 @@ use wattle_contracts::id::NodeId;
 use crate::redial::{MAX_ADDRESS, jittered};
 use crate::time::Time;
 
-/// Addresses at which a node is dialled at once. A neighbour sees one or two.
+/// Maximum number of addresses at which a node is dialled at once. A neighbour sees one or two.
 pub const MAX_DIRECT_ADDRESSES: usize = 4;
 
-/// How eagerly to ask.
+/// Timing and limits of hole punching.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
-    /// A node that is away for so long is asked for: most are dialled without help sooner. After
-    /// each attempt the wait is twice as long.
+    /// Time for which a node must be disconnected before the first request; most are dialled
+    /// directly sooner. The wait doubles after each attempt.
     pub first: Duration,
-    /// So many attempts are made.
+    /// Number of attempts before the long pause.
     pub attempts: u32,
-    /// After them, there is one after each such rest: a NAT may be another one by then.
+    /// Interval between all further attempts. The NAT may have changed by then.
     pub rest: Duration,
-    /// A neighbour brings two together within so long after it was asked, or not at all.
+    /// Timeout for the neighbour's response to a request.
     pub patience: Duration,
-    /// So many nodes are asked for at once.
+    /// Maximum number of nodes that are requested at once.
     pub at_once: usize,
 }
 
@@ -40,27 +40,27 @@ impl Default for Config {
     }
 }
 
-/// What to do.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Ask `neighbour` to bring this node together with `node`.
+    /// Ask `neighbour` to introduce this node to `node`.
     Ask {
-        /// Whom to ask.
+        /// The neighbour to ask.
         neighbour: NodeId,
-        /// For whom.
+        /// The node to reach.
         node: NodeId,
     },
     /// Dial `node` at these addresses, now.
     Dial {
-        /// Whom.
+        /// The node to dial.
         node: NodeId,
-        /// Where, as multiaddresses in text.
+        /// Its multiaddresses, as text.
         addresses: Vec<String>,
     },
 }
 
 impl Config {
-    /// The longest wait after so many attempts.
+    /// The longest wait after this many attempts.
     fn wait(&self, attempts: u32) -> Duration {
         self.first.saturating_mul(1 << attempts.min(20))
     }
@@ -70,30 +70,30 @@ impl Config {
 struct Target {
     attempts: u32,
     next: Time,
-    /// Who was asked last, and when; until it has answered.
+    /// The neighbour that was asked last, until it responds.
     asked: Option<NodeId>,
     asked_at: Option<Time>,
 }
 
-/// The nodes that are away, and what was tried to reach them.
+/// The disconnected nodes, and the attempts to reach them.
 ///
-/// Bounds: as many nodes as the caller says are away, and one address for each neighbour.
+/// Bounds: as many nodes as the caller reports as disconnected, and one address for each neighbour.
 #[derive(Debug)]
 pub struct Initiator {
     config: Config,
     targets: BTreeMap<NodeId, Target>,
-    /// Where this node is seen, by whom.
+    /// This node's address as each neighbour observes it.
     seen_at: BTreeMap<NodeId, String>,
 }
 
 impl Initiator {
-    /// Nobody is away yet.
+    /// An initiator without targets.
     pub fn new(config: Config) -> Self {
         Self { config, targets: BTreeMap::new(), seen_at: BTreeMap::new() }
     }
 
-    /// Lets time pass. `away` are the nodes to which there is no connection; `ways` gives the
-    /// neighbours of one of them that are neighbours of this node too, the nearest first.
+    /// Sends the requests that are due. `away` are the nodes without a connection; `ways` returns
+    /// the common neighbours for one of them, nearest first.
     pub fn tick(
         &mut self,
         now: Time,
@@ -116,24 +116,24 @@ impl Initiator {
         for (_, node) in due.into_iter().take(self.config.at_once) {
             let Some(targets) = self.targets.get_mut(&node) else { continue };
             let ways = ways(node);
-            // Each in its turn: one that is on this side of the NAT sees an address that is of no
-            // use to the other.
+            // Rotate through the neighbours: one on this side of the NAT sees an address that is
+            // useless to the other node.
             let turn = (targets.attempts as usize).checked_rem(ways.len());
             match turn.and_then(|turn| ways.get(turn)) {
                 Some(neighbour) => targets.ask(now, self.config, node, *neighbour, rng, out),
-                // Nothing was tried; one may come up.
+                // There is no common neighbour yet; one may appear.
                 None => targets.next = now.plus(self.config.first),
             }
         }
     }
 
-    /// When [`Initiator::tick`] has something to do, as long as the same nodes are away and nothing
-    /// is said.
+    /// The next time at which [`Initiator::tick`] has work, unless the disconnected nodes change or
+    /// a message arrives.
     pub fn wake_at(&self) -> Time {
         self.targets.values().map(|targets| targets.next).min().unwrap_or(Time::NEVER)
     }
 
-    /// `neighbour` says that `node` has asked for this one.
+    /// Handles a notice from `neighbour` that `node` has asked for this node.
     pub fn wanted(
         &mut self,
         now: Time,
@@ -142,17 +142,18 @@ impl Initiator {
         rng: &mut impl Rng,
         out: &mut Vec<Action>,
     ) {
-        // Of a node that is not away, or not known yet, nothing is wanted.
+        // Ignore a node that is connected, or not known yet.
         let Some(targets) = self.targets.get_mut(&node) else { return };
-        // Half of what this node itself waits at least, so that the other's attempts find it
-        // willing; and never so often that two who miss each other keep each other awake.
+        // The gap is half of this node's own minimum wait: short enough to follow the other node's
+        // attempts, and long enough that two nodes that miss each other don't trigger each other
+        // forever.
         let gap = self.config.wait(targets.attempts.min(self.config.attempts)) / 4;
         if targets.asked_at.is_none_or(|at| now.since(at) >= gap) {
             targets.ask(now, self.config, node, neighbour, rng, out);
         }
     }
 
-    /// `neighbour` sees `node` at these addresses, and says that it dials now.
+    /// Handles a notice from `neighbour` that `node` is at these addresses and is dialling now.
     pub fn meet(
         &mut self,
         now: Time,
@@ -175,8 +176,8 @@ impl Initiator {
         }
     }
 
-    /// `neighbour` sees this node at `address`. Where it was another one before, this node is
-    /// behind another NAT, or behind none: everything is worth an attempt again.
+    /// Records that `neighbour` sees this node at `address`. A changed address means another NAT or
+    /// none, so all targets are retried.
     pub fn seen_at(&mut self, now: Time, neighbour: NodeId, address: String) {
         if address.len() > MAX_ADDRESS {
             return;
@@ -187,7 +188,7 @@ impl Initiator {
         }
     }
 
-    /// This node is somewhere else: everything is worth an attempt again.
+    /// Retries all targets, because this node has moved.
     pub fn start_afresh(&mut self, now: Time) {
         let soon = now.plus(self.config.first);
         for targets in self.targets.values_mut() {

@@ -1,4 +1,4 @@
-//! The neighbour of both.
+//! The common neighbour's side of hole punching.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,36 +7,37 @@ use wattle_contracts::id::NodeId;
 
 use crate::time::Time;
 
-/// How many may have asked without an answer from the other. What comes on top is ignored; who
-/// asked comes again.
+/// Maximum number of requests that wait for their counterpart. Further ones are ignored; their
+/// senders retry.
 pub const MAX_ASKS: usize = 1024;
 
-/// How long a request counts.
+/// Time after which a request expires.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(5);
 
-/// What to do.
+/// An action for the driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RendezvousAction {
-    /// Tell `node` that `by` has asked for it.
+    /// Notify `node` that `by` has asked for it.
     Tell {
-        /// Whom to tell.
+        /// The node to notify.
         node: NodeId,
-        /// Who has asked.
+        /// The node that asked.
         by: NodeId,
     },
-    /// Tell both where the other is seen, now.
+    /// Send each node the other's observed address, now.
     Both(NodeId, NodeId),
 }
 
-/// Who has asked for whom.
+/// The pending hole punching requests.
 #[derive(Debug, Default)]
 pub struct Rendezvous {
-    /// Who asks, for whom, and since when.
+    /// The time of each request, by sender and target.
     asks: BTreeMap<(NodeId, NodeId), Time>,
 }
 
 impl Rendezvous {
-    /// `from`, a neighbour, asks for `node`. `reached` says whether that is a neighbour too.
+    /// Handles a request for `node` from the neighbour `from`. `reached` is whether `node` is a
+    /// neighbour too.
     pub fn asked(
         &mut self,
         now: Time,
@@ -52,7 +53,7 @@ impl Rendezvous {
             self.asks.remove(&(from, node));
             return Some(RendezvousAction::Both(from, node));
         }
-        // Once is enough: who is told need not be told again for the same.
+        // Notify the target only once for each request.
         if self.asks.contains_key(&(from, node)) || self.asks.len() >= MAX_ASKS {
             return None;
         }

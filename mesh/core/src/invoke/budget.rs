@@ -1,19 +1,19 @@
-//! How many attempts beyond the first there may be: a token bucket that calls fill.
+//! The retry budget: a token bucket that calls fill and extra attempts drain.
 
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::ComponentId;
 
-/// What a call earns, in thousandths of an attempt: one in ten may be made again.
+/// Credit that a call earns, in thousandths of an attempt: one call in ten may be retried.
 const CREDIT_PER_CALL: u32 = 100;
 
-/// What an attempt beyond the first costs.
+/// Cost of an attempt after the first.
 const CREDIT_PER_RETRY: u32 = 1000;
 
-/// What may be saved up: ten attempts, which is also what there is to begin with.
+/// Maximum and initial credit: ten attempts.
 const MAX_CREDIT: u32 = 10 * CREDIT_PER_RETRY;
 
-/// How many targets have a budget of their own. Those above it are called once.
+/// Maximum number of targets with a budget. Calls of further targets are not retried.
 pub const MAX_BUDGETS: usize = 4096;
 
 /// The budget of one target.
@@ -27,7 +27,7 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// A call is made.
+    /// Adds the credit for one call.
     pub fn earn(&mut self) {
         self.0 = self.0.saturating_add(CREDIT_PER_CALL).min(MAX_CREDIT);
     }
@@ -39,7 +39,7 @@ impl Budget {
         left.is_some()
     }
 
-    /// An attempt that was paid for is not made.
+    /// Refunds an attempt that was paid for but not made.
     pub fn give_back(&mut self) {
         self.0 = self.0.saturating_add(CREDIT_PER_RETRY).min(MAX_CREDIT);
     }
@@ -49,7 +49,7 @@ impl Budget {
 #[derive(Debug, Default)]
 pub struct Budgets {
     of: BTreeMap<ComponentId, Budget>,
-    /// For targets that are too many.
+    /// An empty budget for the targets beyond the limit.
     none: Budget,
 }
 
@@ -57,7 +57,7 @@ impl Budgets {
     /// The budget of `target`.
     pub fn of(&mut self, target: &ComponentId) -> &mut Budget {
         if !self.of.contains_key(target) && self.of.len() >= MAX_BUDGETS {
-            // A full one is as good as a new one.
+            // A full budget is equivalent to a new one.
             self.of.retain(|_, budget| *budget != Budget::default());
             if self.of.len() >= MAX_BUDGETS {
                 self.none = Budget(0);

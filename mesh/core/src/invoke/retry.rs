@@ -1,8 +1,9 @@
-//! Retries of unprocessed calls: their target is being started, moves to another node, or its node restarts. No node has
-//! begun such a call, so a retry needs neither the link's permission nor a budget.
+//! Retries of unprocessed calls: their target is being started, moves to another node, or its node
+//! restarts. No node has begun such a call, so a retry needs neither the link's permission nor a
+//! budget.
 //!
-//! A call tries each node that serves its target. If none is left and one can be expected soon, it waits for a change of the
-//! view and starts over, until its deadline.
+//! A call tries each node that serves its target. If none is left and one can be expected soon, it
+//! waits for a change of the view and starts over, until its deadline.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,19 +17,20 @@ use crate::desired_state::Target;
 use crate::routing::{self, Candidate, KnownNode, MeshView, NodeSelector};
 use crate::time::Time;
 
-/// The time for which calls wait for a node that has become unreachable: a restart takes seconds. After that, calls of a
-/// target that runs only there fail at once until the node is back.
+/// The time for which calls wait for a node that has become unreachable: a restart takes seconds.
+/// After that, calls of a target that runs only there fail at once until the node is back.
 const MAX_RESTART_TIME: Duration = Duration::from_secs(10);
 
 /// The longest wait between two attempts: a component that starts on the local node is not in its view at once.
 const MAX_WAIT: Duration = Duration::from_millis(50);
 
-/// The time for which calls still wait for other nodes once the local one stops, which is more than a restart takes. If a whole
-/// site is stopped, the nodes that have left don't come back, and each stop would take as long as it may.
+/// The time for which calls still wait for other nodes once the local one stops, which is more than
+/// a restart takes. If a whole site is stopped, the nodes that have left don't come back, and each
+/// stop would take as long as it may.
 const MAX_WAIT_AT_STOP: Duration = Duration::from_secs(3);
 
-/// Whether a call that failed with `error` can be retried: no node has processed it, because none that runs its target could
-/// be reached.
+/// Whether a call that failed with `error` can be retried: no node has processed it, because none
+/// that runs its target could be reached.
 pub fn may_retry(error: &CallError) -> bool {
     error.is_unprocessed() && error.kind == ErrorKind::Unreachable
 }
@@ -121,7 +123,8 @@ pub struct WaitTimer {
 }
 
 impl WaitTimer {
-    /// Begins a wait of a call that has until `deadline`. Returns the time at which it ends, unless the view changes before.
+    /// Begins a wait of a call that has until `deadline`. Returns the time at which it ends, unless
+    /// the view changes before.
     pub fn begin(&mut self, now: Time, deadline: Time, is_stopping: bool) -> Time {
         if is_stopping {
             self.stop_deadline.get_or_insert(now.plus(MAX_WAIT_AT_STOP));
@@ -147,7 +150,7 @@ pub struct RetryContext<'a, V> {
     pub target: &'a ComponentId,
     /// The options of the call's link.
     pub options: &'a LinkOptions,
-    /// The deadline of the call. That of an HTTP request moves.
+    /// The deadline of the call. For an HTTP request, it can move.
     pub deadline: Time,
     /// Whether the call's body can be sent again.
     pub is_replayable: bool,

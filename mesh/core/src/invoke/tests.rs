@@ -83,7 +83,7 @@ fn targets_have_budgets_of_their_own_as_far_as_there_is_room() {
         assert!(budgets.of(&target(number)).spend());
     }
     assert!(!budgets.of(&target(MAX_BUDGETS)).spend());
-    // One that nobody has drawn on lately makes room.
+    // A budget that was not used recently is evicted.
     for _ in 0..10 {
         budgets.of(&target(0)).earn();
     }
@@ -166,14 +166,14 @@ fn an_attempt_at_a_node_that_falls_silent_is_joined_by_one_elsewhere_at_once() {
     assert_eq!(call.next(at(3001), &mut budget), Step::Wait(at(10_000)));
     assert_eq!(call.ended(at(3002), None, Ok(()), &mut rng()), Verdict::Over);
 
-    // Where there is nobody else, nothing is begun, and nothing is asked again and again.
+    // Without another node, no hedge begins, and none is requested again.
     let mut call = Call::new(at(0), at(10_000), None);
     assert!(began(call.next(at(0), &mut budget)));
     call.unheard(at(3000));
     assert!(began(call.next(at(3000), &mut budget)));
     call.skipped(&mut budget);
     assert_eq!(call.next(at(3000), &mut budget), Step::Wait(at(10_000)));
-    // Before it is begun, there is nobody to be silent.
+    // Before the first attempt, no node can be silent.
     let mut call = Call::new(at(0), at(10_000), None);
     call.unheard(at(0));
     assert_eq!(call.next(at(0), &mut budget), Step::Begin { attempt: 0, hedge: false });

@@ -1,11 +1,12 @@
-//! Two nodes with one key, because a disk image or a data folder was copied, told from one node that moved or was
-//! started again.
+//! Detects two nodes with one key, as after a disk image or a data folder was copied, and
+//! distinguishes them from one node that moved or restarted.
 //!
-//! Gossip tells the starts of a node apart, and counts the heartbeats of each. After a restart, wherever that was, the
-//! earlier start has none any more: at most some that were counted before still arrive, for as long as gossip takes to
-//! reach everybody. Where the heartbeats of two starts go on side by side, two nodes run.
+//! Gossip distinguishes the starts of a node, and counts the heartbeats of each. After a restart,
+//! on any machine, the earlier start has no new heartbeats: old ones can only arrive for as long as
+//! gossip takes to reach everybody. If the heartbeats of two starts keep advancing side by side,
+//! two nodes are running.
 //!
-//! A member could make heartbeats up: operators are told, and nothing else follows from it.
+//! A member could forge heartbeats, so the only consequence is a warning to the operators.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,28 +15,29 @@ use wattle_contracts::id::NodeId;
 
 use crate::time::Time;
 
-/// What to do about it, for the operators of both.
+/// The advice for the operators of both nodes.
 pub const REMEDY: &str = "stop the copy and let it join as a node of its own, with a new data folder: \
     wattle up --data NEW-FOLDER --invite TOKEN (wattle invite makes the token, where the mesh's key is). If nobody made a \
     copy, the key was stolen: stop the true node and run wattle rotate-key there, which shuts the other one out";
 
-/// A start counts as running after so many heartbeats that arrived one by one beside those of another start.
+/// Number of heartbeats that must arrive one by one, alongside those of another start, before a
+/// start counts as running.
 const MIN_HEARTBEATS: u32 = 10;
 
-/// And after so many rounds of gossip from the first of them to the last: more than it takes to reach everybody.
+/// Number of gossip rounds that those heartbeats must span: more than it takes to reach everybody.
 const MIN_ROUNDS: u32 = 20;
 
-/// A start without a heartbeat for so many rounds has ended.
+/// Number of rounds without a heartbeat after which a start has ended.
 const MAX_SILENT_ROUNDS: u32 = 20;
 
-/// How far gossip has counted the heartbeats of one start of a node.
+/// Gossip's heartbeat count for one start of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The node.
     pub node: NodeId,
-    /// Its start: the later, the higher.
+    /// Its start; a later start has a higher number.
     pub start: u64,
-    /// The heartbeats since.
+    /// The number of heartbeats since that start.
     pub count: u64,
 }
 
@@ -47,7 +49,7 @@ pub struct DuplicateDetector {
     found: BTreeSet<NodeId>,
 }
 
-/// What arrived of one start while there was another.
+/// The heartbeats of one start that arrived while there was another start.
 #[derive(Debug, Clone, Copy)]
 struct Start {
     count: u64,
@@ -79,8 +81,8 @@ impl DuplicateDetector {
         Self { round, starts: BTreeMap::new(), found: BTreeSet::new() }
     }
 
-    /// Takes in how far gossip has counted by now. Nodes with a single start may be left out. Returns the nodes whose key
-    /// is used twice, if they are others than before.
+    /// Handles gossip's current heartbeat counts. Nodes with a single start may be left out.
+    /// Returns the nodes whose key is used twice, if that set has changed.
     pub fn observe(
         &mut self,
         now: Time,
@@ -98,7 +100,7 @@ impl DuplicateDetector {
             known.take(now, count, silence);
             self.starts.insert((node, start), known);
         }
-        // What arrived before the latest start says nothing of what runs beside that.
+        // Heartbeats from before the latest start say nothing about what runs alongside it.
         for ((node, _), start) in &mut self.starts {
             if restarted.contains(node) {
                 *start = Start::new(now, start.count);
@@ -140,7 +142,7 @@ mod tests {
     }
 
     proptest! {
-        /// Each is heard in turns, as both push the other's connections away.
+        /// The two are heard in turns, since each displaces the other's connections.
         #[test]
         fn two_nodes_with_one_key_are_found_within_a_minute_and_until_one_has_ended(
             turn in 1u64..9,
@@ -165,8 +167,8 @@ mod tests {
             prop_assert_eq!(ended, Some(0));
         }
 
-        /// However long the node ran before, however often it starts again or moves, and whenever
-        /// partitions heal beyond which more was known of the starts that have ended.
+        /// Holds for any uptime, any number of restarts or moves, and whenever a healed partition
+        /// delivers late heartbeats of ended starts.
         #[test]
         fn a_node_that_moves_or_is_started_again_is_one(
             lives in prop::collection::vec((1u64..90, prop::collection::vec((0u64..200, 1u64..9), 0..5)), 1..8),

@@ -1,4 +1,4 @@
-//! What is known of one node.
+//! The state of one known node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub struct Node {
     linked_at: Time,
     unlinked: Option<Time>,
     gossip: Gossip,
-    /// What came of the last question about it; `None` where nothing is in doubt.
+    /// The result of the last probe; `None` if nothing is in doubt.
     found: Option<Probed>,
     unfinished_handshake: Option<Time>,
     left: bool,
@@ -34,7 +34,7 @@ pub struct Node {
     since: Time,
 }
 
-/// What gossip's failure detector last said.
+/// The last verdict of gossip's failure detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Gossip {
     Nothing,
@@ -68,12 +68,12 @@ impl Node {
         self.id
     }
 
-    /// How it stands.
+    /// Its status.
     pub fn status(&self) -> NodeStatus {
         self.status
     }
 
-    /// Since when it stands so.
+    /// The time of its last status change.
     pub fn since(&self) -> Time {
         self.since
     }
@@ -84,29 +84,29 @@ impl Node {
         self.linked
     }
 
-    /// What came of the last question whether it is there; `None` where nothing is in doubt.
+    /// The result of the last probe; `None` if nothing is in doubt.
     pub fn found(&self) -> Option<Probed> {
         self.found
     }
 
-    /// Whether it can be talked to over a connection.
+    /// Whether it responds over a direct connection.
     pub fn answers(&self) -> bool {
         self.linked && !self.left && self.found.is_none()
     }
 
-    /// Whether it tries to connect and does not hear the answers, so that the partition between
-    /// here and there is a one-way one.
+    /// Whether the node is behind a one-way partition: it tries to connect, but does not receive
+    /// the responses.
     pub(super) fn is_one_way(&self, now: Time, config: Config) -> bool {
         let lately = |then| now.since(then) < config.unfinished_handshake_lasts;
         !self.linked && !self.left && self.unfinished_handshake.is_some_and(lately)
     }
 
-    /// How it sees the others, if it has said so.
+    /// Its reachability report, if it has sent one.
     pub fn report(&self) -> Option<&Arc<Report>> {
         self.report.as_ref()
     }
 
-    /// How this node tells others that it sees it.
+    /// Its entry in this node's reachability report.
     pub(super) fn seen(&self, now: Time, config: Config) -> Seen {
         match (self.status, self.found) {
             (NodeStatus::Left, _) => Seen::Left,
@@ -132,12 +132,12 @@ impl Node {
         self.round_trip
     }
 
-    /// The newest statement of it on `topic`, as it signed it.
+    /// Its newest signed statement on `topic`.
     pub fn signed_statement(&self, topic: &str) -> Option<&SignedStatement> {
         self.statements.get(topic)
     }
 
-    /// What it says on `topic`; `None` if it says nothing, or nothing of this form.
+    /// Its decoded statement on `topic`; `None` if there is none, or if it can't be decoded as `T`.
     pub fn statement<T: DeserializeOwned>(&self, topic: &str) -> Option<T> {
         self.statements.get(topic).and_then(|statement| statement.decode().ok())
     }
@@ -158,7 +158,7 @@ impl Node {
         self.linked = true;
         self.left = false;
         self.unlinked = None;
-        // What gossip and others said was about the time before.
+        // Earlier gossip and probes describe the time before this connection.
         self.gossip = Gossip::Nothing;
         (self.found, self.unfinished_handshake) = (None, None);
         self.heard = now;
@@ -171,9 +171,9 @@ impl Node {
         }
     }
 
-    /// Gossip may go on for a while about a node that has left; only a word to the contrary in
-    /// between makes its next word news. One that has signed that it leaves is only believed to be
-    /// back when it says so itself: a heart that gossip has just learned of beats late.
+    /// Gossip may call a node alive for a while after it has left, so that verdict only counts
+    /// after a verdict of dead. A node that signed a goodbye is back only when it says so itself,
+    /// since gossip may deliver its heartbeats late.
     pub(super) fn gossip(&mut self, word: Gossip) {
         let signed = self.statements.contains_key(LEFT);
         if self.left && !signed && self.gossip == Gossip::Dead && word == Gossip::Live {
@@ -195,7 +195,7 @@ impl Node {
         self.unfinished_handshake = Some(now);
     }
 
-    /// Smooths as TCP does (RFC 6298, section 2): an eighth of what is new.
+    /// Smooths as TCP does (RFC 6298, section 2): the new sample has a weight of one eighth.
     pub(super) fn measured(&mut self, time: Duration) {
         self.round_trip = Some(match self.round_trip {
             Some(smooth) => (smooth * 7 + time) / 8,
@@ -208,8 +208,8 @@ impl Node {
         if statement.topic == reach::TOPIC {
             self.report = statement.decode().ok().map(Arc::new);
         }
-        // All statements of a node are numbered together. Where there is a connection, its own
-        // goodbye comes over that.
+        // All statements of a node share one sequence. A connected node sends its goodbye over the
+        // connection.
         let last = self.statements.values().map(|statement| statement.sequence).max().unwrap_or(0);
         let parted = self.statements.get(LEFT).map_or(0, |statement| statement.sequence);
         if statement.topic == LEFT {
@@ -222,7 +222,7 @@ impl Node {
         self.statements.insert(statement.topic.clone(), statement);
     }
 
-    /// Works out how it stands at `now`.
+    /// Updates the status for `now`, and returns it.
     pub(super) fn settle(&mut self, now: Time, config: Config) -> NodeStatus {
         let status = self.standing_at(now, config);
         if status != self.status {
@@ -237,14 +237,14 @@ impl Node {
         match (self.linked, self.gossip) {
             _ if self.left => NodeStatus::Left,
             _ if matches!(self.found, Some(Probed::Via(_))) => NodeStatus::Alive,
-            // A connection that is not closed yet, and on which nothing comes.
+            // The connection is still open, but nothing arrives on it.
             (true, _) if self.found.is_some() => NodeStatus::Suspect,
             (true, Gossip::Nothing | Gossip::Live) => NodeStatus::Alive,
-            // Gossip calls a node dead until it has heard its heart beat a few times.
+            // Gossip calls a node dead until it has seen a few heartbeats.
             (true, Gossip::Dead) if now.since(self.linked_at) < config.gossip_lags => {
                 NodeStatus::Alive
             }
-            // A connection that stands while the heart does not beat.
+            // The connection is open, but the heartbeats have stopped.
             (true, Gossip::Dead) => NodeStatus::Suspect,
             (false, Gossip::Live) => match since_link {
                 Some(time) if time < config.gossip_lags => NodeStatus::Suspect,
@@ -258,7 +258,7 @@ impl Node {
         }
     }
 
-    /// When time alone makes it stand otherwise.
+    /// The time at which the status changes without new evidence.
     pub(super) fn changes_at(&self, config: Config) -> Time {
         if self.linked && self.gossip == Gossip::Dead && self.status == NodeStatus::Alive {
             return self.linked_at.plus(config.gossip_lags);

@@ -1,33 +1,35 @@
-//! Whether another node runs with this node's key, while there are only those two: then there is no
-//! node whose gossip would show it ([`duplicates`](super::duplicates)), and they refuse each other
-//! as themselves.
+//! Detects another node with this node's key in a mesh of only those two. No third node's gossip
+//! would show it ([`duplicates`](super::duplicates)), and each refuses the other as itself.
 //!
-//! A node may come to itself from outside, by an address that its router forwards to it. Then it sees both ends of the
-//! connection; of one to another node, or from it, only one.
+//! A node may also reach itself from outside, at an address that its router forwards to it. Then it
+//! sees both ends of the connection, whereas it sees only one end of a connection with another
+//! node.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::time::Time;
 
-/// Both ends of a connection to itself are seen within so long of each other.
+/// Maximum time between seeing the two ends of a connection to itself.
 const BOTH_ENDS_WITHIN: Duration = Duration::from_secs(2);
 
-/// So many connections with one end are needed: the other end of one may have failed for another reason.
+/// Number of one-ended connections that indicate a duplicate. With a single one, the other end may
+/// have failed for another reason.
 const MIN_ONE_ENDED_CONNECTIONS: u32 = 2;
 
-/// After so long without a sign, the other node is taken to have gone: longer than it waits between two attempts.
+/// Time without evidence after which the other node counts as gone. It is longer than that node
+/// waits between two attempts.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
-/// More connections are not kept in mind.
+/// Maximum number of remembered connections.
 const MAX_KEPT: usize = 64;
 
-/// Who was behind an address where this node's own key answered.
+/// The node behind an address at which this node's own key answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answered {
     /// This node.
     Itself(String),
-    /// Another one with the same key.
+    /// Another node with the same key.
     Another(String),
 }
 
@@ -41,24 +43,24 @@ pub struct OwnKey {
 }
 
 impl OwnKey {
-    /// This node has dialled an address, and its own key answered.
+    /// Records that this node dialled an address at which its own key answered.
     pub fn dialled(&mut self, now: Time, address: String) {
         self.dialled.truncate(MAX_KEPT - 1);
         self.dialled.push_back((now, address));
     }
 
-    /// This node was dialled by its own key.
+    /// Records an inbound connection with this node's own key.
     pub fn accepted(&mut self, now: Time) {
         self.accepted.truncate(MAX_KEPT - 1);
         self.accepted.push_back(now);
     }
 
-    /// Another node was found on this machine that says to be this one. It may be one that is about to end.
+    /// Records that another node on this machine claims this node's id. It may be about to exit.
     pub fn found(&mut self, now: Time) {
         self.sign(now);
     }
 
-    /// Who it was, as far as that is known by now.
+    /// Returns the dialled addresses whose node has been identified by now.
     pub fn tick(&mut self, now: Time) -> Vec<Answered> {
         let mut answered = Vec::new();
         while !self.accepted.is_empty()

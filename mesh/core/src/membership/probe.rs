@@ -1,15 +1,15 @@
-//! Asks whether nodes are there: each by itself, and if it does not answer, through others.
+//! Probes nodes: directly, and through other nodes if there is no response.
 //!
-//! The scheme is SWIM's (Das, Gupta, Motivala, 2002, section 3), with one difference: every peer is
-//! pinged by the transport all the time, so a question is asked only of one that was not heard for
-//! longer than that takes. A node that answers through a third one is there, whatever became of the
-//! way to it: that tells a partial partition from a dead node within a second or two, long before a
-//! connection times out.
+//! The scheme is SWIM's (Das, Gupta, Motivala, 2002, section 3), with one difference: the transport
+//! pings every peer continuously, so only a peer that has been silent for longer than that is
+//! probed. A node that responds through a third node is alive, whatever happened to the direct
+//! path. That distinguishes a partial partition from a dead node within a second or two, long
+//! before a connection times out.
 //!
-//! Nodes without a connection are asked forever, with backoff: a way through a third node may
-//! come up at any time.
+//! Nodes without a connection are probed forever, with backoff, since a path through a third node
+//! may appear at any time.
 //!
-//! Bounds: [`Config::at_once`] questions of this node's own, [`MAX_RELAYED`] of others.
+//! Bounds: [`Config::at_once`] probes of this node's own, [`MAX_RELAYED`] for other nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,26 +21,26 @@ use wattle_contracts::id::NodeId;
 
 use crate::time::Time;
 
-/// How many questions of others may be under way through this node.
+/// Maximum number of probes that this node relays for others at once.
 pub const MAX_RELAYED: usize = 1024;
 
-/// How eagerly to ask.
+/// Timing and limits of probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
-    /// A connected node that was not heard for so long is asked: longer than the transport's
-    /// pings are apart.
+    /// Silence after which a connected node is probed. It is longer than the transport's ping
+    /// interval.
     pub silent_after: Duration,
-    /// A node that does not answer by itself for so long is asked through others.
+    /// Timeout of a direct probe, after which the node is probed through others.
     pub patience: Duration,
-    /// After so long without an answer there is none.
+    /// Total timeout of a probe.
     pub give_up: Duration,
-    /// Between two questions about a node that is not reached directly.
+    /// Interval between probes of a node that is not reached directly.
     pub again: Duration,
-    /// The longest time between two questions about a node that nobody reaches.
+    /// Maximum interval between probes of a node that nobody reaches.
     pub slowest: Duration,
-    /// Through how many others (the k of SWIM).
+    /// Number of relays for an indirect probe (the k of SWIM).
     pub relays: usize,
-    /// About how many nodes at once.
+    /// Maximum number of nodes that are probed at once.
     pub at_once: usize,
 }
 
@@ -58,18 +58,18 @@ impl Default for Config {
     }
 }
 
-/// How a node was found.
+/// The result of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Probed {
-    /// It answers.
+    /// The node responds directly.
     Direct,
-    /// It answers when this node asks it, and not otherwise.
+    /// The node responds only through this relay.
     Via(NodeId),
-    /// It does not answer.
+    /// The node does not respond.
     Silent,
 }
 
-/// A node to keep an eye on.
+/// A node to monitor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Member {
     /// The node.
@@ -78,16 +78,16 @@ pub struct Member {
     pub linked: bool,
 }
 
-/// What to do.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Send this to a connected node.
     Send(NodeId, Probe),
-    /// A node was found to be so.
+    /// Report the result of a probe.
     Found(NodeId, Probed),
 }
 
-/// The questions under way.
+/// The probes in flight.
 #[derive(Debug)]
 pub struct Prober {
     config: Config,
@@ -100,7 +100,7 @@ pub struct Prober {
 struct Watch {
     linked: bool,
     heard: Time,
-    /// When it may be asked again.
+    /// The earliest time of its next probe.
     next: Time,
     wait: Duration,
     found: Probed,
@@ -110,13 +110,13 @@ struct Watch {
 #[derive(Debug)]
 struct Asked {
     target: NodeId,
-    /// When to ask others, if that has not been done.
+    /// The time of the indirect probe, unless that was sent already.
     indirect: Option<Time>,
     relays: Vec<NodeId>,
     until: Time,
 }
 
-/// A question of another node that is asked here on its behalf.
+/// A probe that this node relays for another node.
 #[derive(Debug)]
 struct Relayed {
     asker: NodeId,
@@ -126,13 +126,13 @@ struct Relayed {
 }
 
 impl Prober {
-    /// Nothing asked yet.
+    /// A prober without probes in flight.
     pub fn new(config: Config) -> Self {
         Self { config, watched: BTreeMap::new(), asked: BTreeMap::new(), relayed: BTreeMap::new() }
     }
 
-    /// `node` itself has answered something. That something came from it is not enough: where a
-    /// partition is a one-way one, it does.
+    /// Records a direct response from `node`. Merely receiving something from it is not enough,
+    /// since that also happens in a one-way partition.
     pub fn heard(&mut self, now: Time, node: NodeId, out: &mut Vec<Action>) {
         let Some(watch) = self.watched.get_mut(&node) else { return };
         watch.heard = now;
@@ -143,7 +143,7 @@ impl Prober {
         }
     }
 
-    /// Takes in what `from` sent.
+    /// Handles a probe message from `from`.
     pub fn receive(
         &mut self,
         now: Time,
@@ -168,7 +168,7 @@ impl Prober {
     }
 
     fn answered(&mut self, now: Time, from: NodeId, nonce: u64, out: &mut Vec<Action>) {
-        // Only from whom it was asked: nobody answers for another.
+        // Accept the ack only from the probed node: nobody may answer for another.
         if self.relayed.get(&nonce).is_some_and(|relayed| relayed.target == from)
             && let Some(Relayed { asker, nonce, .. }) = self.relayed.remove(&nonce)
         {
@@ -185,7 +185,7 @@ impl Prober {
         if let Some(watch) = self.watched.get_mut(&target) {
             watch.asking = false;
             watch.wait = self.config.again;
-            // It has been heard by itself since: the way through another is what was, not what is.
+            // It has responded directly since, so the indirect result is outdated.
             let heard = watch.linked && watch.heard.plus(self.config.give_up) > until;
             if heard && found != Probed::Direct {
                 return;
@@ -198,7 +198,8 @@ impl Prober {
         }
     }
 
-    /// Asks what is to be asked now. `members` are all nodes but this one, and those that left.
+    /// Sends the probes that are due. `members` are all nodes except this one and those that have
+    /// left.
     pub fn tick(
         &mut self,
         now: Time,
@@ -237,8 +238,8 @@ impl Prober {
         self.ask_others(now, rng, out);
     }
 
-    /// When [`Prober::tick`] has something to do, as long as the members are the same and nothing
-    /// is heard or received.
+    /// The next time at which [`Prober::tick`] has work, unless the members change or something is
+    /// received.
     pub fn wake_at(&self) -> Time {
         let silent_after = self.config.silent_after;
         let watched = self.watched.values().filter(|watch| !watch.asking);
@@ -271,7 +272,7 @@ impl Prober {
                 (watch.linked, watch.heard, watch.next, watch.wait) = (linked, now, now, again);
                 if linked && watch.found != Probed::Direct {
                     watch.found = Probed::Direct;
-                    // An answer through another may have come after the connection.
+                    // An indirect response may have arrived after the connection came up.
                     out.push(Action::Found(node, Probed::Direct));
                 }
             }
@@ -283,7 +284,7 @@ impl Prober {
         for (_, Asked { target, .. }) in over {
             let Some(watch) = self.watched.get_mut(&target) else { continue };
             watch.asking = false;
-            // It may have been heard by itself meanwhile.
+            // It may have responded directly in the meantime.
             let heard = watch.linked && now < watch.heard.plus(self.config.silent_after);
             if !heard {
                 watch.wait = (watch.wait * 2).min(self.config.slowest);

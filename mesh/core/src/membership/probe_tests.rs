@@ -1,5 +1,5 @@
-//! Probers on a network that exists in memory only: some ways pass, some don't, messages are lost,
-//! repeated and late.
+//! Probers on an in-memory network on which some paths are blocked, and messages are lost,
+//! duplicated and delayed.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ fn number(id: NodeId) -> usize {
     id.as_bytes()[0].into()
 }
 
-/// What the network does to messages.
+/// The faults of the network.
 #[derive(Debug, Clone, Copy)]
 struct Weather {
     lost: f64,
@@ -132,7 +132,7 @@ impl World {
         self.found.get(&(node, other)).copied().unwrap_or(Probed::Direct)
     }
 
-    /// What `node` should have found of `other`.
+    /// Whether `node` has the correct probe result for `other`.
     fn is_right(&self, node: usize, other: usize) -> bool {
         let through = |c: &usize| {
             ![node, other].contains(c) && self.both_ways(node, *c) && self.both_ways(*c, other)
@@ -166,7 +166,7 @@ proptest! {
         if notice {
             world.notice();
         }
-        // Longer than the slowest question about a node that nobody reached takes to come again.
+        // Longer than the maximum interval between probes of an unreachable node.
         world.run(Duration::from_secs(25), FAIR);
         for node in 0..nodes {
             for other in (0..nodes).filter(|other| *other != node) {
@@ -217,7 +217,7 @@ fn after_a_cut_in_the_middle_there_is_no_storm() {
     world.run(Duration::from_secs(60), FAIR);
     world.sent = 0;
     world.run(Duration::from_secs(60), FAIR);
-    // 20 nodes that nobody reaches, three others asked about each every 15 s.
+    // 20 nodes are unreachable, and each is probed through three others every 15 s.
     let each = world.sent as f64 / nodes as f64 / 60.0;
     assert!(each < 6.0, "{each} messages per node and second");
     world.passes = vec![vec![true; nodes]; nodes];
@@ -248,8 +248,8 @@ fn nobody_answers_for_another() {
     assert_eq!(out, [Action::Found(id(1), Probed::Via(id(3)))]);
 }
 
-/// A question about a node without a connection, and its answer through another: `early` comes
-/// before the prober has heard of the connection that has just come up, the rest after.
+/// A disconnected node is probed, and responds through a relay. With `early`, the response arrives
+/// before the prober learns of the new connection; otherwise after.
 #[test]
 fn an_answer_from_before_the_connection_does_not_outlive_it() {
     for early in [true, false] {

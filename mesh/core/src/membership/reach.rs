@@ -1,8 +1,8 @@
-//! Who can reach whom: what each node tells all others of the connections that it has.
+//! Reachability reports, in which each node tells the others about its connections.
 //!
-//! One node's own view can't tell a machine that is down from a cable that is cut, nor find a way
-//! around the partition; the reports of the others can. A report travels as a signed statement on
-//! the topic [`TOPIC`], so who relays one can't change it.
+//! A single node can't distinguish a machine that is down from a partition, nor find a path around
+//! the partition. With the other nodes' reports it can. A report is a signed statement on the topic
+//! [`TOPIC`], so a relay can't change it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,33 +15,33 @@ use crate::time::Time;
 /// The topic of the statements that hold reports.
 pub const TOPIC: &str = "reach";
 
-/// How many nodes one report speaks of, at most.
+/// Maximum number of nodes in one report.
 pub const MAX_REPORTED: usize = 512;
 
-/// How a node is seen by the one that reports.
+/// The reachability of a node, as the reporter sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Seen {
-    /// It answers over a connection to it.
+    /// It responds over a direct connection.
     Direct {
         /// The round trip, in whole milliseconds.
         rtt_millis: u16,
     },
-    /// It answers through a third node only.
+    /// It responds only through a third node.
     Relayed,
-    /// Its packets arrive, and the answers to them do not.
+    /// Its packets arrive, but the responses to them don't.
     OneWay,
-    /// It is not connected, but alive by what gossip says.
+    /// It is not connected, but alive according to gossip.
     Heard,
     /// It may be gone.
     Suspect,
-    /// It is reached by no node.
+    /// No node reaches it.
     Unreachable,
     /// It has left.
     Left,
 }
 
 impl Seen {
-    /// A word for it.
+    /// The name, as users see it.
     pub fn name(self) -> &'static str {
         match self {
             Seen::Direct { .. } => "direct",
@@ -54,35 +54,35 @@ impl Seen {
         }
     }
 
-    /// Whether both say the same but for how fast.
+    /// Whether both are equal apart from round trips.
     pub fn is_like(self, other: Seen) -> bool {
         std::mem::discriminant(&self) == std::mem::discriminant(&other)
     }
 }
 
-/// How one node sees the others.
+/// One node's view of the other nodes' reachability.
 ///
-/// Nodes are named by the first eight bytes of their ids: with 512 nodes, two share them by chance
-/// once in 10^14 meshes; and who takes the pains to make such a key gains a wrong line in a table
-/// and calls that fail.
+/// Nodes are identified by the first eight bytes of their ids. With 512 nodes, two collide by
+/// chance once in 10^14 meshes. An attacker who generates such a key only gains a wrong row in a
+/// table and calls that fail.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Report {
     seen: BTreeMap<u64, Seen>,
 }
 
 impl Report {
-    /// The report that says this; of more than [`MAX_REPORTED`] nodes those that come first.
+    /// A report with these entries, truncated to the first [`MAX_REPORTED`].
     pub fn new(seen: impl IntoIterator<Item = (NodeId, Seen)>) -> Self {
         let seen = seen.into_iter().take(MAX_REPORTED);
         Self { seen: seen.map(|(node, seen)| (short(node), seen)).collect() }
     }
 
-    /// Says nothing of `node`.
+    /// Removes `node` from the report.
     pub fn forget(&mut self, node: NodeId) {
         self.seen.remove(&short(node));
     }
 
-    /// How it says that `node` is seen, if it speaks of it.
+    /// The entry for `node`, if there is one.
     pub fn of(&self, node: NodeId) -> Option<Seen> {
         self.seen.get(&short(node)).copied()
     }
@@ -95,13 +95,13 @@ impl Report {
         }
     }
 
-    /// The nodes that it says are connected, as it names them ([`short`]).
+    /// The [`short`] ids of the nodes that it reports as connected.
     pub fn connected(&self) -> impl Iterator<Item = u64> + '_ {
         let direct = self.seen.iter().filter(|(_, seen)| matches!(seen, Seen::Direct { .. }));
         direct.map(|(node, _)| *node)
     }
 
-    /// Whether both say the same but for how fast.
+    /// Whether both are equal apart from round trips.
     pub fn is_like(&self, other: &Report) -> bool {
         self.seen.len() == other.seen.len()
             && self.seen.iter().zip(&other.seen).all(|((node, seen), (other_node, other_seen))| {
@@ -115,13 +115,13 @@ impl Report {
     }
 }
 
-/// Between two reports of who is reached.
+/// Minimum interval between two reports.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Between two that differ in nothing but round trips.
+/// Minimum interval between two reports that differ only in round trips.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What a node last reported of whom it reaches, and when the next report is due.
+/// A node's last reachability report, and the time at which the next is due.
 #[derive(Debug, Default)]
 pub struct Reporter {
     told: Report,
@@ -129,17 +129,19 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Whether there was time enough since the last report to look at the next one.
+    /// Whether enough time has passed since the last report to consider the next one.
     pub fn is_due(&self, now: Time) -> bool {
         now.since(self.told_at) >= REPORT_INTERVAL
     }
 
-    /// Before this, no report is news, if nothing has `moved` but round trips since the last look.
+    /// The earliest time of the next report. `moved` is whether anything but round trips has
+    /// changed since the last check.
     pub fn due_at(&self, moved: bool) -> Time {
         self.told_at.plus(if moved { REPORT_INTERVAL } else { REFRESH_INTERVAL })
     }
 
-    /// Whether this is to be reported: soon what is new, and seldom another round trip.
+    /// Whether `report` should be published: soon after a real change, and rarely for changed round
+    /// trips.
     pub fn is_news(&self, now: Time, report: &Report) -> bool {
         let wait = now.since(self.told_at);
         wait >= REPORT_INTERVAL
@@ -147,13 +149,13 @@ impl Reporter {
             && (wait >= REFRESH_INTERVAL || !report.is_like(&self.told))
     }
 
-    /// This was reported.
+    /// Records that `report` was published.
     pub fn told(&mut self, now: Time, report: Report) {
         (self.told, self.told_at) = (report, now);
     }
 }
 
-/// What a report calls a node.
+/// The short id by which a report names a node.
 pub fn short(node: NodeId) -> u64 {
     node.as_bytes().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }

@@ -1,17 +1,17 @@
-//! The numbers of what a node says of itself: an older statement never replaces a newer one, so they
-//! must grow, across restarts too.
+//! Sequence numbers for a node's statements. An older statement never replaces a newer one, so the
+//! numbers must grow, also across restarts.
 //!
-//! They go by the wall clock, and by one where that stands still or was set back. A machine that comes
-//! up with an earlier time than it went down with (many have no battery for their clock) would not be
-//! believed until its clock is where it was. So how far the numbers may have gone is recorded
-//! beforehand, for some minutes at a time, and a restart goes on from there.
+//! They follow the wall clock, and grow by one if it stands still or was set back. A machine that
+//! boots with an earlier time than it shut down with (many have no clock battery) would be ignored
+//! until its clock catches up. So numbers are reserved on disk some minutes ahead, and a restart
+//! continues from there.
 //!
-//! A backup has an outdated record. A restored node skips ahead by its clock, and peers that still hold a higher number
-//! return that statement to it.
+//! A backup has an outdated reservation. A restored node skips ahead by its clock, and peers that
+//! still hold a higher number return that statement to it.
 
 use wattle_contracts::trust::UnixMillis;
 
-/// So far ahead is recorded, in milliseconds and so in numbers.
+/// Size of a reservation, in milliseconds and therefore in numbers.
 const RESERVED_AHEAD_MILLIS: u64 = 10 * 60 * 1000;
 
 /// Numbers that a restore skips per millisecond of the clock: more than a node uses that restarts every second.
@@ -25,13 +25,14 @@ pub struct Sequence {
 }
 
 impl Sequence {
-    /// Goes on after what was recorded last; zero if nothing ever was.
+    /// Continues after the last stored reservation, which is zero if there never was one.
     pub fn after(reserved: u64) -> Self {
         Self { last: reserved, reserved }
     }
 
-    /// The record for a node that is restored at `wall` from a backup that has `reserved`. With a correct clock it is above
-    /// every number used before, also by earlier restores, so peers older than 0.3 believe the node too.
+    /// The record for a node that is restored at `wall` from a backup that has `reserved`. With a
+    /// correct clock it is above every number used before, also by earlier restores, so peers older
+    /// than 0.3 believe the node too.
     pub fn reserved_after_restore(reserved: u64, wall: UnixMillis) -> u64 {
         reserved.max(wall.0.saturating_mul(RESTORE_NUMBERS_PER_MILLI))
     }
@@ -41,11 +42,11 @@ impl Sequence {
         self.last = self.last.max(used);
     }
 
-    /// The next number. If there is a second one, it is to be recorded at once, in the place of
-    /// the one before.
+    /// Returns the next number, and possibly a new reservation, which must be stored at once in
+    /// place of the previous one.
     pub fn next(&mut self, wall: UnixMillis) -> (u64, Option<u64>) {
         self.last = wall.0.max(self.last.saturating_add(1));
-        // While there is time: what is written takes a moment to be on the disk.
+        // Renew early, since the write takes a moment to reach the disk.
         let is_due = self.reserved < self.last.saturating_add(RESERVED_AHEAD_MILLIS / 2);
         if is_due {
             self.reserved = self.last.saturating_add(RESERVED_AHEAD_MILLIS);

@@ -1,19 +1,20 @@
-//! One streamed body: what its sender may still send, and what its receiver has taken in.
+//! Flow control for one streamed body.
 
 use bytes::Bytes;
 
 use super::{CHUNK, WINDOW};
 
-/// A receiver may grant more than [`WINDOW`] by and by, but never more than this at once.
+/// Maximum outstanding credit. A receiver may grant more than [`WINDOW`] over time, but never more
+/// than this.
 const MAX_CREDIT: u32 = 16 * 1024 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// There is none, or not yet.
+    /// There is no body, or not yet.
     None,
     Open,
     Ended,
-    /// Its receiver has said that it wants no more.
+    /// The receiver has declined the rest.
     Unwanted,
 }
 
@@ -28,13 +29,13 @@ pub(super) struct Outflow {
 #[derive(Debug)]
 pub(super) struct Inflow {
     state: State,
-    /// How many bytes the peer may still send.
+    /// Number of bytes that the peer may still send.
     granted: u32,
-    /// How many bytes were taken in, and not yet granted again.
+    /// Number of bytes that were consumed and not yet granted again.
     owed: u32,
 }
 
-/// What to do with a part that came in.
+/// Whether a received part is still wanted.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Arrived {
     Wanted,
@@ -83,7 +84,7 @@ impl Outflow {
         Some(chunk)
     }
 
-    /// Takes credit in. True if the body goes on with it.
+    /// Adds credit. Returns whether the body is still open.
     pub(super) fn credit(&mut self, bytes: u32) -> Result<bool, &'static str> {
         match self.state {
             State::None => Err("credit for a body that does not exist"),
@@ -96,7 +97,7 @@ impl Outflow {
         }
     }
 
-    /// The receiver wants no more. True if that makes a difference.
+    /// Handles the receiver declining the rest. Returns whether that changes the state.
     pub(super) fn refused(&mut self) -> bool {
         let goes_on = matches!(self.state, State::None | State::Open);
         if goes_on {
@@ -115,7 +116,7 @@ impl Inflow {
         Self { state: State::Open, granted: WINDOW, owed: 0 }
     }
 
-    /// The peer says that a body follows. False if it is not wanted.
+    /// Handles the peer's announcement of a body. Returns false if it is not wanted.
     pub(super) fn begin(&mut self) -> Result<bool, &'static str> {
         match self.state {
             State::None => {
@@ -131,7 +132,7 @@ impl Inflow {
         self.state == State::Open
     }
 
-    /// A part of the body came in.
+    /// Handles a received part of the body.
     pub(super) fn arrived(&mut self, bytes: usize, last: bool) -> Result<Arrived, &'static str> {
         match self.state {
             State::Unwanted => return Ok(Arrived::Late),
@@ -150,8 +151,8 @@ impl Inflow {
         Ok(Arrived::Wanted)
     }
 
-    /// So many bytes are taken in. Gives the credit to send: not each time, but whenever half a
-    /// window is owed.
+    /// Records that `bytes` were consumed. Returns the credit to send whenever half a window is
+    /// owed.
     pub(super) fn consumed(&mut self, bytes: usize) -> Option<u32> {
         let under_way = WINDOW.saturating_sub(self.granted).saturating_sub(self.owed);
         self.owed += u32::try_from(bytes).unwrap_or(u32::MAX).min(under_way);
@@ -163,7 +164,7 @@ impl Inflow {
         Some(credit)
     }
 
-    /// This node wants no more. True if the peer has to be notified.
+    /// Declines the rest of the body. Returns whether the peer must be notified.
     pub(super) fn refuse(&mut self) -> bool {
         let tell = matches!(self.state, State::None | State::Open);
         if tell {

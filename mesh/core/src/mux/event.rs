@@ -1,16 +1,16 @@
-//! What a frame from the peer means.
+//! The events that frames from the peer cause.
 
 use bytes::Bytes;
 use wattle_contracts::call::{CallError, CallHeader};
 
-/// What a frame from the peer means for the driver.
+/// The meaning of a frame from the peer, for the driver.
 #[derive(Debug)]
 pub enum Event<'a, O, I> {
     /// The peer calls. Answer with [`reply`](super::Mux::reply) or [`fail`](super::Mux::fail).
     Call {
         /// The number of the call.
         call: u64,
-        /// Who calls what.
+        /// The call's source, target and function.
         header: Box<CallHeader>,
         /// The arguments.
         payload: Bytes,
@@ -21,33 +21,33 @@ pub enum Event<'a, O, I> {
     RequestData {
         /// The number of the call.
         call: u64,
-        /// What the driver keeps of it.
+        /// The driver's handle of the call.
         handle: &'a mut I,
         /// The part.
         payload: Bytes,
         /// Whether it is the last one.
         last: bool,
     },
-    /// The peer has taken in some of the body of this node's reply: try to
+    /// The peer has consumed some of the body of this node's reply: try to
     /// [`send`](super::Mux::send) again.
     ReplyRoom {
         /// The number of the call.
         call: u64,
-        /// What the driver keeps of it.
+        /// The driver's handle of the call.
         handle: &'a mut I,
     },
     /// The peer no longer wants the answer to its call, or the rest of it. The call is over.
     Cancelled {
         /// The number of the call.
         call: u64,
-        /// What the driver kept of it.
+        /// The driver's handle of the call.
         handle: I,
     },
     /// A call of this node succeeded, and is over.
     Reply {
         /// The number of the call.
         call: u64,
-        /// What the driver kept of it.
+        /// The driver's handle of the call.
         handle: O,
         /// The result.
         payload: Bytes,
@@ -56,7 +56,7 @@ pub enum Event<'a, O, I> {
     ReplyStarts {
         /// The number of the call.
         call: u64,
-        /// What the driver keeps of it.
+        /// The driver's handle of the call.
         handle: &'a mut O,
         /// The result.
         payload: Bytes,
@@ -65,7 +65,7 @@ pub enum Event<'a, O, I> {
     ReplyData {
         /// The number of the call.
         call: u64,
-        /// What the driver keeps of it.
+        /// The driver's handle of the call.
         handle: &'a mut O,
         /// The part.
         payload: Bytes,
@@ -74,7 +74,7 @@ pub enum Event<'a, O, I> {
     ReplyEnds {
         /// The number of the call.
         call: u64,
-        /// What the driver kept of it.
+        /// The driver's handle of the call.
         handle: O,
         /// The part.
         payload: Bytes,
@@ -83,24 +83,24 @@ pub enum Event<'a, O, I> {
     Failed {
         /// The number of the call.
         call: u64,
-        /// What the driver kept of it.
+        /// The driver's handle of the call.
         handle: O,
-        /// Why.
+        /// The reason.
         error: CallError,
     },
-    /// The peer has taken in some of the body of a call of this node: try to
+    /// The peer has consumed some of the body of a call of this node: try to
     /// [`send`](super::Mux::send) again.
     RequestRoom {
         /// The number of the call.
         call: u64,
-        /// What the driver keeps of it.
+        /// The driver's handle of the call.
         handle: &'a mut O,
     },
     /// The peer does not want the rest of the body of a call of this node. The call goes on.
     RequestUnwanted {
         /// The number of the call.
         call: u64,
-        /// What the driver keeps of it.
+        /// The driver's handle of the call.
         handle: &'a mut O,
     },
     /// The peer shuts down: from now on [`open`](super::Mux::open) refuses.

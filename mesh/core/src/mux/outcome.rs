@@ -1,12 +1,12 @@
-//! How what the driver asks for can end.
+//! The results and errors of the multiplexer's methods.
 
 use wattle_contracts::call::{CallError, ErrorKind};
 
-/// Why a call is not begun. Nothing was sent: another node may be asked.
+/// The reason why a call was not begun. Nothing was sent, so another node may be tried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// As many calls as allowed are under way, or too much waits to be sent.
+    /// The limit of calls in flight or of queued bytes is reached.
     #[error("too many calls to that node are under way")]
     Overloaded,
     /// The peer shuts down and takes no new calls.
@@ -20,7 +20,7 @@ pub enum OpenError {
     TooLarge {
         /// Their size, in bytes.
         size: usize,
-        /// The most, in bytes.
+        /// The limit, in bytes.
         limit: usize,
     },
 }
@@ -36,7 +36,7 @@ impl From<OpenError> for CallError {
     }
 }
 
-/// Why an answer is not sent.
+/// The reason why a reply was not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
     /// The call is over: cancelled, answered, or its stream is gone.
@@ -47,24 +47,24 @@ pub enum ReplyError {
     TooLarge {
         /// Its size, in bytes.
         size: usize,
-        /// The most, in bytes.
+        /// The limit, in bytes.
         limit: usize,
     },
-    /// The peer does not read what it was answered before. The call is still open: fail it.
+    /// The peer is not reading earlier replies. The call is still open: fail it.
     #[error("{waiting} bytes of earlier results wait to be read by the caller")]
     Full {
-        /// How many, in bytes.
+        /// The size of the queued replies, in bytes.
         waiting: usize,
     },
 }
 
-/// What became of a part of a body that was to be sent.
+/// The result of sending a part of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub enum Sent {
     /// All of it is on its way.
     All,
-    /// What is left of it has to wait for credit ([`RequestRoom`](super::Event::RequestRoom),
+    /// The rest has to wait for credit ([`RequestRoom`](super::Event::RequestRoom),
     /// [`ReplyRoom`](super::Event::ReplyRoom)), or for the writer
     /// ([`has_room`](super::Mux::has_room) after [`take`](super::Mux::take)).
     Wait,
@@ -82,7 +82,7 @@ pub struct Violation {
     pub(super) why: &'static str,
 }
 
-/// What [`close`](super::Mux::close) gives back, in the order of the calls' numbers.
+/// The calls that [`close`](super::Mux::close) ends, ordered by number.
 #[derive(Debug)]
 pub struct Closed<O, I> {
     /// The calls that this node had made.
@@ -91,16 +91,16 @@ pub struct Closed<O, I> {
     pub incoming: Vec<(u64, I)>,
 }
 
-/// A call of this node whose stream died under it.
+/// A call of this node whose stream was lost.
 #[derive(Debug)]
 pub struct Lost<O> {
     /// The number of the call.
     pub call: u64,
-    /// What the driver kept of it.
+    /// The driver's handle of the call.
     pub handle: O,
     /// Whether the call had left this node, so that it may have run. If not, it certainly has
     /// not, and may be made again elsewhere.
     pub may_have_run: bool,
-    /// What to tell the caller.
+    /// The error for the caller.
     pub error: CallError,
 }

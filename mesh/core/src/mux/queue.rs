@@ -59,7 +59,7 @@ impl Queue {
         }
     }
 
-    /// Gives the frame to the writer, and says what it costs.
+    /// Hands the frame to the writer, and returns its cost.
     fn hand_over(&mut self, frame: Frame, due: &mut Vec<Frame>) -> usize {
         self.ends = self.ends.saturating_sub(usize::from(ends_call(&frame.head)));
         if let FrameHead::Call { call, .. } = frame.head {
@@ -74,22 +74,22 @@ impl Queue {
         self.heads.is_empty() && self.parts.is_empty()
     }
 
-    /// How many heads and signals wait.
+    /// Number of queued heads and signals.
     pub(super) fn heads(&self) -> usize {
         self.heads.len()
     }
 
-    /// The payload of calls and replies that waits, in bytes.
+    /// The queued payload of calls and replies, in bytes.
     pub(super) fn head_bytes(&self) -> usize {
         self.head_bytes
     }
 
-    /// The parts of bodies that wait, in bytes.
+    /// The queued parts of bodies, in bytes.
     pub(super) fn part_bytes(&self) -> usize {
         self.part_bytes
     }
 
-    /// How many of the waiting frames end a call of the peer.
+    /// Number of queued frames that end a call of the peer.
     pub(super) fn ends(&self) -> usize {
         self.ends
     }
@@ -101,7 +101,7 @@ impl Queue {
     }
 }
 
-/// What a frame costs besides its payload, roughly.
+/// Approximate size of a frame without its payload.
 const HEAD_COST: usize = 32;
 
 fn ends_call(head: &FrameHead) -> bool {

@@ -1,4 +1,4 @@
-//! What each frame from the peer does.
+//! Handles the frames from the peer.
 
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::wire::{Frame, FrameHead, Side};
@@ -8,13 +8,13 @@ use bytes::Bytes;
 use super::body::{Arrived, Inflow, Outflow};
 use super::{Event, Incoming, Mux, Violation};
 
-/// A peer that goes on calling while this many answers, as a multiple of [`super::Limits::calls`],
-/// wait for it to read them does not read at all.
+/// Limit on a peer's unread responses, as a multiple of [`super::Limits::calls`]. A peer that keeps
+/// calling beyond it is not reading at all.
 const UNREAD_ANSWERS: usize = 4;
 
 impl<O, I> Mux<O, I> {
-    /// Takes in a frame. `accept` makes what the driver keeps of a call of the peer; it is asked
-    /// only for a call that is taken.
+    /// Handles a frame. `accept` creates the driver's handle for a call of the peer, and is called
+    /// only if the call is accepted.
     pub fn receive(
         &mut self,
         frame: Frame,
@@ -74,7 +74,8 @@ impl<O, I> Mux<O, I> {
         if answers > UNREAD_ANSWERS * self.limits.calls {
             return violation(call, "calls by a peer that reads no answers");
         }
-        // Answers that wait count: else a peer that calls and never reads fills this node.
+        // Queued responses count, or a peer that calls and never reads would fill this node's
+        // memory.
         if self.incoming.len() + answers >= self.limits.calls || !self.heads_have_room() {
             let text = "too many calls from that node are under way; the call was not begun";
             let error = CallError::new(ErrorKind::Overloaded, text);
@@ -222,7 +223,7 @@ impl<O, I> Mux<O, I> {
         Ok(entry.map_or(Event::Nothing, |entry| event(&mut entry.handle)))
     }
 
-    /// For a call of this node that it does not know: late, or never made.
+    /// Handles a frame for an unknown outgoing call, which has either ended or was never made.
     fn late_for_caller(&mut self, call: u64) -> Result<Event<'_, O, I>, Violation> {
         match call < self.next && call > 0 {
             true => self.late(),
@@ -230,7 +231,7 @@ impl<O, I> Mux<O, I> {
         }
     }
 
-    /// For a call of the peer that this node does not know: late, or never made.
+    /// Handles a frame for an unknown incoming call, which has either ended or was never made.
     fn late_for_callee(&mut self, call: u64) -> Result<Event<'_, O, I>, Violation> {
         match call <= self.seen && call > 0 {
             true => self.late(),

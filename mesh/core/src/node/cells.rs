@@ -1,4 +1,4 @@
-//! What this node does about the other cells, and what it knows of their nodes. What is to be done, [`Cells`] says.
+//! Executes the plan that [`Cells`] computes for the other cells, and tracks their nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -17,43 +17,43 @@ use crate::redial::{Source, Target};
 use crate::statement::Runs;
 use crate::time::Time;
 
-/// Between two looks at the cells, where nothing in particular has happened.
+/// Interval at which the plan is checked when no event triggers it.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What this node knows of other cells.
+/// This node's knowledge of other cells.
 #[derive(Debug)]
 pub(super) struct RemoteCells {
     own: CellName,
-    /// The nodes that this one has met, each with the cell that it named when it was admitted. As many as certificates were
-    /// signed, at most.
+    /// The nodes that this one has met, each with the cell that it announced on admission. Bounded
+    /// by the number of signed certificates.
     announced: BTreeMap<NodeId, CellName>,
     cells: Cells,
     author: Author,
     plan: Arc<Plan>,
     looked: Time,
-    /// The summaries among the records, where they are others than those that were read.
+    /// The summary records, if they have changed since they were last read.
     news: Option<Vec<Arc<Record>>>,
     /// The summary of this node's own cell.
     summary: Option<Arc<Record>>,
-    /// Nodes of other cells that were called since the last look.
+    /// Nodes of other cells that were called since the last check.
     called: BTreeSet<NodeId>,
-    /// Nobody of another cell was ever met or heard of: there is nothing to do.
+    /// Whether no node of another cell is known, so that there is nothing to do.
     is_alone: bool,
     members: BTreeMap<NodeId, RemoteMember>,
-    /// The summaries that these are of, and whether each of those cells is reached.
+    /// The summaries from which `members` was built, each with whether its cell is reached.
     merged: Vec<(Arc<Summary>, bool)>,
-    /// Who has written the summary of a cell that it is not in.
+    /// The cell and the writer of each rejected summary.
     refused: Vec<(CellName, NodeId)>,
 }
 
-/// A node of another cell, by the summary of that.
+/// A node of another cell, as that cell's summary describes it.
 #[derive(Debug)]
 pub struct RemoteMember {
     cell: CellName,
     summary: Arc<Summary>,
-    /// Its place in the summary.
+    /// Its index in the summary.
     place: usize,
-    /// What it serves; none where it serves nothing, as most do.
+    /// The components that it serves; `None` if it serves nothing, as most nodes do.
     runs: Option<Box<Runs>>,
     is_reached: bool,
 }
@@ -74,12 +74,12 @@ impl RemoteMember {
         self.member().map(|member| &member.labels)
     }
 
-    /// Where it is reached.
+    /// Its addresses.
     pub fn addresses(&self) -> &[String] {
         self.member().map(|member| member.addresses.as_slice()).unwrap_or_default()
     }
 
-    /// What it serves.
+    /// The components that it serves.
     pub fn runs(&self) -> &Runs {
         static NOTHING: LazyLock<Runs> = LazyLock::new(Runs::default);
         self.runs.as_deref().unwrap_or(&NOTHING)
@@ -109,7 +109,7 @@ impl RemoteCells {
         }
     }
 
-    /// A node says which cell it is in.
+    /// Records the cell that a node has announced.
     pub(super) fn announced(&mut self, node: NodeId, cell: &CellName) {
         self.is_alone &= *cell == self.own;
         if self.announced.get(&node) != Some(cell) {
@@ -125,12 +125,12 @@ impl RemoteCells {
         self.plan.remote_peers.contains(&node)
     }
 
-    /// Through whom nodes of other cells are reached that are not connected.
+    /// The relay for each node of another cell that is not connected.
     pub(super) fn gateways(&self) -> &Arc<BTreeMap<NodeId, NodeId>> {
         &self.plan.gateways
     }
 
-    /// When the next look is worth it.
+    /// The time of the next check.
     pub(super) fn wake_at(&self) -> Time {
         match () {
             () if self.news.is_some() || !self.called.is_empty() => Time::ZERO,
@@ -139,7 +139,7 @@ impl RemoteCells {
         }
     }
 
-    /// Takes over what the summaries tell of the nodes of other cells. Returns whether that has changed.
+    /// Rebuilds the remote members from the summaries. Returns whether they have changed.
     fn merge_summaries(&mut self, wall: UnixMillis) -> bool {
         let Self { cells, plan, members, merged, .. } = self;
         let is_reached = |cell: &CellName| plan.cells.get(cell).copied().unwrap_or(false);
@@ -170,12 +170,14 @@ impl RemoteCells {
 }
 
 impl<C: Copy + Ord> Node<C> {
-    /// Whether a node is in this one's cell. So is one that was never met: only in a cell are nodes heard of that were not.
+    /// Whether a node is in this node's cell. A node that was never met counts as near, since such
+    /// nodes are only heard of within a cell.
     pub fn is_near(&self, node: NodeId) -> bool {
         self.cells.is_near(node)
     }
 
-    /// What a summary tells of a node, where that counts: what this node sees itself of its own cell is better.
+    /// A node's entry in a summary, unless this node has a better, direct view of it in its own
+    /// cell.
     pub fn remote_member(&self, node: NodeId) -> Option<&RemoteMember> {
         let member = self.cells.members.get(&node).filter(|_| node != self.config.id)?;
         let is_seen = |known: &membership::Node| known.status() != NodeStatus::Unreachable;
@@ -195,7 +197,7 @@ impl<C: Copy + Ord> Node<C> {
         self.membership.nodes().map(membership::Node::id).chain(remote.copied())
     }
 
-    /// How a node stands, of whatever cell it is.
+    /// The status of a node in any cell.
     pub fn status(&self, node: NodeId) -> Option<NodeStatus> {
         match self.remote_member(node).filter(|_| !self.is_connected(node)) {
             Some(remote) if remote.is_reached => Some(NodeStatus::Alive),
@@ -204,14 +206,14 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    /// The labels of a node, as far as it has said so.
+    /// The labels of a node, as far as they are known.
     pub fn labels(&self, node: NodeId) -> &Labels {
         static NONE: Labels = Labels::new();
         let said = || self.statements(node).map(|said| &said.about.about.labels);
         self.remote_member(node).and_then(RemoteMember::labels).or_else(said).unwrap_or(&NONE)
     }
 
-    /// What a node says that it runs.
+    /// The components that a node reports as running.
     pub fn runs(&self, node: NodeId) -> Option<&Runs> {
         let said = || self.statements(node).map(|said| &said.runs);
         self.remote_member(node).map(RemoteMember::runs).or_else(said)
@@ -231,25 +233,25 @@ impl<C: Copy + Ord> Node<C> {
         LiveNodes::new(self.config.id, nodes)
     }
 
-    /// What is to be done about the other cells, as things are.
+    /// The current plan for the other cells.
     pub fn cell_plan(&self) -> &Plan {
         &self.cells.plan
     }
 
-    /// The records may hold other summaries than before: these.
+    /// Handles the current records, whose summaries may have changed.
     pub fn handle_summaries<'a>(&mut self, records: impl Iterator<Item = &'a Arc<Record>>) {
         let is_summary = |record: &&Arc<Record>| matches!(record.body, RecordBody::Cell(_));
         self.cells.news = Some(records.filter(is_summary).cloned().collect());
     }
 
-    /// A node is called: one of another cell gets a connection of its own.
+    /// Records a call to a node. A node of another cell then gets a direct connection.
     pub fn handle_called(&mut self, node: NodeId) {
         if self.remote_member(node).is_some() {
             self.cells.called.insert(node);
         }
     }
 
-    /// Looks what is to be done about other cells, and does it.
+    /// Updates the plan for the other cells, and executes it.
     pub(super) fn update_cells(&mut self, now: Time, wall: UnixMillis, host: &impl Host<C>) {
         if now < self.cells.wake_at() {
             return;
@@ -281,7 +283,8 @@ impl<C: Copy + Ord> Node<C> {
             }
             self.has_changed = true;
         }
-        // Also with the same plan: a summary is too old by a clock that is ahead, and young again once that is corrected.
+        // Also needed if the plan is unchanged: a summary expires under a clock that is ahead, and
+        // is valid again once that is corrected.
         self.has_changed |= self.cells.merge_summaries(wall);
         self.write_summary(now, wall, host);
     }
@@ -302,7 +305,7 @@ impl<C: Copy + Ord> Node<C> {
         let refused = self.cells.cells.hear(summaries, &connected);
         for (cell, writer) in &refused {
             let (cell, writer) = (cell.clone(), *writer);
-            // Said once.
+            // Report each only once.
             if !self.cells.refused.contains(&(cell.clone(), writer)) {
                 self.out.push_back(Output::SummaryRefused { cell, writer });
             }
@@ -329,9 +332,9 @@ impl<C: Copy + Ord> Node<C> {
         cells.look(now, wall, &near, &linked, announced)
     }
 
-    /// Where those are reached that are to be dialled.
+    /// Adds the addresses of the nodes that are to be dialled.
     fn hint_members(&mut self, now: Time, plan: &Plan) {
-        // Most nodes want nobody of another cell.
+        // Most nodes need no connection to another cell.
         let all = (!plan.wanted.is_empty()).then(|| self.cells.cells.addresses());
         let remote = all.into_iter().flatten().filter(|(node, _)| plan.wanted.contains(node));
         let own = match self.cells.summary.as_ref().map(|record| &record.body) {

@@ -1,4 +1,4 @@
-//! The connections that stand, and which of several to one peer is used.
+//! The open connections, and the choice among several to one peer.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,20 +12,22 @@ use crate::membership::Evidence;
 use crate::redial::{Connection as Candidate, by_preference, superfluous};
 use crate::time::Time;
 
-/// A peer that said goodbye has sent its last answers; they may take so long to arrive.
+/// Time to wait for the last responses of a peer that has said goodbye.
 const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long after a peer was asked to make no more calls some may still arrive, which it had sent before it read that.
+/// Time after a drain request in which calls may still arrive that the peer sent before it read the
+/// request.
 const DRAIN_DELAY: Duration = Duration::from_secs(1);
 
-/// A drained connection on which calls are still under way is closed after so long at last.
+/// Time after which a draining connection is closed even if calls are still in flight.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(30);
 
-/// The node with the higher id waits so much longer before it drains a connection. Where the two see different ones as
-/// superfluous, it has heard of the other's choice by then, and follows it.
+/// Extra wait of the node with the higher id before it drains a connection. If the two nodes
+/// consider different connections superfluous, it has learned the other's choice by then, and
+/// follows it.
 const FOLLOW_DELAY: Duration = Duration::from_millis(500);
 
-/// What only the driver knows, and is asked for while something is decided.
+/// The facts that only the driver knows, and the operations on its connections.
 pub trait Host<C> {
     /// Whether no call is under way on a connection.
     fn is_idle(&self, connection: C) -> bool;
@@ -36,16 +38,16 @@ pub trait Host<C> {
     /// Asks the peer to make no more calls on it.
     fn ask_to_drain(&self, connection: C);
 
-    /// Lets no call of this node begin on it any more.
+    /// Stops this node from beginning new calls on it.
     fn stop_calls(&self, connection: C);
 
-    /// If no call is under way on it, lets none begin any more. Whether none is.
+    /// Stops new calls on it if none is in flight. Returns whether it was idle.
     fn close_if_idle(&self, connection: C) -> bool;
 
     /// Whether a node belongs to the mesh, as far as this one can tell.
     fn is_member(&self, node: NodeId) -> bool;
 
-    /// Whether others take records from this node.
+    /// Whether other nodes accept records from this node.
     fn may_write_records(&self) -> bool;
 }
 
@@ -56,32 +58,33 @@ struct Connection {
     /// Whether it is to a node of this one's cell.
     is_near: bool,
     dialler: NodeId,
-    /// Where the peer is seen.
+    /// The peer's observed address.
     remote: String,
     since: Time,
     /// When something was last heard on it.
     heard: Time,
-    /// Whether everything that is needed to talk on it is there.
+    /// Whether it is fully set up and can carry traffic.
     is_usable: bool,
-    /// Since when the peer is about to close it.
+    /// The time at which the peer announced that it will close it.
     closing: Option<Time>,
 }
 
-/// The connection to a peer that is used for what is new.
+/// The connection to a peer that is used for new traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Used<C> {
     connection: C,
     is_near: bool,
 }
 
-/// Every connection that stands.
+/// All open connections.
 #[derive(Debug)]
 pub(super) struct Connections<C> {
     all: BTreeMap<C, Connection>,
     used: BTreeMap<NodeId, Used<C>>,
     /// Whether the peer is about to close one of them.
     has_closing: bool,
-    /// Since when the peer is asked to make no more calls on them, because another one was to stay.
+    /// The connections that are drained in favour of another, each with the time at which that
+    /// began.
     draining: BTreeMap<C, Time>,
 }
 
@@ -97,12 +100,12 @@ impl<C> Default for Connections<C> {
 }
 
 impl<C: Copy + Ord> Connections<C> {
-    /// The peers that can be talked to.
+    /// The peers with a usable connection.
     pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.used.keys().copied()
     }
 
-    /// Looks at them all the time while one is to be closed.
+    /// Polls continuously while a connection is waiting to be closed.
     pub(super) fn wake_at(&self) -> Time {
         match self.has_closing || !self.draining.is_empty() || self.all.len() > self.used.len() {
             true => Time::ZERO,
@@ -128,7 +131,7 @@ impl<C: Copy + Ord> Connections<C> {
         self.of(peer).map(candidate).collect()
     }
 
-    /// The connection to use for what is new.
+    /// The connection to use for new traffic.
     fn best(
         &self,
         peer: NodeId,
@@ -161,7 +164,7 @@ impl<C: Copy + Ord> Connections<C> {
         several
     }
 
-    /// Those whose peer has said its last word.
+    /// The closing connections whose peer has sent its last responses, or has timed out.
     fn left_over(&self, now: Time, host: &impl Host<C>) -> Vec<C> {
         if !self.has_closing {
             return Vec::new();
@@ -181,8 +184,9 @@ impl<C: Copy + Ord> Connections<C> {
         });
     }
 
-    /// Those that are drained: the peer has had the time to read that, and no call is under way. Also the last one to a
-    /// peer, where the one that was to stay is lost: the peer would never call on it again, and a new one is dialled.
+    /// The connections that have finished draining: the peer has had time to read the request, and
+    /// no call is in flight. This includes the last connection to a peer if the preferred one was
+    /// lost, since the peer would never call on it again. A new one is then dialled.
     fn drained(&self, now: Time, host: &impl Host<C>) -> Vec<C> {
         let is_over = |(id, since): &(&C, &Time)| {
             let used = self.all.get(id).and_then(|one| self.used.get(&one.peer));
@@ -197,7 +201,7 @@ impl<C: Copy + Ord> Connections<C> {
 }
 
 impl<C: Copy + Ord> Node<C> {
-    /// An admitted connection stands, to a node that has said which cell it is in.
+    /// Handles a new admitted connection to a node that has announced its cell.
     pub fn handle_connected(
         &mut self,
         now: Time,
@@ -225,7 +229,7 @@ impl<C: Copy + Ord> Node<C> {
         self.has_changed = true;
     }
 
-    /// From now on a connection can be talked on.
+    /// Handles a connection that has become usable.
     pub fn handle_usable(&mut self, now: Time, connection: C, host: &impl Host<C>) {
         let Some(one) = self.connections.all.get_mut(&connection) else { return };
         (one.is_usable, one.heard) = (true, now);
@@ -238,8 +242,8 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    /// The peer is about to close a connection: this side does, once it has every answer. Closing is what discards answers, so
-    /// who waits for them does it.
+    /// Handles the peer's notice that a connection is about to close. This side closes it once it
+    /// has all responses: closing discards responses, so the side that waits for them does it.
     pub fn handle_closing(&mut self, now: Time, connection: C, host: &impl Host<C>) {
         if let Some(one) = self.connections.all.get_mut(&connection) {
             one.closing.get_or_insert(now);
@@ -248,7 +252,7 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    /// The same for all connections to a peer.
+    /// Marks all connections to a peer as closing.
     pub(super) fn handle_leaving(&mut self, now: Time, peer: NodeId) {
         for one in self.connections.all.values_mut().filter(|one| one.peer == peer) {
             one.closing.get_or_insert(now);
@@ -256,7 +260,7 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    /// A connection is gone.
+    /// Handles a closed or lost connection.
     pub fn handle_disconnected(
         &mut self,
         now: Time,
@@ -276,7 +280,7 @@ impl<C: Copy + Ord> Node<C> {
         self.has_changed = true;
     }
 
-    /// A ping was answered.
+    /// Handles the response to a ping.
     pub fn handle_pong(&mut self, now: Time, connection: C, round_trip: Duration) {
         let Some(one) = self.connections.all.get_mut(&connection) else { return };
         one.heard = now;
@@ -285,12 +289,12 @@ impl<C: Copy + Ord> Node<C> {
         self.heard_from(now, peer);
     }
 
-    /// Whether a peer can be talked to over a connection.
+    /// Whether there is a usable connection to a peer.
     pub fn is_connected(&self, peer: NodeId) -> bool {
         self.connections.used.contains_key(&peer)
     }
 
-    /// The connection to a peer that is used for what is new.
+    /// The connection to a peer that is used for new traffic.
     pub fn connection(&self, peer: NodeId) -> Option<C> {
         self.connections.used.get(&peer).map(|used| used.connection)
     }
@@ -300,7 +304,7 @@ impl<C: Copy + Ord> Node<C> {
         self.connections.of(peer).map(|(id, _)| id).collect()
     }
 
-    /// To whom a connection is.
+    /// The peer of a connection.
     pub fn peer_of(&self, connection: C) -> Option<NodeId> {
         self.connections.all.get(&connection).map(|one| one.peer)
     }
@@ -310,33 +314,33 @@ impl<C: Copy + Ord> Node<C> {
         self.connections.all.get(&connection).is_some_and(|one| one.closing.is_some())
     }
 
-    /// Everybody to whom there is a connection, usable or not.
+    /// All peers with a connection, usable or not.
     pub fn linked_peers(&self) -> BTreeSet<NodeId> {
         self.connections.all.values().map(|one| one.peer).collect()
     }
 
-    /// The peers that can be talked to, in the order of their ids.
+    /// The peers with a usable connection, ordered by id.
     pub fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.connections.peers()
     }
 
-    /// Those of this node's cell.
+    /// The connected peers in this node's cell.
     pub fn near_peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.connections.used.iter().filter(|(_, used)| used.is_near).map(|(peer, _)| *peer)
     }
 
-    /// Those of other cells.
+    /// The connected peers in other cells.
     pub fn remote_peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.connections.used.iter().filter(|(_, used)| !used.is_near).map(|(peer, _)| *peer)
     }
 
-    /// Those with which records are exchanged, each with whether it is of this node's cell.
+    /// The peers with which records are exchanged, each with whether it is in this node's cell.
     pub fn record_peers(&self) -> impl Iterator<Item = (NodeId, bool)> + '_ {
         let all = self.connections.used.iter().map(|(peer, used)| (*peer, used.is_near));
         all.filter(|(peer, is_near)| *is_near || self.cells.exchanges_records_with(*peer))
     }
 
-    /// Where a peer is seen, by the newest connection first.
+    /// The observed addresses of a peer, newest connection first.
     pub(super) fn seen_at(&self, peer: NodeId) -> Vec<String> {
         let mut seen: Vec<&Connection> = self
             .connections
@@ -354,8 +358,8 @@ impl<C: Copy + Ord> Node<C> {
         addresses
     }
 
-    /// Closes what is not needed any more, once nothing is under way on it, and puts the best connection to each peer that has
-    /// several in front.
+    /// Closes the connections that are no longer needed once they are idle, and selects the best
+    /// connection to each peer that has several.
     pub(super) fn close_superfluous(&mut self, now: Time, host: &impl Host<C>) {
         let grace = self.config.settle_time;
         let mut close = self.connections.left_over(now, host);
@@ -374,8 +378,8 @@ impl<C: Copy + Ord> Node<C> {
         self.out.extend(close.into_iter().map(Output::Close));
     }
 
-    /// Closes the connections to nodes of other cells that this node has made, and that nobody needs any more. What the other
-    /// side has made, it closes.
+    /// Closes the unneeded connections that this node opened to other cells. The other side closes
+    /// those that it opened.
     pub(super) fn close_unwanted(
         &mut self,
         now: Time,

@@ -1,4 +1,4 @@
-//! Whom this node dials, and which nodes it tells its peers of.
+//! Dialling and peer exchange.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,20 +12,20 @@ use super::{Config, Node, Output};
 use crate::redial::{self, MAX_HINTS, PeerExchange, Redial, Source, Target, hints_for};
 use crate::time::Time;
 
-/// The longest wait between two attempts on one node. If it were longer, a network that is whole again would have to wait for
-/// this node.
+/// Maximum wait between two attempts to dial a node. A longer one would delay the recovery from a
+/// partition.
 const MAX_REDIAL_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How this node came to a connection that it dialled itself.
+/// The details of a connection that this node dialled.
 #[derive(Debug, Clone, Copy)]
 pub struct Dialled<'a> {
-    /// Whom it tried to reach; nothing where both sides dialled together.
+    /// The dialled target; `None` for hole punching.
     pub target: Option<&'a Target>,
-    /// Where the peer answered.
+    /// The address at which the peer answered.
     pub address: &'a str,
 }
 
-/// The nodes that may be reached, and what others know of them.
+/// The state of dialling and peer exchange.
 #[derive(Debug)]
 pub(super) struct Dialling {
     redial: Redial,
@@ -76,7 +76,7 @@ impl Dialling {
         self.redial.disconnected(now, peer, rng);
     }
 
-    /// A connection to this node is needed now.
+    /// Requests a connection to `node` now.
     pub(super) fn need(&mut self, now: Time, node: NodeId) {
         self.due = Time::ZERO;
         self.redial.need(now, node);
@@ -100,7 +100,8 @@ impl Dialling {
 }
 
 impl<C: Copy + Ord> Node<C> {
-    /// A peer, an operator or a discovery service says that `target` may be reached at `addresses`.
+    /// Adds a hint from a peer, an operator or a discovery service that `target` may be reached at
+    /// `addresses`.
     pub fn add_hint(
         &mut self,
         now: Time,
@@ -112,7 +113,7 @@ impl<C: Copy + Ord> Node<C> {
         self.dialling.has_news |= self.dialling.redial.hint(now, target, addresses, source);
     }
 
-    /// A peer says which nodes it knows.
+    /// Handles a peer's list of the nodes that it knows.
     pub fn handle_peer_hints(
         &mut self,
         now: Time,
@@ -120,7 +121,7 @@ impl<C: Copy + Ord> Node<C> {
         hints: Vec<PeerHint>,
         rng: &mut impl Rng,
     ) {
-        // Of other cells there are summaries.
+        // Nodes of other cells are learned from summaries instead.
         if !self.is_near(from) {
             return;
         }
@@ -130,18 +131,18 @@ impl<C: Copy + Ord> Node<C> {
         self.dial_due(now, rng);
     }
 
-    /// An attempt came to nothing.
+    /// Handles a failed attempt.
     pub fn handle_dial_failed(&mut self, now: Time, target: &Target, rng: &mut impl Rng) {
         self.dialling.due = Time::ZERO;
         self.dialling.redial.failed(now, target, rng);
     }
 
-    /// An attempt on an address led to this node itself.
+    /// Handles an address that led to this node itself.
     pub fn handle_own_address(&mut self, now: Time, address: &str) {
         self.dialling.redial.answered(now, address, self.config.id);
     }
 
-    /// How late this node is with what it does by the clock.
+    /// Reports the delay with which this node handles its timeouts.
     pub fn handle_late(&mut self, by: Duration) {
         self.dialling.redial.late(by);
     }
@@ -154,7 +155,7 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    /// Dials nobody any more: this node is about to leave.
+    /// Stops all dialling, because this node is about to leave.
     pub fn stop_dialling(&mut self) {
         self.dialling.has_stopped = true;
     }
@@ -169,12 +170,12 @@ impl<C: Copy + Ord> Node<C> {
         dialling.due = dialling.redial.wake_at();
     }
 
-    /// What is known of where nodes are reached.
+    /// The known addresses of other nodes.
     pub fn addresses(&self) -> &Redial {
         &self.dialling.redial
     }
 
-    /// Tells the peers of this cell of the others, now and then.
+    /// Periodically sends the known nodes to the peers in this cell.
     pub(super) fn exchange_peers(&mut self, now: Time) {
         if now < self.dialling.peer_exchange.wake_at() {
             return;
@@ -192,7 +193,7 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    /// Tells one peer of all other nodes.
+    /// Sends all other nodes to one peer.
     pub(super) fn tell_of_all(&mut self, peer: NodeId) {
         self.tell_of(peer, self.hints(self.dialling.redial.to_remember()));
     }
@@ -204,13 +205,13 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    /// What peers of this cell are told of these nodes.
+    /// The hints about these nodes for the peers in this cell.
     fn hints(&self, known: impl Iterator<Item = (NodeId, Vec<String>)>) -> Vec<PeerHint> {
         let near = known.filter(|(node, _)| self.is_near(*node));
         near.map(|(node, addresses)| PeerHint { node, addresses }).collect()
     }
 
-    /// Keeps where others were reached, if that has changed.
+    /// Has the peers' addresses stored, if they have changed.
     pub(super) fn remember(&mut self) {
         if !std::mem::take(&mut self.dialling.has_news) {
             return;

@@ -1,7 +1,8 @@
-//! Reaching nodes behind NATs: both sides dial at the same moment, brought together by a neighbour.
+//! Reaches nodes behind NATs: a common neighbour makes both sides dial at the same moment.
 //!
-//! Both dial as ever, from the port on which they listen, and each one's handshake is the packet that opens its NAT. So there
-//! is no second kind of connection: whichever stands is admitted as all are, and of two the usual one stays.
+//! Both dial as usual, from their listening port, and each handshake is the packet that opens its
+//! own NAT. So there is no second kind of connection: whichever succeeds is admitted normally, and
+//! if both do, the usual rule decides which stays.
 
 use rand::Rng;
 use wattle_contracts::control::{Control, HolePunch};
@@ -13,12 +14,12 @@ use crate::hole_punching::{
 };
 use crate::time::Time;
 
-/// Whom this node wants to reach, and whom it brings together.
+/// This node's state as an initiator and as a rendezvous point.
 #[derive(Debug)]
 pub(super) struct HolePunching {
     initiator: Initiator,
     rendezvous: Rendezvous,
-    /// When the initiator has something to do, if nobody comes or goes before.
+    /// The next time at which the initiator has work, unless the membership changes first.
     due: Time,
 }
 
@@ -34,14 +35,14 @@ impl HolePunching {
         self.due
     }
 
-    /// Somebody may have come or gone.
+    /// Schedules a check, because the membership may have changed.
     pub(super) fn look_again(&mut self) {
         self.due = Time::ZERO;
     }
 }
 
 impl<C: Copy + Ord> Node<C> {
-    /// Asks neighbours to bring this node together with those that it doesn't reach by itself.
+    /// Asks neighbours to introduce this node to the nodes that it doesn't reach directly.
     pub(super) fn find_rendezvous(&mut self, now: Time, rng: &mut impl Rng) {
         if now < self.hole_punching.due {
             return;
@@ -59,7 +60,7 @@ impl<C: Copy + Ord> Node<C> {
         self.approach(actions);
     }
 
-    /// A peer asks to be brought together with another, or does so.
+    /// Handles a hole punching message from a peer.
     pub fn handle_hole_punch(
         &mut self,
         now: Time,
@@ -91,13 +92,13 @@ impl<C: Copy + Ord> Node<C> {
         self.approach(actions);
     }
 
-    /// A neighbour says where it sees this node.
+    /// Handles a neighbour's report of this node's observed address.
     pub fn handle_seen_at(&mut self, now: Time, by: NodeId, address: String) {
         self.hole_punching.initiator.seen_at(now, by, address);
         self.hole_punching.look_again();
     }
 
-    /// This node has other addresses than before.
+    /// Handles a change of this node's addresses.
     pub fn handle_moved(&mut self, now: Time) {
         self.hole_punching.initiator.start_afresh(now);
         self.hole_punching.look_again();
@@ -117,7 +118,8 @@ impl<C: Copy + Ord> Node<C> {
                 Action::Ask { neighbour, node } => {
                     self.send(neighbour, Control::HolePunch(HolePunch::Ask { node }));
                 }
-                // It may have come by itself; an ordinary attempt that is under way is no reason to wait.
+                // It may have connected in the meantime. An ordinary attempt in progress is no
+                // reason to wait.
                 Action::Dial { node, .. } if self.is_connected(node) => {}
                 Action::Dial { node, addresses } => {
                     self.out.push_back(Output::DialTogether { node, addresses });

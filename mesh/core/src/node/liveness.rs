@@ -1,4 +1,4 @@
-//! Who is there: what nodes say of themselves, the questions whether they answer, and what others are told of that.
+//! The liveness of other nodes: their statements, the probes, and this node's reachability report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,22 +15,22 @@ use crate::membership::{self, Change, Evidence, LEFT, NodeStatus};
 use crate::redial::{Source, Target};
 use crate::time::Time;
 
-/// A peer is asked only when a ping of its connection is overdue by this.
+/// Time by which a ping must be overdue before its peer is probed.
 const PING_GRACE: Duration = Duration::from_millis(500);
 
-/// The questions under way, and what was said.
+/// The probes in flight, and the nodes' statements.
 #[derive(Debug)]
 pub(super) struct Liveness {
     statements: BTreeMap<NodeId, Statements>,
     prober: Prober,
     reporter: Reporter,
-    /// Whether there may be something else to report than when that was last looked at.
+    /// Whether the report may have changed since the last check.
     has_moved: bool,
-    /// Until when a node counts as having begun a handshake that did not end; zero if none does.
+    /// The time until which an unfinished handshake counts; zero if there is none.
     unfinished_handshakes: Time,
-    /// When the membership wants to be told the time again.
+    /// The time of the membership's next tick.
     settles: Time,
-    /// When the prober has something to do, if nothing changes before.
+    /// The next time at which the prober has work, unless something changes first.
     probes: Time,
 }
 
@@ -58,12 +58,12 @@ impl Liveness {
 }
 
 impl<C: Copy + Ord> Node<C> {
-    /// What a node says of itself, if it has said anything.
+    /// A node's statements about itself, if it has made any.
     pub fn statements(&self, node: NodeId) -> Option<&Statements> {
         self.liveness.statements.get(&node)
     }
 
-    /// Gossip's failure detector has made up its mind again, and nodes have said something.
+    /// Handles a new verdict of gossip's failure detector, and gossiped statements.
     pub fn handle_gossip(
         &mut self,
         now: Time,
@@ -75,7 +75,7 @@ impl<C: Copy + Ord> Node<C> {
         self.handle_statements(now, statements, rng);
     }
 
-    /// Nodes have said something, from whoever relayed it. Where they say that they are reached is one more hint.
+    /// Handles statements, whichever node relayed them. The addresses in them become dial hints.
     pub fn handle_statements(
         &mut self,
         now: Time,
@@ -92,7 +92,7 @@ impl<C: Copy + Ord> Node<C> {
         self.dial_due(now, rng);
     }
 
-    /// A signed statement, of this node or another. Whether it is news.
+    /// Handles a signed statement of this node or another. Returns whether it is new.
     pub fn handle_statement(&mut self, now: Time, statement: SignedStatement) -> bool {
         let mut changes = Vec::new();
         let statement = Evidence::SignedStatement(Box::new(statement));
@@ -102,7 +102,7 @@ impl<C: Copy + Ord> Node<C> {
         is_news
     }
 
-    /// A node began a handshake that did not end: it does not hear the answers.
+    /// Handles a handshake that did not finish, because the node does not receive the responses.
     pub fn handle_unfinished_handshake(&mut self, now: Time, node: NodeId) {
         let lasts = membership::Config::default().unfinished_handshake_lasts;
         self.liveness.unfinished_handshakes = now.plus(lasts);
@@ -110,7 +110,7 @@ impl<C: Copy + Ord> Node<C> {
         self.has_changed = true;
     }
 
-    /// A peer asks whether somebody is there, or answers.
+    /// Handles a probe or its response from a peer.
     pub fn handle_probe(&mut self, now: Time, from: NodeId, probe: Probe, rng: &mut impl Rng) {
         let mut actions = Vec::new();
         self.liveness.prober.receive(now, from, probe, rng, &mut actions);
@@ -118,11 +118,11 @@ impl<C: Copy + Ord> Node<C> {
         self.liveness.probes = self.liveness.probes.min(self.liveness.prober.wake_at());
     }
 
-    /// A node leaves, and says so itself or through who heard it. Whether it counts.
+    /// Handles a node's goodbye, whether direct or relayed. Returns whether it is accepted.
     pub fn handle_goodbye(&mut self, now: Time, from: NodeId, statement: SignedStatement) -> bool {
         let node = statement.node;
         let is_near = self.is_near(node);
-        // Of another cell, a node speaks for itself alone.
+        // Goodbyes are relayed only within a cell.
         if statement.topic != LEFT || (node != from && !(is_near && self.is_near(from))) {
             return false;
         }
@@ -132,7 +132,7 @@ impl<C: Copy + Ord> Node<C> {
             self.handle_leaving(now, from);
         }
         if is_news && is_near {
-            // Those whom it told itself need not be told again.
+            // Skip the peers that the leaving node has notified itself.
             let connected = |peer: &NodeId| {
                 let report = self.membership.node(*peer).and_then(|known| known.report());
                 report.is_some_and(|report| report.direct(node).is_some())
@@ -146,7 +146,7 @@ impl<C: Copy + Ord> Node<C> {
         true
     }
 
-    /// How this node sees the others: what it tells them.
+    /// This node's reachability report.
     pub fn report(&self, now: Time) -> Report {
         let mut report = self.membership.report(now, |node| self.is_connected(node));
         for node in self.membership.nodes() {
@@ -159,7 +159,7 @@ impl<C: Copy + Ord> Node<C> {
 
     pub(super) fn evidence(&mut self, now: Time, evidence: Evidence) {
         let mut changes = Vec::new();
-        // Most of what comes is this, and it changes nothing.
+        // Most evidence is a round trip, which changes no status.
         let is_round_trip = matches!(evidence, Evidence::RoundTrip(..));
         self.membership.handle(now, evidence, &mut changes);
         if !is_round_trip {
@@ -171,7 +171,7 @@ impl<C: Copy + Ord> Node<C> {
         self.note(changes);
     }
 
-    /// A peer has answered something itself.
+    /// Records a direct response from a peer.
     pub(super) fn heard_from(&mut self, now: Time, peer: NodeId) {
         let mut actions = Vec::new();
         self.liveness.prober.heard(now, peer, &mut actions);
@@ -184,12 +184,13 @@ impl<C: Copy + Ord> Node<C> {
             self.membership.tick(now, &mut changes);
             self.liveness.settles = self.membership.wake_at();
             self.note(changes);
-            // What is known by hearsay only may have had to go.
+            // Nodes that are known only from others may have been evicted.
             let membership = &self.membership;
             self.liveness.statements.retain(|node, _| membership.node(*node).is_some());
         }
         let Liveness { probes, prober, .. } = &mut self.liveness;
-        // Who has answered since then is asked later: as long as nobody came or went, the prober knows.
+        // A peer that has responded since is probed later. While the members are unchanged, the
+        // prober knows when.
         if *probes != Time::ZERO && *probes <= now {
             *probes = prober.wake_at();
         }
@@ -199,7 +200,7 @@ impl<C: Copy + Ord> Node<C> {
         self.publish_report(now);
     }
 
-    /// Asks whoever was not heard for too long.
+    /// Probes the nodes that have been silent for too long.
     fn probe(&mut self, now: Time, rng: &mut impl Rng) {
         let others = self.membership.nodes().filter(|node| node.id() != self.config.id);
         let others = others.filter(|node| node.is_linked() || self.is_near(node.id()));
@@ -212,7 +213,7 @@ impl<C: Copy + Ord> Node<C> {
         self.liveness.probes = self.liveness.prober.wake_at();
     }
 
-    /// Tells the others who is reached from here, when that has changed.
+    /// Publishes the reachability report if it has changed.
     fn publish_report(&mut self, now: Time) {
         if now < self.liveness.report_at() {
             return;

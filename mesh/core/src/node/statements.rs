@@ -1,25 +1,25 @@
-//! What nodes say of themselves, decoded once.
+//! The nodes' statements about themselves, decoded once.
 
 use wattle_contracts::audit::Head;
 use wattle_contracts::signed_statement::SignedStatement;
 
 use crate::statement::{AboutStatement, Load, Runs, Topic};
 
-/// What a node says of itself. Default until it has said something that can be read.
+/// A node's statements about itself. Each has its default value until a readable one arrives.
 #[derive(Debug, Clone, Default)]
 pub struct Statements {
-    /// What it is, and where it is reached.
+    /// Its description and addresses.
     pub about: AboutStatement,
-    /// What it runs and holds.
+    /// Its components and artifacts.
     pub runs: Runs,
-    /// How busy it is.
+    /// Its load.
     pub load: Option<Box<Load>>,
-    /// How far its audit log reaches.
+    /// The head of its audit log.
     pub audit: Option<Box<Head>>,
 }
 
 impl Statements {
-    /// Decodes what is said anew.
+    /// Decodes a new statement.
     pub(super) fn take(&mut self, statement: &SignedStatement) {
         match &*statement.topic {
             topic if topic == Topic::About.name() => {

@@ -134,7 +134,7 @@ fn input() -> impl Strategy<Value = Input> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// What the simulator relies on, which leaves out the looks at which there is nothing to do.
+    /// The simulator relies on this, since it skips the timeouts at which there is nothing to do.
     #[test]
     fn before_its_deadline_a_node_has_nothing_to_do(
         steps in prop::collection::vec((input(), 1u64..5_000_000), 1..40),

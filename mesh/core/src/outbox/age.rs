@@ -1,27 +1,26 @@
-//! How old messages are, by a clock that can't be set.
+//! Measures the age of messages with a clock that can't be set.
 //!
-//! A message may wait for days, through restarts, on a machine whose wall clock begins in 1970 and
-//! is put right hours later: the difference of two wall-clock times would make everything that
-//! waits a lifetime old in that moment, and it would be given up. So the wall clock has no part in
-//! it. What counts is the time for which the machine was on: `CLOCK_BOOTTIME` (clock_gettime(2)),
-//! which goes on while the machine sleeps and while the node is restarted, and is never set. What
-//! passes while the machine is off, nothing trustworthy says after a boot; it does not count, and
-//! neither does what was not noted before a crash of the machine. Thus a message may be kept for
-//! longer than its limit, and is never given up before.
+//! A message may wait for days, across restarts, on a machine whose wall clock starts in 1970 and
+//! is corrected hours later. By the wall clock, every waiting message would expire at that moment.
+//! So age is measured in machine uptime: `CLOCK_BOOTTIME` (clock_gettime(2)), which keeps running
+//! while the machine sleeps or the node restarts, and is never set. The time for which the machine
+//! is off has no trustworthy source and does not count, nor does time that was not recorded before
+//! a crash of the machine. A message may therefore be kept longer than its limit, but never expires
+//! early.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A moment on the outbox's own clock: for how many milliseconds it has existed while the machine
-/// was on. It means the same after a restart.
+/// A moment on the outbox's clock: the milliseconds of machine uptime since the outbox was created.
+/// It stays valid across restarts.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct OutboxTime(pub u64);
 
 impl OutboxTime {
-    /// How long ago `earlier` was; zero if it lies ahead.
+    /// The time since `earlier`; zero if that is in the future.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
@@ -31,37 +30,36 @@ impl OutboxTime {
     }
 }
 
-/// What the machine says of the time since it was started.
+/// The machine's uptime.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootTime {
-    /// Which start of the machine that was; unlike those of all others. `None` where the system
-    /// does not say.
+    /// The unique id of the current boot; `None` if the system does not provide one.
     pub boot: Option<String>,
-    /// How long ago.
+    /// The time since the boot.
     pub elapsed: Duration,
 }
 
-/// What is recorded of the clock now and then, so that it goes on after a restart.
+/// A periodic checkpoint of the clock, from which it resumes after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockNote {
-    /// What the outbox's clock said.
+    /// The time on the outbox's clock.
     pub time: OutboxTime,
-    /// What the machine's said at that moment.
+    /// The machine's uptime at that moment.
     pub machine: BootTime,
 }
 
 /// The outbox's clock while the node runs.
 #[derive(Debug, Clone)]
 pub struct AgeClock {
-    /// The start of the machine in which it runs.
+    /// The id of the boot in which it runs.
     boot: Option<String>,
     began: Duration,
     base: OutboxTime,
 }
 
 impl AgeClock {
-    /// Goes on from what was noted last. `newest` is when the newest message on disk was taken:
-    /// the clock had come at least so far. `machine` is the time now.
+    /// Resumes from the last checkpoint. `newest` is the time of the newest message on disk, which
+    /// the clock must have reached. `machine` is the current uptime.
     pub fn resume(noted: Option<&ClockNote>, newest: OutboxTime, machine: BootTime) -> Self {
         let BootTime { boot, elapsed: began } = machine;
         let base = noted.map_or(OutboxTime::default(), |noted| {
@@ -72,12 +70,12 @@ impl AgeClock {
         Self { boot, began, base: base.max(newest) }
     }
 
-    /// What it says when the machine has been on for `elapsed`.
+    /// The time at which the machine's uptime is `elapsed`.
     pub fn time(&self, elapsed: Duration) -> OutboxTime {
         self.base.plus(elapsed.saturating_sub(self.began))
     }
 
-    /// What is to be recorded then.
+    /// The checkpoint to store at that uptime.
     pub fn note(&self, elapsed: Duration) -> ClockNote {
         let machine = BootTime { boot: self.boot.clone(), elapsed };
         ClockNote { time: self.time(elapsed), machine }
@@ -90,7 +88,7 @@ mod tests {
 
     use super::*;
 
-    /// What happens to a machine, each with how many seconds it takes.
+    /// An event in the life of a machine, with its duration in seconds.
     #[derive(Debug, Clone)]
     enum Event {
         Runs(u32),
@@ -98,7 +96,7 @@ mod tests {
         Takes,
         /// The node is stopped and started again.
         Restarts(u32),
-        /// The machine was off, for however long, and the node comes up so long after its start.
+        /// The machine was off for any time, and the node starts this long after the boot.
         Reboots(u32),
     }
 
@@ -117,19 +115,19 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the machine goes through: an age is never more than the time for which the
-        /// machine was on since the message was taken, and less only by what was not noted before
-        /// a reboot, and by what the machine needed to start the node.
+        /// An age never exceeds the machine's uptime since the message was published. It falls
+        /// short only by the time that was not recorded before a reboot, and by the time from the
+        /// boot to the node's start.
         #[test]
         fn an_age_is_what_has_passed_while_the_machine_was_on(
             events in prop::collection::vec(event(), 0..60),
         ) {
             let (mut boot, mut elapsed) = (0, 50);
             let mut clock = AgeClock::resume(None, OutboxTime::default(), machine(boot, elapsed));
-            // A node notes it when it starts, and then now and then.
+            // A node stores a checkpoint when it starts, and then periodically.
             let (mut noted, mut since_note) = (clock.note(Duration::from_secs(elapsed)), 0u64);
-            // Of each message: when it was taken, for how long the machine was on since then, and
-            // how much of that may be missing.
+            // For each message: when it was published, the uptime since then, and how much of that
+            // may be missing.
             let mut taken: Vec<(OutboxTime, u64, u64)> = Vec::new();
             for event in events {
                 let (on, again) = match event {
@@ -178,10 +176,10 @@ mod tests {
         assert_eq!(again.time(Duration::from_secs(461)), OutboxTime(368_000));
         let rebooted = AgeClock::resume(Some(&note), OutboxTime(0), machine(2, 460));
         assert_eq!(rebooted.time(Duration::from_secs(461)), OutboxTime(68_000));
-        // A message that was taken after the last note is not from the future.
+        // A message published after the last checkpoint is not in the future.
         let rebooted = AgeClock::resume(Some(&note), OutboxTime(90_000), machine(2, 460));
         assert_eq!(rebooted.time(Duration::from_secs(460)), OutboxTime(90_000));
-        // Where the system does not say which boot it is, none is taken for another's.
+        // Without a boot id, two boots are never assumed to be the same.
         let unknown = BootTime { boot: None, elapsed: Duration::from_secs(900) };
         let note = ClockNote { time: OutboxTime(5), machine: unknown.clone() };
         let resumed = AgeClock::resume(Some(&note), OutboxTime(0), unknown);

@@ -1,4 +1,4 @@
-//! How messages travel between nodes: as calls.
+//! The calls that carry messages between nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::Sending;
 pub const CONTRACT: &str = "wattle:messaging/incoming-handler";
 /// The function under which durable messages travel.
 pub const DELIVERY_FUNCTION: &str = "handle";
-/// How long the reply to a delivery is waited for. A handler may take minutes.
+/// Timeout for the reply to a delivery. A handler may take minutes.
 pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The header of a call that brings messages for `target`. Their contract is [`CONTRACT`].
@@ -39,7 +39,8 @@ pub fn call_header(
 }
 
 impl Sending {
-    /// What is sent: these messages, from the node `publisher`, which was called `first` at first.
+    /// Builds the delivery of these messages from the node `publisher`, whose original id is
+    /// `first`.
     pub fn delivery(
         &self,
         publisher: NodeId,

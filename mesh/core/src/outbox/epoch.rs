@@ -1,8 +1,8 @@
 //! Ranges of message sequences that subscribers track separately.
 //!
-//! A node that is restored from a backup can't know which sequences it used after the backup was made, and its clock may
-//! be wrong. So it continues in an epoch of its own, and a subscriber applies a floor only within the floor's epoch. Epochs
-//! must differ; they need not be in order.
+//! A node that is restored from a backup can't know which sequences it used after the backup was
+//! made, and its clock may be wrong. So it continues in an epoch of its own, and a subscriber
+//! applies a floor only within the floor's epoch. Epochs must differ; they need not be in order.
 
 use std::ops::RangeInclusive;
 

@@ -1,5 +1,4 @@
-//! A delivery on the subscriber's node: which of its messages is handled next, and what is
-//! answered.
+//! A delivery on the subscriber's node: chooses the next message to handle, and builds the reply.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -12,28 +11,28 @@ use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, Me
 use super::{Inbox, Refused};
 use crate::time::Time;
 
-/// After so long no further message of a delivery is begun: the publisher wants to hear how far
-/// it came.
+/// Time after which a delivery begins no further message, so that the publisher learns of its
+/// progress.
 pub(super) const DELIVERY_TIME_SLICE: Duration = Duration::from_secs(5);
 
-/// A delivery that is being handled: its messages one after the other, without those that were
-/// handled before.
+/// A delivery in progress. Its messages are handled one by one, skipping those that were handled
+/// before.
 ///
-/// The driver must give the component what [`Handling::next`] returns, and report how that ended,
-/// until there is nothing more. It must write to disk what was handled, and report that, too. When
-/// [`Handling::is_done`], it sends the reply. However it ends, it must call [`Handling::end`].
+/// The driver must pass each message from [`Handling::next`] to the component and report the
+/// result, until there are no more. It must store each handled message on disk, and report that
+/// too. When [`Handling::is_done`], it sends the reply. It must always call [`Handling::end`].
 #[derive(Debug)]
 pub struct Handling {
     group: Group,
-    /// The publisher's node, as it was called first.
+    /// The original id of the publisher's node.
     publisher: NodeId,
     subject: Subject,
     messages: vec::IntoIter<(u64, Vec<u8>)>,
     begun: Time,
-    /// The message that the component has.
+    /// The message that the component is handling.
     current: Option<u64>,
     handled: u32,
-    /// How many of those are not on the disk yet.
+    /// Number of handled messages that are not on disk yet.
     unwritten: usize,
     write_error: Option<String>,
     stopped: Option<DeliveryStop>,
@@ -41,7 +40,7 @@ pub struct Handling {
     is_over: bool,
 }
 
-/// What only the driver knows when the next message may begin.
+/// The conditions for beginning the next message, which only the driver knows.
 #[derive(Debug, Clone, Copy)]
 pub struct Conditions {
     /// Whether the publisher's node still waits for the reply.
@@ -50,19 +49,19 @@ pub struct Conditions {
     pub is_available: bool,
 }
 
-/// What is next in a delivery.
+/// The next step of a delivery.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
     /// Give the component this message, with this body.
     Handle(MessageId, Vec<u8>),
-    /// A message that was handled before is passed over.
+    /// A message that was handled before is skipped.
     Repeated,
-    /// Nothing more is begun.
+    /// No further message is begun.
     End,
 }
 
 impl Handling {
-    /// Begins a delivery, unless another one is in its way.
+    /// Begins a delivery, unless another one blocks it.
     pub fn begin(now: Time, delivery: Delivery, inbox: &mut Inbox) -> Result<Self, Refused> {
         let publisher = delivery.remembered_as();
         let Delivery { group, floor, subject, messages, .. } = delivery;
@@ -82,17 +81,17 @@ impl Handling {
         })
     }
 
-    /// For whom the messages are.
+    /// The receiving group.
     pub fn group(&self) -> &Group {
         &self.group
     }
 
-    /// What they are about.
+    /// The subject of the messages.
     pub fn subject(&self) -> &Subject {
         &self.subject
     }
 
-    /// What is next, once the component has ended with the message before.
+    /// Returns the next step, once the component has finished the previous message.
     pub fn next(&mut self, now: Time, inbox: &Inbox, conditions: Conditions) -> Next {
         if self.is_over || self.current.is_some() {
             return Next::End;
@@ -114,8 +113,8 @@ impl Handling {
         Next::Handle(self.id(sequence), body)
     }
 
-    /// The component has handled its message. Returns which, and the floor: to be written to disk
-    /// together, and then reported to [`Handling::written`].
+    /// Records that the component has handled its message. Returns the message's id and the floor,
+    /// which the driver stores together and then reports to [`Handling::written`].
     pub fn handled(&mut self, inbox: &mut Inbox) -> Option<(MessageId, u64)> {
         let sequence = self.current.take()?;
         self.handled += 1;
@@ -123,8 +122,8 @@ impl Handling {
         Some((self.id(sequence), inbox.handled(&self.group, self.publisher, sequence)))
     }
 
-    /// The component has not handled its message, so that the later ones have to wait. Returns
-    /// whether it was given it, and failed.
+    /// Records that the component has not handled its message, so that the later ones must wait.
+    /// Returns whether the component received it and failed.
     pub fn not_handled(&mut self, error: &CallError) -> bool {
         let (stop, has_failed) = match error.kind {
             ErrorKind::Unreachable => (DeliveryStop::NotHere, false),
@@ -136,27 +135,28 @@ impl Handling {
         has_failed
     }
 
-    /// Whether one of the messages that were handled is on the disk.
+    /// Reports the result of storing one handled message.
     pub fn written(&mut self, result: Result<(), impl Display>) {
         self.unwritten = self.unwritten.saturating_sub(1);
         if let Err(error) = result {
-            // The inbox knows it, so that it is not handled again when it comes again.
+            // The inbox remembers it, so that a redelivery is not handled again.
             let why = || format!("what was handled can't be stored: {error}");
             self.write_error.get_or_insert_with(why);
         }
     }
 
-    /// Why nothing is acknowledged, if the disk is to blame.
+    /// The disk error that prevents any acknowledgement, if there is one.
     pub fn write_error(&self) -> Option<&str> {
         self.write_error.as_deref()
     }
 
-    /// Whether nothing more is begun, and what was handled is on the disk, or can't be.
+    /// Whether no further message is begun, and all writes have succeeded or failed.
     pub fn is_done(&self) -> bool {
         self.is_over && self.unwritten == 0
     }
 
-    /// How far the delivery came. Acknowledges nothing while some of it is not on the disk.
+    /// The reply with the delivery's progress. It acknowledges nothing while any handled message is
+    /// not on disk.
     pub fn reply(&self) -> DeliveryReply {
         let unwritten =
             || (self.unwritten > 0).then(|| "what was handled is not stored yet".into());

@@ -1,4 +1,4 @@
-//! What a node has handled of the messages that others delivered to it.
+//! Tracks the delivered messages that a node has handled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +7,8 @@ use wattle_contracts::message::Group;
 
 use super::{Epoch, Refused};
 
-/// How much is remembered of one publisher, group and epoch. A publisher keeps to less
-/// ([`super::Config::window`]); this is for one that does not.
+/// Maximum number of handled messages remembered per publisher, group and epoch. A well-behaved
+/// publisher stays below it ([`super::Config::window`]).
 const MAX_AHEAD: usize = 4096;
 
 /// Knows which durable messages this node has handled, so that none is handled twice.
@@ -17,11 +17,11 @@ pub struct Inbox {
     streams: BTreeMap<(Group, NodeId), Stream>,
 }
 
-/// What came from one publisher for one group.
+/// The messages from one publisher for one group.
 #[derive(Debug, Default)]
 struct Stream {
     windows: BTreeMap<Epoch, Window>,
-    /// The subjects of which something is being handled now.
+    /// The subjects with a delivery in progress.
     running: BTreeSet<Subject>,
 }
 
@@ -107,7 +107,7 @@ impl Inbox {
         self.streams.entry((group.clone(), publisher)).or_default().insert(sequence)
     }
 
-    /// A delivery has come to an end, wherever it stopped.
+    /// Ends a delivery, however far it got.
     pub(super) fn end(&mut self, group: &Group, publisher: NodeId, subject: &Subject) {
         if let Some(stream) = self.streams.get_mut(&(group.clone(), publisher)) {
             stream.running.remove(subject);
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(inbox.handled(&group, node, 6), 5);
         inbox.end(&group, node, &subject);
         assert!(inbox.is_settled(&group, node, 6) && !inbox.is_settled(&group, node, 5));
-        // An older floor, from a delivery that was late, takes nothing back.
+        // An older floor from a late delivery does not lower the current one.
         inbox.begin(&group, node, &subject, 2).unwrap();
         assert!(inbox.is_settled(&group, node, 4));
     }

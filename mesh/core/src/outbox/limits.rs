@@ -1,38 +1,39 @@
-//! How much an outbox keeps, for how long, and how it tries again.
+//! The limits, expiry and retry settings of an outbox.
 
 use std::time::Duration;
 
-/// Messages that became too old are looked for so often.
+/// Interval of the check for expired messages.
 pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait after the disk refused to write which messages are settled.
+/// Delay after a failure to store which messages are settled.
 pub const DISK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The settings of an [`Outbox`](super::Outbox).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// How much all messages may take, in bytes.
+    /// Maximum total size of the messages, in bytes.
     pub max_bytes: u64,
-    /// How many messages there may be. Each takes some hundred bytes of memory as well.
+    /// Maximum number of messages. Each also takes a few hundred bytes of memory.
     pub max_messages: usize,
-    /// How old a message may become.
+    /// Maximum age of a message.
     pub max_age: Duration,
-    /// How often a handler may fail before its message is parked.
+    /// Number of handler failures after which a message is parked.
     pub tries: u32,
-    /// How long to wait after the first failure.
+    /// Backoff after the first failure.
     pub first_retry: Duration,
-    /// How long to wait at the most between two tries.
+    /// Maximum backoff between two tries.
     pub last_retry: Duration,
-    /// How many messages of a group may be sent, and not known to be settled, or settled while an
-    /// older one is not: so many a receiver has to remember.
+    /// Maximum number of a group's messages that a receiver must remember: those sent but not known
+    /// to be settled, and those settled while an older one is not.
     pub window: usize,
-    /// How many subjects of a group may be under way at once.
+    /// Maximum number of a group's subjects in flight at once.
     pub lanes: usize,
-    /// How many messages go at once.
+    /// Maximum number of messages in one delivery.
     pub batch: usize,
-    /// After so many bytes no further message goes with the others.
+    /// Size in bytes above which no further message is added to a delivery.
     pub batch_bytes: usize,
-    /// How long a node that may have handled messages is waited for before they go to another, when
-    /// it is gone or answers nothing but that the component does not run there.
+    /// Time to wait for a node that may have handled messages before they go to another node. It
+    /// applies while the node is unreachable, or keeps responding that the component does not run
+    /// there.
     pub move_after: Duration,
 }
 

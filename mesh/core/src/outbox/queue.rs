@@ -1,4 +1,4 @@
-//! The messages for one group: which wait, which are under way, which are settled.
+//! The queue of one group, with its waiting, in-flight and settled messages.
 
 mod next;
 
@@ -12,15 +12,16 @@ use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group};
 use super::{Action, Config, Outcome, Sending, Settled, StoredGroup, backoff};
 use crate::time::Time;
 
-/// How long a node is left alone at the most after it did not answer: it may be back.
+/// Maximum delay before resending to a node that did not respond, since it may be back.
 const MAX_RESEND_DELAY: Duration = Duration::from_secs(5);
-/// How many messages are given up in one step: each takes a write, and all else waits meanwhile.
+/// Maximum number of messages that expire in one step. Each needs a write, which delays everything
+/// else.
 const EXPIRE_AT_ONCE: usize = 1024;
 
 /// The messages for one group.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// What is not settled, on disk.
+    /// The messages that are not yet settled on disk.
     entries: BTreeMap<u64, Entry>,
     /// One for each subject that has messages to be sent.
     lanes: BTreeMap<Subject, Lane>,
@@ -29,21 +30,21 @@ pub(super) struct Queue {
     /// The lanes that wait after a failure.
     later: BTreeSet<(Time, Subject)>,
     busy: usize,
-    /// Settled, above the oldest that is not.
+    /// The settled messages above the oldest unsettled one.
     ahead: BTreeSet<u64>,
-    /// Sent, and perhaps handled.
+    /// The messages that were sent, and may have been handled.
     doubt: BTreeSet<u64>,
     parked: BTreeMap<u64, String>,
-    /// Parked so far; that they are sent again or dropped is being recorded.
+    /// The parked messages whose requeueing or deletion is being stored.
     leaving: BTreeMap<u64, String>,
     expired: u64,
-    /// Where the messages go.
+    /// The node to which the messages go.
     node: Option<NodeId>,
-    /// Since when that node is away while something is in doubt.
+    /// The time since which that node has been unreachable while messages are in doubt.
     away: Option<Time>,
-    /// Since when that node answers nothing but that the component does not run there.
+    /// The time since which that node has kept responding that the component does not run there.
     refused: Option<Time>,
-    /// How often in a row there was no answer, and until when nothing is sent for that.
+    /// Number of consecutive deliveries without a response. Nothing is sent until `held_until`.
     lost: u32,
     held_until: Time,
     problem: Option<String>,
@@ -79,7 +80,7 @@ struct Lane {
 enum LaneState {
     #[default]
     Idle,
-    /// It is among the ready, under this sequence.
+    /// The lane is listed in `ready` under this sequence.
     Ready(u64),
     Busy,
     Later(Time),
@@ -90,7 +91,7 @@ impl Queue {
         Self { node: known.node, expired: known.expired, ..Self::default() }
     }
 
-    /// All that was on disk is in. Some of it may have been sent before the restart.
+    /// Finishes loading from disk. Some of the messages may have been sent before the restart.
     pub(super) fn loaded(&mut self, window: usize) {
         if self.node.is_some() {
             self.doubt = self.entries.keys().take(window).copied().collect();
@@ -117,7 +118,7 @@ impl Queue {
         self.remove(sequence, next);
     }
 
-    /// Gives up what has become too old, unless it is under way right now.
+    /// Expires the messages that are too old, unless they are in flight.
     pub(super) fn expire(
         &mut self,
         group: &Group,
@@ -187,7 +188,7 @@ impl Queue {
         self.refresh(&sending.subject);
     }
 
-    /// Takes an answer in. Returns how long the lane is to wait, if it is to.
+    /// Handles a reply. Returns the lane's backoff, if it has to wait.
     fn answered(
         &mut self,
         sending: &Sending,
@@ -294,7 +295,7 @@ impl Queue {
         let Some(entry) = self.entries.get(&sequence) else { return };
         let subject = entry.subject.clone();
         if let Some(lane) = self.lanes.get_mut(&subject) {
-            // Nearly always the first. To look through all for each would take long in a long lane.
+            // It is nearly always the first. Scanning a long lane for each message would be slow.
             if lane.order.front() == Some(&sequence) {
                 lane.order.pop_front();
             } else {
@@ -304,7 +305,7 @@ impl Queue {
         self.refresh(&subject);
     }
 
-    /// Puts a lane among those that may send, or takes it out, after it has changed.
+    /// Updates whether a lane is ready to send, after it has changed.
     fn refresh(&mut self, subject: &Subject) {
         let Some(lane) = self.lanes.get_mut(subject) else { return };
         if let LaneState::Ready(first) = lane.state {
@@ -328,8 +329,8 @@ impl Queue {
         self.parked.insert(sequence, why);
     }
 
-    /// Takes out all that is parked, of which [`Queue::left`] is then told. Until then nobody
-    /// else can take it.
+    /// Takes all parked messages, each of which is later reported to [`Queue::left`]. Until then,
+    /// no other operation can take them.
     pub(super) fn take_parked(&mut self) -> Vec<u64> {
         let taken = std::mem::take(&mut self.parked);
         let sequences = taken.keys().copied().collect();
@@ -337,8 +338,8 @@ impl Queue {
         sequences
     }
 
-    /// Whether the disk knows that a message is not parked any more. If not, it still is.
-    /// Returns whether it is gone.
+    /// Handles the result of storing that a message is no longer parked. If that failed, it is
+    /// parked again. Returns whether it is gone.
     pub(super) fn left(&mut self, sequence: u64, on_disk: bool) -> bool {
         let Some(why) = self.leaving.remove(&sequence) else { return false };
         if !on_disk {
@@ -355,7 +356,7 @@ impl Queue {
         self.parked.len()
     }
 
-    /// How many messages are not settled.
+    /// Number of unsettled messages.
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }

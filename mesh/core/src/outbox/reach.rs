@@ -1,20 +1,19 @@
-//! Who can be reached, and who of those is given the messages of a group.
+//! The reachable nodes, and the choice among them for a group's messages.
 
 use std::time::Duration;
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::message::Group;
 
-/// Who can be reached now.
+/// The nodes that are currently reachable.
 pub trait Reach {
-    /// Whether that node can be talked to.
+    /// Whether the node is reachable.
     fn connected(&self, node: NodeId) -> bool;
-    /// The nodes that can be talked to and run what handles the messages of `group`, the best
-    /// first: see [`by_preference`].
+    /// The reachable nodes that run the handler of `group`, best first: see [`by_preference`].
     fn serving(&self, group: &Group) -> Vec<NodeId>;
 }
 
-/// Another node, of which it is asked whether messages go there.
+/// Another node that might receive messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
     /// The node.

@@ -1,4 +1,4 @@
-//! Which deliveries a node takes.
+//! The checks that a delivery must pass.
 
 use wattle_contracts::call::CallHeader;
 use wattle_contracts::id::{ComponentId, NodeId, Subject};
@@ -18,12 +18,12 @@ pub enum Refused {
     /// The publisher's node is not in the mesh, or its certificate is still on its way.
     #[error("{0} is not known here yet")]
     UnknownPublisher(NodeId),
-    /// The publisher's node says that it had another key, which is not known here.
+    /// The publisher's node claims a key rotation that is not known here.
     #[error("that {publisher} was {first} is not known here yet")]
     UnknownKeyRotation {
         /// The publisher's node.
         publisher: NodeId,
-        /// What it says that it was called first.
+        /// The original id that it claims.
         first: NodeId,
     },
     /// Another component handles the group's messages, or the app is still on its way.
@@ -31,15 +31,15 @@ pub enum Refused {
     UnknownHandler {
         /// The component that is to handle them.
         component: ComponentId,
-        /// For whom they are.
+        /// The receiving group.
         group: Group,
     },
     /// The group has not asked for these messages, or that is still on its way.
     #[error("`{group}` is not known here to subscribe to `{subject}`")]
     UnknownSubscription {
-        /// For whom they are.
+        /// The receiving group.
         group: Group,
-        /// What they are about.
+        /// The subject of the messages.
         subject: Subject,
     },
     /// The subscription was removed before the messages were sent.
@@ -59,8 +59,8 @@ impl From<Refused> for Outcome {
     }
 }
 
-/// Checks a delivery that another node has sent in a call of `target`. `first` is what its
-/// publisher was called first, as far as is known here; none where the publisher is not.
+/// Checks a delivery that another node has sent in a call of `target`. `first` is the publisher's
+/// original id as it is known here, or `None` if the publisher is unknown.
 pub fn check_delivery(
     delivery: &Delivery,
     target: &ComponentId,
@@ -68,10 +68,10 @@ pub fn check_delivery(
     subscriptions: &Subscriptions,
 ) -> Result<(), Refused> {
     let Delivery { publisher, group, subject, .. } = delivery;
-    // What is remembered of a publisher is kept: only of nodes that there are.
+    // State about a publisher is kept permanently, so only known nodes may create it.
     let first = first.ok_or(Refused::UnknownPublisher(*publisher))?;
     let claimed = delivery.remembered_as();
-    // Else what it had sent with another key would be taken for new.
+    // Otherwise messages that it had sent under another key would count as new.
     if claimed != first {
         return Err(Refused::UnknownKeyRotation { publisher: *publisher, first: claimed });
     }
@@ -87,9 +87,9 @@ pub fn check_delivery(
     Ok(())
 }
 
-/// Whether `delivery` is from the publisher that it names. One that came straight from a node is
-/// that node's: the connection says so. A node that passes one on can say what it likes, so that
-/// one is signed by its publisher, which `is_signed` checks.
+/// Whether `delivery` is from the publisher that it names. For a direct delivery, the connection
+/// proves that. A relay could claim anything, so a relayed delivery must be signed by its
+/// publisher, which `is_signed` checks.
 pub fn is_from_publisher(
     delivery: &Delivery,
     from: NodeId,
@@ -102,7 +102,7 @@ pub fn is_from_publisher(
     }
 }
 
-/// Whether a call has come through another node than its caller's.
+/// Whether a call was relayed by another node.
 pub fn is_passed_on(header: &CallHeader) -> bool {
     header.relay.as_ref().is_some_and(|relay| !relay.path.is_empty())
 }

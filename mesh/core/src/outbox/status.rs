@@ -1,4 +1,4 @@
-//! What waits for whom, for operators.
+//! The status of the outbox, for operators.
 
 use std::time::Duration;
 
@@ -7,44 +7,44 @@ use wattle_contracts::message::Group;
 
 use super::{Outbox, OutboxTime};
 
-/// What waits for one group.
+/// The status of one group's queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The group.
     pub group: Group,
-    /// How many messages wait.
+    /// Number of waiting messages.
     pub waiting: usize,
-    /// How much they take, in bytes.
+    /// Their total size, in bytes.
     pub bytes: u64,
-    /// How old the oldest is; none where nothing waits.
+    /// The age of the oldest; `None` if nothing is waiting.
     pub oldest: Option<Duration>,
-    /// How many are parked.
+    /// Number of parked messages.
     pub parked: usize,
-    /// How many became too old, ever.
+    /// Total number of expired messages.
     pub expired: u64,
     /// The node to which they go.
     pub node: Option<NodeId>,
-    /// What went wrong last, while it still does.
+    /// The latest error, while it persists.
     pub problem: Option<String>,
 }
 
 /// A message whose handler failed too often.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParkedMessage {
-    /// For whom it is.
+    /// The receiving group.
     pub group: Group,
     /// Its sequence.
     pub sequence: u64,
-    /// What it is about.
+    /// Its subject.
     pub subject: Subject,
-    /// How old it is.
+    /// Its age.
     pub age: Duration,
-    /// How its handler failed last.
+    /// The last failure of its handler.
     pub why: String,
 }
 
 impl Outbox {
-    /// What waits, by group. Groups for which nothing ever waited are not there.
+    /// The status of each group. Groups that never had a waiting message are left out.
     pub fn status(&self, time: OutboxTime) -> Vec<GroupStatus> {
         let one = |(group, queue): (&Group, &super::Queue)| {
             let held = |sequence: u64| self.messages.get(&sequence);
@@ -63,7 +63,7 @@ impl Outbox {
         self.queues.iter().map(one).collect()
     }
 
-    /// What is parked, by group.
+    /// The parked messages, by group.
     pub fn parked(&self, time: OutboxTime) -> Vec<ParkedMessage> {
         let of = |(group, queue): (&Group, &super::Queue)| {
             let one = |(sequence, why): (u64, &str)| {

@@ -1,4 +1,4 @@
-//! Who subscribes to what, by the apps that are declared.
+//! The subscriptions of the declared apps.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,16 +9,16 @@ use wattle_contracts::record::{App, BridgeDirection, BridgeSpec, Record, UpdateV
 
 use crate::rollout::Outcome;
 
-/// The subscriptions of all declared apps. They stand in the records, so a message is kept for a
-/// subscriber whose nodes can't be reached.
+/// The subscriptions of all declared apps. They come from the records, so a message is kept even
+/// for a subscriber whose nodes are unreachable.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     components: BTreeMap<Group, ComponentId>,
-    /// By the first token of their pattern; under none where that is a wildcard.
+    /// The subscriptions by the first token of their pattern; under `None` if that is a wildcard.
     patterns: BTreeMap<Option<String>, Vec<Subscription>>,
-    /// Where components publish to brokers. Each takes every subject.
+    /// The outlets through which components publish to brokers. Each accepts every subject.
     outlets: BTreeSet<Group>,
-    /// What bridges bring into the mesh, by the provider on the broker.
+    /// The patterns that bridges bring into the mesh, by the broker's provider.
     inward: BTreeMap<ComponentId, Vec<SubjectPattern>>,
 }
 
@@ -29,30 +29,30 @@ struct Subscription {
     of: Side,
 }
 
-/// Whose messages a subscription is about.
+/// The source of the messages that a subscription receives.
 #[derive(Debug, PartialEq, Eq)]
 enum Side {
-    /// Those of the mesh's own subjects.
+    /// The mesh's own subjects.
     Mesh,
-    /// The same, to take them to a broker.
+    /// The mesh's own subjects, for forwarding to a broker.
     Bridge,
-    /// Those that this provider's broker brings.
+    /// The broker of this provider.
     Broker(ComponentId),
 }
 
-/// Where a message comes from. By that it is decided who gets it.
+/// The origin of a message, which determines its recipients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MessageOrigin {
     /// It was published to the mesh's own subjects.
     Mesh,
     /// It was published through this provider, for its broker alone.
     Component(ComponentId),
-    /// The broker of this provider has brought it. What comes by a bridge leaves by none: so no
-    /// message goes round, whatever is declared.
+    /// It came from the broker of this provider. A message that enters by a bridge never leaves by
+    /// one, so no declaration can create a loop.
     Broker {
         /// The provider.
         provider: ComponentId,
-        /// Whether a bridge of this mesh had taken it there.
+        /// Whether a bridge of this mesh had sent it to the broker.
         is_own: bool,
     },
 }
@@ -180,7 +180,7 @@ impl Subscriptions {
         self.components.get(group)
     }
 
-    /// What `provider` has to ask its broker for.
+    /// The patterns to which `provider` must subscribe at its broker.
     pub fn asked_of(&self, provider: &ComponentId) -> BTreeSet<SubjectPattern> {
         let is_of = |subscription: &&Subscription| match &subscription.of {
             Side::Broker(of) => of == provider,
@@ -270,7 +270,8 @@ mod tests {
         assert_eq!(component.to_string(), "shop/b");
     }
 
-    /// A shop whose `ledger` handles what the broker brings, and whose `web` what is in the mesh; orders go both ways.
+    /// A shop whose `ledger` handles the broker's messages, and whose `web` handles the mesh's.
+    /// Orders go both ways.
     fn with_broker() -> App {
         let mut app = App::new("shop".parse().unwrap());
         let (contract, name) = ("wattle:messaging".into(), "nats".into());

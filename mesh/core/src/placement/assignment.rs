@@ -1,9 +1,9 @@
-//! What one node does about each component, so that a component that moves is started on its new node
-//! before it stops on the old one.
+//! Assigns components to one node, so that a component that moves is started on its new node before
+//! it stops on the old one.
 //!
 //! A node keeps running a component that is placed on other nodes until those report the current
-//! declaration running. If one of them reports a failure, or nothing for a long time, the next node by
-//! rank starts the component in its place. Nodes of version 0.1 start and stop at once what
+//! declaration running. If one of them reports a failure, or nothing for a long time, the next node
+//! by rank starts the component in its place. Nodes of version 0.1 start and stop at once what
 //! [`place`](super::place) returns; the result is the same in the end.
 
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ use super::{Candidate, order};
 use crate::scaling::{Report, Scaling};
 use crate::time::Time;
 
-/// How long a component may be pending on its node, which may be fetching and compiling it, before the
-/// next node by rank starts it as well; after twice this time, the one after that does.
+/// Time for which a component may be pending on its node, which may be fetching and compiling it,
+/// before the next node by rank starts it as well; after twice this time, the one after that does.
 pub const PENDING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state that a node reports for the current declaration of a component.
@@ -31,7 +31,7 @@ pub enum ReplicaState {
     Pending,
 }
 
-/// What a node does about a component.
+/// A node's assignment for a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignment {
     /// Run it.
@@ -48,7 +48,7 @@ pub struct Assignments {
 }
 
 impl Assignments {
-    /// Takes over how busy components are, for those whose number of replicas follows that ([`Scaling::update`]).
+    /// Updates the load of the components whose replica count follows it ([`Scaling::update`]).
     pub fn handle_load<'a>(
         &mut self,
         now: Time,

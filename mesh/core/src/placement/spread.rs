@@ -1,8 +1,10 @@
-//! Replicas in different places: no second one where another place has none yet.
+//! Spreads replicas over the values of a label: no value gets a second replica while another has
+//! none.
 //!
-//! The nodes with the same value of a label keep their order by rank. The first of each come before the second of each,
-//! whatever their ranks. So however many replicas there are, the places differ by one at most, as long as they have enough
-//! nodes; and a node that leaves is followed by one, as without this.
+//! Nodes with the same value keep their order by rank. The first node of each value comes before
+//! the second node of any, regardless of rank. So for any number of replicas, the counts per value
+//! differ by at most one, as long as each has enough nodes. As without spreading, a node that
+//! leaves is replaced by a single node.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,8 @@ use wattle_contracts::id::{Labels, NodeId};
 
 use super::Candidate;
 
-/// The `ranked` nodes so that those with other values of `label` come first. Nodes that don't carry it are one place.
+/// Reorders the `ranked` nodes so that different values of `label` come first. Nodes without the
+/// label count as one value.
 pub(super) fn over(label: &str, ranked: Vec<NodeId>, candidates: &[Candidate<'_>]) -> Vec<NodeId> {
     let labels: BTreeMap<NodeId, &Labels> =
         candidates.iter().map(|candidate| (candidate.node, candidate.labels)).collect();
@@ -62,7 +65,7 @@ mod tests {
             let order = spread(&nodes);
             prop_assert_eq!(order.len(), nodes.len());
             let runs: BTreeSet<NodeId> = order.into_iter().take(replicas).collect();
-            // Of each place: how many run there, and how many nodes it has.
+            // For each place: the number of replicas there, and its number of nodes.
             let mut places: BTreeMap<Option<&String>, (usize, usize)> = BTreeMap::new();
             for (node, labels) in &nodes {
                 let (running, all) = places.entry(labels.get("site")).or_default();

@@ -19,8 +19,8 @@ pub const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which an unchanged load is announced again.
 const LOAD_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Smallest change of memory that is announced, in bytes: every allocation changes it, and each announcement is a signature
-/// that every node of the cell verifies.
+/// Smallest change of memory that is announced, in bytes: every allocation changes it, and each
+/// announcement is a signature that every node of the cell verifies.
 const MIN_MEMORY_CHANGE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Smallest change of a component's load that is announced, in percent of its concurrency.
@@ -103,8 +103,8 @@ pub(super) fn report(
 ) -> Report {
     let Some(node) = nodes.get(of) else { return Report::default() };
     let mut percent = node.load.map_or(0, |load| load.of(component).busy_percent);
-    // Every node counts announced loads, its own included, so that all get the same result. But a component that has just
-    // woken up is not stopped because its load has not been announced yet.
+    // Every node counts announced loads, its own included, so that all get the same result. But a
+    // component that has just woken up is not stopped because its load has not been announced yet.
     if of == nodes.me() && percent == 0 && is_called(component) {
         percent = WAITING_PERCENT;
     }

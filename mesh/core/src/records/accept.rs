@@ -1,4 +1,4 @@
-//! Whether a record is taken, and what becomes of the one whose place it takes.
+//! Decides whether a record is accepted, and what happens to the record that it replaces.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use super::set::{self, Report};
 use super::{Moment, Output, Records, Refusal, Write};
 use crate::rights::Rights;
 
-/// One part in so many of the limits is kept for what says members and operators; and one in so
-/// many for that alone which takes a right away, and is only for admins and the authority to say.
+/// The fraction of the limits that is reserved for records about members and operators; and the
+/// fraction reserved for revocations alone, which only admins and the authority can write.
 const RESERVED_FRACTION: usize = 16;
 const RESERVED_FRACTION_FOR_REVOCATIONS: usize = 64;
 
 impl Records {
-    /// Takes a record that a peer holds for current. Gives back what is new by it: nothing for
-    /// what is known already. Where this node knows better, that goes into `newer_here`.
+    /// Handles a record that a peer holds as current. Returns the ids of the new elements, or none
+    /// if it is already known. Elements that the peer lacks are added to `newer_here`.
     pub(super) fn take(
         &mut self,
         moment: Moment,
@@ -36,12 +36,12 @@ impl Records {
                 if known.knew(version) || self.set.has_lost(&record.key, version) {
                     return Ok(Vec::new());
                 }
-                // Its writer did not know the one that is current, nor the other way round: it
-                // was made at the same time, and has lost.
+                // Neither writer knew of the other, so this is a concurrent write that was
+                // superseded.
                 self.take_lost(moment.1, Arc::new(record), out)
             }
             Some(known) if known.version == version => {
-                // Most of what comes is known, to the letter.
+                // Most incoming records are exact duplicates.
                 if *known == record || known.digest() == record.digest() {
                     return Ok(Vec::new());
                 }
@@ -50,14 +50,15 @@ impl Records {
             _ => {
                 let id = set::current_id(&record.key).map_err(RecordError::from)?;
                 let news = self.accept(moment, record, out)?;
-                // Who sent the winner may lack the one that lost.
+                // The sender of the winning write may lack the superseded one.
                 newer_here.extend(news.iter().copied().filter(|new| *new != id));
                 Ok(news)
             }
         }
     }
 
-    /// One version, two records: every node keeps the one with the higher digest, and says so.
+    /// Resolves two different records with one version: every node keeps the one with the higher
+    /// digest, and reports the conflict.
     fn settle_ambiguous(
         &mut self,
         moment: Moment,
@@ -75,8 +76,8 @@ impl Records {
         Err(Refusal::Ambiguous { key })
     }
 
-    /// Checks a record and makes it current. The caller has seen that none newer is known. Gives
-    /// back the names of what is new: the record, and a change that lost against it.
+    /// Verifies a record and makes it current. The caller has checked that no newer one is known.
+    /// Returns the ids of the new elements: the record, and a concurrent write that it superseded.
     pub(super) fn accept(
         &mut self,
         (now, wall): Moment,
@@ -109,7 +110,7 @@ impl Records {
         }
         let (key, record) = (record.key.clone(), Arc::new(record));
         let mut news = Vec::new();
-        // Before the record itself: a crash between the two must not lose the one that lost.
+        // Store the superseded write first, so that a crash between the two does not lose it.
         if let Some(loser) = self.set.get(&key).cloned()
             && !record.knew(loser.version)
         {
@@ -134,7 +135,7 @@ impl Records {
         Ok(news)
     }
 
-    /// Takes a change that lost, from a peer.
+    /// Handles a superseded write from a peer.
     pub(super) fn take_lost(
         &mut self,
         wall: UnixMillis,
@@ -153,7 +154,7 @@ impl Records {
         self.keep_lost(record, out)
     }
 
-    /// Keeps a change that lost, as long as it is among the latest.
+    /// Keeps a superseded write, if it is among the latest.
     pub(super) fn keep_lost(
         &mut self,
         record: Arc<Record>,
@@ -194,7 +195,7 @@ impl Records {
             return true;
         }
         let bytes = self.set.bytes() - known.unwrap_or(0) + size;
-        // Whatever else fills all places, by whatever members can write: a revocation must find one.
+        // There must be room for a revocation, even if members have filled the set.
         let rank = Rights::rank(&record.key);
         let of = |limit: usize| match rank {
             rank if rank <= Rights::REVOCATION => limit,
@@ -205,8 +206,9 @@ impl Records {
         bytes <= of(self.limits.bytes) && has_place
     }
 
-    /// The record that goes when this one comes, because its writer has written too many of those that any member may
-    /// write. The last ones stay, on every node. An error if this one is older than they are.
+    /// The record to evict for this one, if its writer has written too many records of a kind that
+    /// any member may write. Every node keeps the latest ones. Fails if this record is older than
+    /// those.
     fn one_too_many(&self, record: &Record) -> Result<Option<RecordKey>, Refusal> {
         let Some(report) = Report::of(&record.key) else { return Ok(None) };
         let writer = record.version.writer;

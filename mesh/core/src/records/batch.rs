@@ -1,6 +1,6 @@
-//! Long lists cut into messages that are not too long.
+//! Splits long lists into messages of limited size.
 
-/// Cuts `items` into lists of at most `each` bytes, by their `cost` in bytes, and stops when
+/// Splits `items` into lists of at most `each` bytes, by their `cost` in bytes, and stops when
 /// `total` is spent. An item that is longer than `each` by itself gets a list of its own.
 pub(super) fn batches<T>(
     items: impl IntoIterator<Item = T>,

@@ -1,4 +1,4 @@
-//! How news travels.
+//! The dissemination of new records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) fn sample(
 }
 
 impl Records {
-    /// Passes news on, to peers that are not known to have it.
+    /// Forwards new records to peers that are not known to have them.
     pub(super) fn spread(
         &mut self,
         now: Time,
@@ -57,8 +57,8 @@ impl Records {
         if bytes > RUMOUR_BYTES && news.len() > 1 {
             return;
         }
-        // Much at once is what a partition has held up: then it comes in on all sides at once. And
-        // of what lost, most nodes learn by themselves, when they receive what won.
+        // Many records at once were held up by a partition, and arrive from all sides anyway. Most
+        // nodes derive the superseded writes themselves when they receive the winning ones.
         let is_urgent = |id| self.set.ranges.get(id).is_some_and(|e| e.kind == Kind::Current);
         let times = match news.iter().any(is_urgent) {
             false => 0,
@@ -81,7 +81,7 @@ impl Records {
         out: &mut Vec<Output>,
     ) {
         self.rumours.among_few(self.peers.len() + self.remote_peers.len() <= EAGER_SYNC_PEERS);
-        // As many of other cells as of this one.
+        // Pick as many peers in other cells as in this one.
         let mut peers = sample(&self.peers, except, rumours::RUMOUR_BURST as usize, rng);
         let mut remote_peers =
             sample(&self.remote_peers, except, rumours::RUMOUR_BURST as usize, rng);
@@ -97,7 +97,8 @@ impl Records {
         }
     }
 
-    /// Sends what was received lately to a peer that knows something else: most likely it is that.
+    /// Sends the recently received records to a peer whose hash differs, since they are the likely
+    /// difference.
     pub(super) fn send_fresh(&self, now: Time, to: NodeId, out: &mut Vec<Output>) {
         let mut bytes = 0;
         let fresh = self.rumours.fresh(now).copied().take_while(|id| {
@@ -111,7 +112,7 @@ impl Records {
         ids.filter_map(|id| self.set.ranges.get(id)).map(|element| self.cost(element)).sum()
     }
 
-    /// The bytes of an element's record as it travels.
+    /// The encoded size of an element's record, in bytes.
     pub(super) fn cost(&self, element: &Element) -> usize {
         match element.kind {
             Kind::Current => self.set.size_of(&element.record.key).unwrap_or(0),
@@ -147,11 +148,11 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
-        // What entitles others comes before what they say.
+        // Records that grant rights come before the records that need them.
         current.sort_by_key(|record| Rights::rank(&record.key));
         let (mut news, mut newer_here) = (Vec::new(), Vec::new());
-        // After a partition the same comes in on all sides, and who hears it again need not tell it
-        // again.
+        // After a partition, the same records arrive from all sides. Each duplicate means one peer
+        // fewer to forward to.
         if !self.is_settled() {
             let holds = |r: &&Record| self.set.version(&r.key) == Some(r.version);
             let known = current.iter().filter(holds).filter_map(|r| set::current_id(&r.key).ok());

@@ -1,9 +1,10 @@
 //! Records that are dated in the future.
 //!
-//! A record from more than [`MAX_AHEAD`](crate::clock::MAX_AHEAD) ahead is held back while the clock that dated it is
-//! wrong. It can't be dated again afterwards, because an operator may have signed it. Instead, a node that finds future
-//! dates among its own records publishes a [`ClockCorrection`], and the other nodes accept those dates. Later changes of
-//! the same keys are ordered directly after them ([`Clock::after_record`](crate::clock::Clock::after_record)), so
+//! A record from more than [`MAX_AHEAD`](crate::clock::MAX_AHEAD) ahead is held back while the
+//! clock that dated it is wrong. It can't be dated again afterwards, because an operator may have
+//! signed it. Instead, a node that finds future dates among its own records publishes a
+//! [`ClockCorrection`], and the other nodes accept those dates. Later changes of the same keys are
+//! ordered directly after them ([`Clock::after_record`](crate::clock::Clock::after_record)), so
 //! nothing changes when real time reaches the date.
 //!
 //! A node whose clock is behind publishes one too. It covers only past dates, and has no effect on the others.
@@ -106,7 +107,8 @@ impl Records {
         self.held_back.get(key).is_some_and(|held| held.version == version)
     }
 
-    /// Of several from the future about one key, the one that is due first is kept.
+    /// Holds back a record from the future. Of several with one key, the one that is due first is
+    /// kept.
     pub(super) fn hold_back(&mut self, record: Record) {
         let is_full = self.held_back.len() >= MAX_HELD_BACK;
         match self.held_back.get_mut(&record.key) {
@@ -119,7 +121,7 @@ impl Records {
         }
     }
 
-    /// Takes the records that were held back and are due.
+    /// Accepts the held-back records that are due.
     pub(super) fn release(
         &mut self,
         (now, wall): Moment,

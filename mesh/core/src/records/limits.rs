@@ -1,20 +1,19 @@
-//! How much is kept, and said at once.
+//! The limits on stored records and on messages.
 
-/// What a node keeps, and how much it says at once.
+/// The limits on a node's stored records and on its messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// How many records, tombstones included.
+    /// Maximum number of records, including tombstones.
     pub records: usize,
-    /// How many bytes of records, as they travel.
+    /// Maximum total encoded size of the records, in bytes.
     pub bytes: usize,
     /// The longest message, in bytes. A single record may be longer.
     pub message_bytes: usize,
-    /// The most that is said in answer to one message, in bytes. What is left comes in the next
-    /// round.
+    /// Maximum size of the response to one message, in bytes. The rest follows in the next round.
     pub answer_bytes: usize,
-    /// How many changes that lost are kept, of all keys. The latest are.
+    /// Maximum number of superseded writes across all keys. The latest are kept.
     pub history: usize,
-    /// How many of them of one key.
+    /// Maximum number of superseded writes of one key.
     pub history_per_key: usize,
 }
 

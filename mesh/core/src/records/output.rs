@@ -1,4 +1,4 @@
-//! What the set of records tells its driver.
+//! The outputs of the record set.
 
 use std::sync::Arc;
 
@@ -9,25 +9,26 @@ use wattle_contracts::record::{Record, RecordError, RecordKey, Version};
 use crate::clock::TooFarAhead;
 use crate::rights::Unauthorized;
 
-/// What the driver is to do.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Output {
-    /// Make this durable, with all others of this batch, before doing anything else of it.
+    /// Make this durable, together with the batch's other writes, before executing anything else in
+    /// the batch.
     Persist(Write),
-    /// The current record of a key is another one now, or there is none any more: its writer turned
-    /// out not to be entitled to it.
+    /// The current record of a key was replaced, or removed because its writer turned out to be
+    /// unauthorized.
     Changed {
         /// The key.
         key: RecordKey,
         /// The record that was current before.
         previous: Option<Arc<Record>>,
     },
-    /// A change lost against one that was made at the same time.
+    /// A write was superseded by a concurrent one.
     Lost {
-        /// What it is about.
+        /// The key of the record.
         key: RecordKey,
-        /// Which one lost.
+        /// The version of the superseded write.
         version: Version,
     },
     /// Send a message to a peer. It may get lost.
@@ -37,30 +38,30 @@ pub enum Output {
         /// The message.
         message: RecordMessage,
     },
-    /// A message was not even looked at: its sender has sent too much that no honest peer sends.
+    /// A message was ignored, because its sender has sent too many invalid records.
     Ignored {
-        /// Who.
+        /// The sender.
         from: NodeId,
     },
-    /// Something was not taken. Worth a line in the log and a count.
+    /// A record or message was refused. The driver should log and count it.
     Refused {
         /// The peer that sent it; `None` for the node's own store.
         from: Option<NodeId>,
-        /// Why.
+        /// The reason.
         reason: Refusal,
     },
 }
 
-/// A change of what is on the disk.
+/// A change to the records on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
-    /// This record is current, in the place of any other of its key.
+    /// Store this record as current, replacing any other of its key.
     Current(Arc<Record>),
-    /// This change lost, and is kept beside the current record.
+    /// Store this superseded write beside the current record.
     Lost(Arc<Record>),
-    /// This change lost, and is no longer kept.
+    /// Delete this superseded write.
     LostGone(RecordKey, Version),
-    /// The record of this key does not count any more, and none takes its place yet.
+    /// Delete the record of this key, which is no longer valid and has no replacement yet.
     CurrentGone(RecordKey),
 }
 
@@ -69,32 +70,32 @@ pub enum Write {
 pub struct Stored {
     /// The record.
     pub record: Record,
-    /// Whether it is a change that lost.
+    /// Whether it is a superseded write.
     pub is_lost: bool,
-    /// Whether these are the very bytes that were written here after they had been verified. Then
-    /// the signature is not checked again.
+    /// Whether these are exactly the bytes that this node stored after verifying them. If so, the
+    /// signature is not checked again.
     pub is_verified: bool,
 }
 
-/// Why a record, or a message about records, is not taken.
+/// The reason why a record, or a message about records, is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
     /// It is not what its writer signed, or breaks a limit of its own.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// It is from the future. Held back until this node's clock is there.
+    /// It is from the future, and is held back until this node's clock catches up.
     #[error("the record of {key} is held back: {why}")]
     TooFarAhead {
-        /// What it is about.
+        /// The key of the record.
         key: RecordKey,
-        /// How far.
+        /// Its lead over this node's clock.
         why: TooFarAhead,
     },
     /// A newer one is known already.
     #[error("a newer record of {key} is known already, written at {:?}", known.at)]
     Older {
-        /// What it is about.
+        /// The key of the record.
         key: RecordKey,
         /// The version known.
         known: Version,
@@ -103,53 +104,53 @@ pub enum Refusal {
     /// everywhere.
     #[error("the writer of {key} signed two different records with one version")]
     Ambiguous {
-        /// What they are about.
+        /// The key of the records.
         key: RecordKey,
     },
-    /// A change that lost is too large for the history.
+    /// A superseded write is too large for the history.
     #[error(
         "a change of {key} lost against another made at the same time, and is too large to be \
              kept in its history: {size} bytes"
     )]
     LostTooLarge {
-        /// What it is about.
+        /// The key of the record.
         key: RecordKey,
         /// Its size, in bytes.
         size: usize,
     },
-    /// This node holds as much as it may.
+    /// This node's record set is full.
     #[error("the record of {key} does not fit: this node holds {records} records of {bytes} bytes")]
     Full {
-        /// What it is about.
+        /// The key of the record.
         key: RecordKey,
-        /// How many records are held.
+        /// Number of stored records.
         records: usize,
-        /// How many bytes they have.
+        /// Their total size, in bytes.
         bytes: usize,
     },
-    /// Its writer has written too many others since of those that any member may write.
+    /// Its writer has since written too many other records of a kind that any member may write.
     #[error(
         "the record of {key} is not kept: {writer} has written so many of its kind since that only those stay"
     )]
     TooManyReports {
-        /// What it is about.
+        /// The key of the record.
         key: RecordKey,
-        /// Who wrote it.
+        /// The writer.
         writer: NodeId,
     },
-    /// It is about a node of which it is not recorded here how it came: it brings its
-    /// certificate by an invitation, or says which key follows the node's, and there are more such.
+    /// It is about a node that has no membership record here: either a certificate by invitation,
+    /// or a key rotation when too many of unknown nodes are held already.
     #[error("the record of {key} is not taken yet: how its node came is not known here")]
     UnknownNode {
-        /// What it is about.
+        /// The key of the record.
         key: RecordKey,
     },
-    /// Its writer may not say this, by what is known here.
+    /// Its writer is not authorized, according to the rights known here.
     #[error("the record of {key} does not count: {why}")]
     Unauthorized {
-        /// What it is about.
+        /// The key of the record.
         key: RecordKey,
-        /// Why not.
+        /// The reason.
         why: Box<Unauthorized>,
     },
     /// A message that no honest peer sends.
@@ -162,8 +163,8 @@ impl Refusal {
     pub fn is_fault(&self) -> bool {
         match self {
             Refusal::Record(_) | Refusal::Malformed(_) => true,
-            // A peer that lacks a revocation passes on what it makes void; but what is forged
-            // was so from the beginning.
+            // A peer that lacks a revocation forwards revoked records in good faith, but a forgery
+            // was never valid.
             Refusal::Unauthorized { why, .. } => {
                 matches!(**why, Unauthorized::NodeCertificate(_) | Unauthorized::Invitation(_))
             }

@@ -1,17 +1,17 @@
 //! The hashes by which two nodes compare what they hold, range by range.
 //!
 //! Range-based set reconciliation (Meyer, "Range-Based Set Reconciliation", 2022) over elements in
-//! the order of their names. A name is a hash, so names are spread evenly, and the ranges are
-//! those that share their first hexadecimal digits: every node cuts at the same places, and a
-//! range's hash can be that of its parts' hashes, SHA-256 all the way up (a Merkle tree over a
-//! trie). Sums or XORs of hashes would allow ranges cut anywhere, but a writer of records
-//! can make two sets with one sum (Wagner, "A generalized birthday problem", 2002: about 2^32
-//! steps for sums of 256 bits, none to speak of for XOR) and so hide a difference forever. Here
-//! that takes a collision of SHA-256.
+//! the order of their names. A name is a hash, so names are spread evenly, and the ranges are those
+//! that share their first hexadecimal digits: every node splits at the same places, and a range's
+//! hash can be that of its parts' hashes, SHA-256 all the way up (a Merkle tree over a trie). Sums
+//! or XORs of hashes would allow ranges split anywhere, but a writer of records can make two sets
+//! with one sum (Wagner, "A generalized birthday problem", 2002: about 2^32 steps for sums of 256
+//! bits, none to speak of for XOR) and so hide a difference forever. Here that takes a collision of
+//! SHA-256.
 //!
 //! The tree's shape, and with it every hash, follows from the elements alone and not from the order
-//! in which they came: a range with more than [`MAX_LEAF_ELEMENTS`] elements is cut. A change costs
-//! the hashes on one path, and they are worked out when they are needed.
+//! in which they came: a range with more than [`MAX_LEAF_ELEMENTS`] elements is split. A change
+//! costs the hashes on one path, and they are computed lazily.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,18 +20,18 @@ use wattle_contracts::control::{ElementId, ElementRange, NOTHING, RangeHashes};
 use wattle_contracts::id::Digest;
 use wattle_contracts::record::Record;
 
-/// A range of up to so many elements is hashed as a whole.
+/// Maximum number of elements in a range that is hashed as a whole.
 const MAX_LEAF_ELEMENTS: usize = 16;
 
-/// Ranges are not cut further than this many digits.
+/// Maximum depth to which ranges are split, in digits.
 const MAX_DIGITS: u8 = 15;
 
-/// What an element is.
+/// The kind of an element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     /// The current record of its key.
     Current,
-    /// A change that lost.
+    /// A superseded write.
     Lost,
 }
 
@@ -55,15 +55,15 @@ enum Part {
     Cut { parts: Vec<Part>, count: usize, hash: Option<[u8; 32]> },
 }
 
-/// Everything.
+/// The range of all elements.
 pub(super) const ALL: ElementRange = ElementRange { digits: 0, path: 0 };
 
-/// Whether this is a range at all, and not something that a peer made up.
+/// Whether a range from a peer is well-formed.
 pub(super) fn is_sound(range: ElementRange) -> bool {
     range.digits <= MAX_DIGITS && range.path & !mask(range.digits) == 0
 }
 
-/// The sixteen parts of a range; none of one that can't be cut.
+/// The sixteen parts of a range; none if it can't be split.
 pub(super) fn parts(range: ElementRange) -> impl Iterator<Item = ElementRange> {
     let last = if range.digits < MAX_DIGITS { 16 } else { 0 };
     (0..last).map(move |digit: u64| ElementRange {
@@ -78,7 +78,7 @@ pub(super) fn contains(outer: ElementRange, inner: ElementRange) -> bool {
 }
 
 fn mask(digits: u8) -> u64 {
-    // No shift by the whole width.
+    // Avoid a shift by the full width.
     if digits == 0 { 0 } else { u64::MAX << (64 - 4 * u32::from(digits.min(16))) }
 }
 
@@ -125,7 +125,7 @@ impl Ranges {
         self.root.hash()
     }
 
-    /// How many elements a range holds.
+    /// Number of elements in a range.
     pub(super) fn count(&self, range: ElementRange) -> usize {
         match self.find(range) {
             Part::Cut { count, .. } => *count,
@@ -133,7 +133,7 @@ impl Ranges {
         }
     }
 
-    /// What a range holds, in the order of the names.
+    /// The elements of a range, ordered by id.
     pub(super) fn elements(&self, range: ElementRange) -> Vec<(ElementId, &Element)> {
         let mut all = Vec::new();
         self.find(range).collect(range, &mut all);

@@ -1,4 +1,4 @@
-//! What is held, to read.
+//! Read access to the records.
 
 use std::sync::Arc;
 
@@ -22,18 +22,18 @@ impl Records {
         self.set.iter()
     }
 
-    /// The changes of a key that lost against others made at the same time, the oldest first.
+    /// The superseded writes of a key, oldest first.
     pub fn lost_of(&self, key: &RecordKey) -> impl Iterator<Item = &Arc<Record>> + use<'_> {
         let current = self.set.version(key);
         self.set.lost_of(key).filter(move |record| Some(record.version) != current)
     }
 
-    /// Every change that lost and is kept.
+    /// All superseded writes that are kept.
     pub fn lost(&self) -> impl Iterator<Item = &Arc<Record>> {
         self.set.lost()
     }
 
-    /// How many records are held, and their bytes.
+    /// The number of records, and their total size in bytes.
     pub fn size(&self) -> (usize, usize) {
         (self.set.len(), self.set.bytes())
     }
@@ -43,7 +43,8 @@ impl Records {
         self.held_back.values()
     }
 
-    /// A hash of every record, and of every change that lost: equal on two nodes exactly when they hold the same.
+    /// A hash of all records and superseded writes. It is equal on two nodes exactly when they hold
+    /// the same.
     pub fn root(&mut self) -> [u8; 32] {
         self.set.root()
     }

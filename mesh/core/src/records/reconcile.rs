@@ -1,4 +1,4 @@
-//! How two nodes find out what differs.
+//! Finds the differences between the records of two nodes.
 //!
 //! `Root` is answered, where it differs, with the hashes of the sixteen parts of everything; each
 //! part that differs with those of its own parts, and so on down, until a part holds little enough
@@ -24,10 +24,11 @@ use super::{
 };
 use crate::time::Time;
 
-/// A range with so many elements or fewer is compared element by element.
+/// Maximum number of elements in a range that is compared element by element.
 const MAX_TAGGED_ELEMENTS: usize = 64;
 
-/// A range of which a peer sends tags, and that has more elements than this here, is cut instead.
+/// If a peer sends tags for a range that has more elements than this here, the range is split
+/// instead.
 const MAX_COMPARED_TAGS: usize = 4 * MAX_TAGGED_ELEMENTS;
 
 /// The bytes of a tag, and of what goes with each range, in a message.
@@ -50,8 +51,8 @@ fn tags_bytes(lists: &[RangeTags]) -> usize {
 }
 
 impl Records {
-    /// A peer holds something else: the next round is soon. After a partition, others ask this node
-    /// anyway.
+    /// Schedules the next round early, because a peer's records differ. After a partition, other
+    /// nodes start comparisons with this one anyway.
     fn sync_soon(&mut self, now: Time) {
         if self.unproductive_rounds < MAX_UNPRODUCTIVE_ROUNDS && self.is_settled() {
             self.unproductive_rounds += 1;
@@ -68,7 +69,7 @@ impl Records {
         out: &mut Vec<Output>,
     ) {
         if root == self.set.root() {
-            // What was apart is one again: its other side needs no asking before all others.
+            // The partition has healed, so the peers on its other side no longer need priority.
             if self.fresh.contains(&from) {
                 self.fresh.clear();
             }
@@ -76,7 +77,7 @@ impl Records {
         }
         let is_recent = |at: Time| now.since(at) < SYNC_RESTART_DELAY;
         let is_busy = self.comparing.is_some_and(|(_, at)| is_recent(at));
-        // Both have asked each other: one of them answers.
+        // If the requests have crossed, only one node responds.
         let crossed = self.asked.is_some_and(|(peer, at)| peer == from && is_recent(at));
         let is_theirs = crossed && self.me > from;
         if is_busy || self.is_settled() {
@@ -89,7 +90,8 @@ impl Records {
         }
     }
 
-    /// Says what is here in ranges that differ: tags where it is little, else hashes of the parts.
+    /// Describes this node's side of the differing ranges: tags for small ones, and the hashes of
+    /// the parts for large ones.
     fn ask_about(
         &mut self,
         from: NodeId,
@@ -105,7 +107,7 @@ impl Records {
                 _ => short.push(range),
             }
         }
-        // If not all fit into one answer, it is to be others the next time.
+        // Rotate, so that other ranges get their turn next time if not all fit into one response.
         for list in [&mut short, &mut long] {
             let turn = rng.random_range(0..=list.len());
             list.rotate_left(turn);
@@ -219,8 +221,8 @@ impl Records {
             let ours: Vec<_> =
                 held.into_iter().filter(|(_, element)| !tags.remove(&tag(salt, element))).collect();
             let bytes: usize = ours.iter().map(|(_, element)| self.cost(element)).sum();
-            // They hold nothing in the place of these, so these are not older; or these are so few
-            // that to ask which are older costs more.
+            // Send the records at once if the peer has no other versions, so that ours can't be
+            // older; or if they are so small that asking which are older would cost more.
             if tags.is_empty() || bytes <= room {
                 room = room.saturating_sub(bytes);
                 missing_there.extend(ours.into_iter().map(|(id, _)| id));
@@ -242,7 +244,7 @@ impl Records {
         self.tell_lines(from, salt, lines, unknown, &mut answer);
         let mut pushes = Vec::new();
         self.send(from, missing_there, &mut pushes);
-        // What is little goes in one message with what is asked.
+        // A few records share one message with the request.
         match (pushes.as_mut_slice(), answer.first_mut()) {
             (
                 [Output::Send { message: RecordMessage::Push { current, lost }, .. }],
@@ -286,7 +288,8 @@ impl Records {
                     want.push((id, at));
                 }
                 Some(ours) if ours > at => drop(send.insert(id, ())),
-                // The same reading, and another tag: by two writers, or two records of one.
+                // The same reading with another tag means two writers, or two records of one
+                // writer.
                 Some(_) => {
                     send.insert(id, ());
                     want.push((id, at));
@@ -306,8 +309,8 @@ impl Records {
         self.send(from, send.into_keys(), out);
     }
 
-    /// Asks for records, except those that were asked for just now and those that would only be
-    /// held back.
+    /// Requests records, except those that were just requested and those that would only be held
+    /// back.
     pub(super) fn want(
         &mut self,
         now: Time,
@@ -338,8 +341,8 @@ impl Records {
         }
     }
 
-    /// Whether ranges that a peer named are ranges, each named once, none within another: what is
-    /// asked of this node in one message is then no more than all it holds.
+    /// Whether the ranges from a peer are well-formed and disjoint. One message can then ask for no
+    /// more than everything this node holds.
     fn are_sound(
         &self,
         from: NodeId,

@@ -1,12 +1,12 @@
-//! How records go from cell to cell.
+//! The replication of records between cells.
 //!
-//! Peers of the own cell and *remote peers*, peers of other cells, are drawn apart: a rumour goes
-//! to some of each, so that it crosses to the other cells as fast as it spreads in this one,
-//! however many peers there are here. The two compare what they hold less often than peers of one
-//! cell, because what lies between may be thin.
+//! Peers in this cell and *remote peers*, in other cells, are sampled separately. A rumour goes to
+//! some of each, so that it reaches other cells as fast as it spreads in this one, however many
+//! local peers there are. Remote peers compare their records less often than local ones, because
+//! the link between cells may be slow.
 //!
-//! A summary of a cell can be as large as all other news of an hour. It is not pushed but offered,
-//! by its name and version, and travels to the nodes that lack it.
+//! A cell's summary can be as large as an hour of all other updates. So it is offered by id and
+//! version instead of being pushed, and only the nodes that lack it fetch it.
 
 use std::time::Duration;
 
@@ -19,15 +19,15 @@ use super::disseminate::sample;
 use super::{Moment, Output, Records};
 use crate::time::Time;
 
-/// How often a node compares what it holds with a random remote peer.
+/// Interval at which a node compares its records with a random remote peer.
 const REMOTE_CELL_ROUND: Duration = Duration::from_secs(4);
 
-/// To how many peers here, and as many in other cells, a summary is offered.
+/// Number of local peers, and of remote peers, to which a summary is offered.
 const SUMMARY_OFFER_FANOUT: usize = 3;
 
 impl Records {
-    /// A peer of another cell, with which records are to be exchanged, can be talked to.
-    /// [`Records::peer_down`] takes it back.
+    /// Handles a newly connected remote peer with which records are exchanged.
+    /// [`Records::peer_down`] removes it.
     pub fn remote_peer_up(&mut self, now: Time, peer: NodeId, out: &mut Vec<Output>) {
         if self.remote_peers.insert(peer) {
             self.sync_eagerly(now, peer, self.remote_peers.len(), out);
@@ -48,7 +48,7 @@ impl Records {
         drawn
     }
 
-    /// Whom to compare with in this round.
+    /// The peer to compare with in this round.
     pub(super) fn next_to_compare(&mut self, now: Time, rng: &mut impl Rng) -> Option<NodeId> {
         if !self.fresh.is_empty() {
             return sample(&self.fresh, None, 1, rng).pop();
@@ -87,7 +87,7 @@ impl Records {
         }
     }
 
-    /// Asks for what a peer offers, as far as it is news.
+    /// Requests the offered records that are new to this node.
     pub(super) fn offered(
         &mut self,
         (now, wall): Moment,

@@ -1,4 +1,4 @@
-//! What the rights of its writers make of the set.
+//! Enforces the writers' rights on the record set.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use super::{Output, Records, Refusal, Write};
 use crate::rights::Rights;
 use crate::time::Time;
 
-/// What members write has the rights recomputed so often at most: this, and so much for each
-/// record that is held, of which it takes about a tenth.
+/// Minimum interval at which members' writes trigger a recomputation of the rights: this, plus a
+/// delay for each stored record. The recomputation takes about a tenth of that.
 const REVALIDATION_DELAY: Duration = Duration::from_millis(100);
 const REVALIDATION_DELAY_PER_RECORD: Duration = Duration::from_micros(10);
 
-/// Whether a record may change the right of others to theirs, and who writes such.
+/// Whether a record may change the validity of other records, and who writes such a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AffectsRights {
     Nothing,
@@ -25,12 +25,12 @@ pub(super) enum AffectsRights {
     ByMember,
 }
 
-/// How many key rotations are kept of nodes that are not known.
+/// Maximum number of stored key rotations of unknown nodes.
 pub(super) const MAX_ROTATIONS_OF_UNKNOWN_NODES: usize = 16;
 
 impl Records {
-    /// From now on a record counts only if its writer may say what it says in `mesh`, of whose
-    /// authority's key rotations `known_rotations` are known. What is held and does not count is
+    /// From now on, accepts only records whose writers are authorized in `mesh`. `known_rotations`
+    /// are the known rotations of its authority's key. Stored records that are unauthorized are
     /// dropped.
     pub fn enforce_rights(
         &mut self,
@@ -43,7 +43,7 @@ impl Records {
         self.revalidated = None;
     }
 
-    /// Who may write what, and who is a member, by what is held.
+    /// The write permissions and the members, according to the stored records.
     pub fn rights(&self) -> Option<&Rights> {
         self.rights.as_ref()
     }
@@ -54,10 +54,10 @@ impl Records {
         rights.check(record).map_err(|why| Refusal::Unauthorized { key, why: Box::new(why) })
     }
 
-    /// Whether a key rotation, or a certificate by an invitation, is that of a node of which it is known how it
-    /// came. A key that nobody has heard of is soon made, and another that follows it: a few of those have
-    /// a place, for a node that has met nobody yet. What is refused comes again, once the node's coming is
-    /// recorded.
+    /// Checks that a key rotation, or a certificate by invitation, belongs to a node with a
+    /// membership record. Anybody can generate a key and a successor for it, so only a few
+    /// rotations of unknown nodes are kept, for a node that has met nobody yet. A refused record
+    /// comes again once the membership is recorded.
     pub(super) fn check_node_is_known(&self, record: &Record) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
         let former = match (&record.key, &record.body) {
@@ -85,9 +85,9 @@ impl Records {
         }
     }
 
-    /// The certificates of nodes that have not come, and the key rotations that have no place, because too many are
-    /// held of keys of nobody known. Of these, those of the lowest versions stay, on every node, and this
-    /// node's own.
+    /// The records to evict: certificates of nodes without a membership record, and excess key
+    /// rotations of unknown nodes. Every node keeps the rotations with the lowest versions, and its
+    /// own.
     fn surplus(&self, rights: &Rights) -> BTreeSet<RecordKey> {
         let others = rights.rotations_of_unknown_nodes().into_iter().map(|(_, former)| former);
         let others = others.filter(|former| rights.present(*former) != self.me);
@@ -101,8 +101,8 @@ impl Records {
         rights.prove(record).map_err(|why| Refusal::Unauthorized { key, why: Box::new(why) })
     }
 
-    /// Takes note of a record that has become current. Whether it changes the rights of others, who
-    /// must then have them recomputed.
+    /// Applies a record that has become current. Returns whether it affects the rights of others,
+    /// which must then be recomputed.
     pub(super) fn learn(&mut self, record: &Record) -> AffectsRights {
         let Some(rights) = &mut self.rights else { return AffectsRights::Nothing };
         let by_member = match &record.body {
@@ -121,8 +121,8 @@ impl Records {
         }
     }
 
-    /// Recomputes the rights now or soon, because of what any member can write as often as it
-    /// likes: that looks at every record, and must not take all of the node's time.
+    /// Recomputes the rights now or soon, after a record that any member can write at will. This is
+    /// throttled, since it scans every record and must not take all of the node's time.
     pub(super) fn schedule_revalidation(&mut self, now: Time, out: &mut Vec<Output>) {
         let records = u32::try_from(self.set.len()).unwrap_or(u32::MAX);
         let every = REVALIDATION_DELAY
@@ -134,8 +134,8 @@ impl Records {
         }
     }
 
-    /// Recomputes the rights, and drops what does not count by them: until nothing changes, as
-    /// what is dropped may let an older record count that lost against it.
+    /// Recomputes the rights, and drops the unauthorized records. Repeats until nothing changes,
+    /// since dropping a record may restore one that it had superseded.
     pub(super) fn revalidate(&mut self, now: Time, out: &mut Vec<Output>) {
         (self.revalidated, self.revalidate_at) = (Some(now), Time::NEVER);
         let Some(mut rights) = self.rights.take() else { return };
@@ -171,7 +171,7 @@ impl Records {
         self.rights = Some(rights);
     }
 
-    /// Drops the current record of a key. The latest of those that had lost against it counts again.
+    /// Drops the current record of a key. The latest write that it had superseded becomes current.
     fn drop_current(&mut self, key: RecordKey, out: &mut Vec<Output>) {
         let Some(previous) = self.set.remove(&key) else { return };
         let heir = self.set.lost_of(&key).last().cloned();

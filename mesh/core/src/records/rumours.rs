@@ -1,11 +1,11 @@
-//! What this node received lately, and how often it passes it on.
+//! The recently received records, and the rate at which they are forwarded.
 //!
-//! All rumours share one budget: [`RUMOUR_BURST`] messages at once, then one each
-//! [`RUMOUR_INTERVAL`] (more often among few); each message carries every rumour that is still
-//! told. So however much comes up at once, as after a partition, and however many peers send it, a
-//! node says no more in a second. (Eugster et al., "Epidemic information dissemination in
-//! distributed systems", 2004: rounds of a fixed fan-out reach all of n nodes after about log n of
-//! them, whatever is told.)
+//! All rumours share one budget: [`RUMOUR_BURST`] messages at once, then one every
+//! [`RUMOUR_INTERVAL`] (more often with few peers). Each message carries all active rumours. So a
+//! node's message rate is bounded, however many records arrive at once, as after a partition, and
+//! however many peers send them. (Eugster et al., "Epidemic information dissemination in
+//! distributed systems", 2004: rounds with a fixed fan-out reach all n nodes after about log n
+//! rounds, whatever their content.)
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,43 +14,43 @@ use wattle_contracts::control::ElementId;
 
 use crate::time::Time;
 
-/// To how many peers rumours are sent at once.
+/// Number of peers to which rumours are sent at once.
 pub(super) const RUMOUR_BURST: u32 = 2;
 
-/// The interval between further ones.
+/// The interval between further messages.
 const RUMOUR_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The same where there are few peers: they can't make a storm, and who changes something twice in
-/// a second wants both seen at once.
+/// The interval when there are few peers. They can't cause a storm, and a user who makes two
+/// changes within a second expects both to show at once.
 const RUMOUR_INTERVAL_AMONG_FEW: Duration = Duration::from_millis(20);
 
-/// How long a rumour is given to a peer that asks and knows something else.
+/// Time for which a rumour is sent to a peer whose hash differs.
 const RUMOUR_FRESHNESS: Duration = Duration::from_secs(8);
 
-/// How many rumours are kept.
+/// Maximum number of stored rumours.
 const MAX_RUMOURS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Rumours {
     heard: BTreeMap<ElementId, Rumour>,
-    /// How many messages the budget allows now.
+    /// Number of messages that the budget allows now.
     credits: u32,
-    /// When it was last added to.
+    /// The time of the last refill.
     credited: Time,
-    /// Nothing is sent before.
+    /// The earliest time of the next message.
     not_before: Time,
     are_few: bool,
 }
 
 #[derive(Debug)]
 struct Rumour {
-    /// To how many more peers it is sent.
+    /// Number of peers to which it must still be sent.
     left: u32,
     fresh_until: Time,
 }
 
 impl Rumours {
-    /// Takes in something that is to be sent to so many peers, the first of them after `wait`.
+    /// Adds rumours that are to be sent to `times` peers, the first after `wait`.
     pub(super) fn hear(&mut self, now: Time, ids: &[ElementId], times: u32, wait: Duration) {
         self.forget(now);
         if !self.are_told() {
@@ -64,7 +64,7 @@ impl Rumours {
         }
     }
 
-    /// Whether there are only few peers.
+    /// Sets whether there are only a few peers.
     pub(super) fn among_few(&mut self, are_few: bool) {
         self.are_few = are_few;
     }
@@ -73,8 +73,8 @@ impl Rumours {
         if self.are_few { RUMOUR_INTERVAL_AMONG_FEW } else { RUMOUR_INTERVAL }
     }
 
-    /// Another peer knows these already: they need telling to one peer fewer. (The feedback of
-    /// Demers et al., 1987, section 1.4, by what comes in.)
+    /// Records that another peer already has these, so they are sent to one peer fewer. (The
+    /// feedback of Demers et al., 1987, section 1.4, applied to incoming messages.)
     pub(super) fn is_known(&mut self, ids: impl IntoIterator<Item = ElementId>) {
         for id in ids {
             if let Some(rumour) = self.heard.get_mut(&id) {
@@ -83,7 +83,8 @@ impl Rumours {
         }
     }
 
-    /// What is sent, to as many peers as the budget allows now: at most `peers`.
+    /// Returns the number of peers that the budget allows now, at most `peers`, and the rumours to
+    /// send to them.
     pub(super) fn tell(&mut self, now: Time, peers: usize) -> (u32, Vec<ElementId>) {
         self.refill(now);
         let peers = u32::try_from(peers).unwrap_or(u32::MAX);
@@ -121,30 +122,30 @@ impl Rumours {
         self.heard.values_mut().for_each(|rumour| rumour.left = 0);
     }
 
-    /// What is still sent.
+    /// The active rumours.
     pub(super) fn told(&self) -> impl Iterator<Item = &ElementId> {
         self.heard.iter().filter(|(_, rumour)| rumour.left > 0).map(|(id, _)| id)
     }
 
-    /// Whether something is still sent.
+    /// Whether any rumour is active.
     pub(super) fn are_told(&self) -> bool {
         self.told().next().is_some()
     }
 
-    /// When the next is sent.
+    /// The time of the next message.
     pub(super) fn next_at(&self) -> Time {
         let allowed =
             if self.credits > 0 { self.credited } else { self.credited.plus(self.every()) };
         if self.are_told() { allowed.max(self.not_before) } else { Time::NEVER }
     }
 
-    /// What was received lately, sent or not.
+    /// The recently received elements, active or not.
     pub(super) fn fresh(&self, now: Time) -> impl Iterator<Item = &ElementId> {
         let is_fresh = move |rumour: &Rumour| now < rumour.fresh_until;
         self.heard.iter().filter(move |(_, rumour)| is_fresh(rumour)).map(|(id, _)| id)
     }
 
-    /// Lets go of what is neither sent nor fresh.
+    /// Drops the rumours that are neither active nor fresh.
     pub(super) fn forget(&mut self, now: Time) {
         self.heard.retain(|_, rumour| rumour.left > 0 || now < rumour.fresh_until);
     }

@@ -1,4 +1,4 @@
-//! What a node holds: the current record of each key, and the changes that lost.
+//! A node's stored records: the current record of each key, and the superseded writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use wattle_contracts::wire::{self, WireError};
 
 use super::ranges::{Element, Kind, Ranges};
 
-/// Of how many cells one node's summaries are kept.
+/// Maximum number of cell summaries kept from one writer.
 pub(super) const MAX_SUMMARIES: usize = 8;
 
-/// A change that lost is kept if it has no more bytes than this.
+/// Maximum size of a superseded write that is kept, in bytes.
 pub(super) const MAX_LOST_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Set {
     records: BTreeMap<RecordKey, Held>,
     lost: BTreeMap<(RecordKey, Version), Arc<Record>>,
-    /// The same, the oldest first.
+    /// The superseded writes, oldest first.
     lost_by_age: BTreeSet<(Version, RecordKey)>,
-    /// What members write of themselves, by who wrote it and of which kind it is, the oldest first.
+    /// The members' reports, by writer and kind, oldest first.
     reports: BTreeMap<(NodeId, Report), BTreeSet<(Version, RecordKey)>>,
     pub(super) ranges: Ranges,
     bytes: usize,
 }
 
-/// What any member may write, so that there is a limit to how much of it each does.
+/// A kind of record that any member may write, and that is therefore limited per writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Report {
     /// The summary of a cell: a node is in one, and was in some others before.
@@ -46,7 +46,7 @@ impl Report {
         }
     }
 
-    /// How many of one writer are kept.
+    /// Maximum number of such records kept from one writer.
     pub(super) fn limit(self) -> usize {
         match self {
             Self::Cell => MAX_SUMMARIES,
@@ -61,17 +61,17 @@ struct Held {
     size: usize,
 }
 
-/// The bytes of a record as it travels.
+/// The encoded size of a record, in bytes.
 pub(super) fn size(record: &Record) -> Result<usize, WireError> {
     wire::encode(record).map(|bytes| bytes.len())
 }
 
-/// The name of the current record of a key.
+/// The element id of the current record of a key.
 pub(super) fn current_id(key: &RecordKey) -> Result<ElementId, WireError> {
     Ok(name(&wire::encode(&(0u8, key))?))
 }
 
-/// The name of a change that lost.
+/// The element id of a superseded write.
 pub(super) fn lost_id(key: &RecordKey, version: Version) -> Result<ElementId, WireError> {
     Ok(name(&wire::encode(&(1u8, key, version))?))
 }
@@ -91,13 +91,13 @@ fn element(kind: Kind, record: Arc<Record>) -> Result<Element, WireError> {
 }
 
 impl Set {
-    /// Makes `record` the current one of its key. Gives back the one that was.
+    /// Makes `record` the current one of its key. Returns the previous one.
     pub(super) fn insert(&mut self, record: Arc<Record>) -> Result<Option<Arc<Record>>, WireError> {
         let (id, size) = (current_id(&record.key)?, size(&record)?);
         self.insert_as(id, size, record)
     }
 
-    /// The same where its name and its size are known.
+    /// Like `insert`, for a record whose id and size are already known.
     pub(super) fn insert_as(
         &mut self,
         id: ElementId,
@@ -119,7 +119,7 @@ impl Set {
         Ok(previous.map(|held| held.record))
     }
 
-    /// Lets go of the current record of a key.
+    /// Removes the current record of a key.
     pub(super) fn remove(&mut self, key: &RecordKey) -> Option<Arc<Record>> {
         let held = self.records.remove(key)?;
         if let Ok(id) = current_id(key) {
@@ -140,7 +140,7 @@ impl Set {
         }
     }
 
-    /// What `writer` has written of this kind, the oldest first.
+    /// The reports of this kind by `writer`, oldest first.
     pub(super) fn reports_by(
         &self,
         writer: NodeId,
@@ -149,7 +149,7 @@ impl Set {
         self.reports.get(&(writer, report)).into_iter().flatten()
     }
 
-    /// Keeps a change that lost. False if it is kept already.
+    /// Stores a superseded write. Returns false if it is already stored.
     pub(super) fn insert_lost(&mut self, record: Arc<Record>) -> Result<bool, WireError> {
         let of = (record.key.clone(), record.version);
         if self.lost.contains_key(&of) {
@@ -161,9 +161,9 @@ impl Set {
         Ok(true)
     }
 
-    /// Lets go of what lost and is one too many: the oldest of `key` beyond `per_key`, and the
-    /// oldest of all beyond `total`. What is left is the same in whatever order they came, so
-    /// nodes that heard of the same changes keep the same ones.
+    /// Evicts excess superseded writes: the oldest of `key` beyond `per_key`, and the oldest of all
+    /// beyond `total`. The result does not depend on the order of arrival, so nodes that received
+    /// the same writes keep the same ones.
     pub(super) fn trim_lost(
         &mut self,
         key: &RecordKey,
@@ -208,14 +208,14 @@ impl Set {
         self.records.values().map(|held| &held.record)
     }
 
-    /// The changes of a key that lost, the oldest first.
+    /// The superseded writes of a key, oldest first.
     pub(super) fn lost_of(&self, key: &RecordKey) -> impl Iterator<Item = &Arc<Record>> + use<'_> {
         let from = (key.clone(), Version::LEAST);
         let to = (key.clone(), Version::GREATEST);
         self.lost.range(from..=to).map(|(_, record)| record)
     }
 
-    /// Every change that lost.
+    /// All superseded writes that are kept.
     pub(super) fn lost(&self) -> impl Iterator<Item = &Arc<Record>> {
         self.lost.values()
     }
@@ -224,7 +224,7 @@ impl Set {
         self.lost.contains_key(&(key.clone(), version))
     }
 
-    /// The oldest change that lost and is kept.
+    /// The version of the oldest superseded write that is kept.
     pub(super) fn oldest_lost(&self) -> Option<Version> {
         self.lost_by_age.first().map(|(version, _)| *version)
     }

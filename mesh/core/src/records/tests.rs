@@ -30,7 +30,7 @@ fn about(app: u16) -> RecordKey {
     RecordKey::App(format!("app-{app}").parse().unwrap())
 }
 
-/// A record of `app`, written so many milliseconds after [`WALL`]. Every fourth is a tombstone.
+/// A record of `app`, written `millis` milliseconds after [`WALL`]. Every fourth is a tombstone.
 fn record(writer: u8, app: u16, millis: u64) -> Record {
     let at = Hlc { millis: WALL.0 + millis, counter: 0 };
     let RecordKey::App(name) = about(app) else { unreachable!() };
@@ -76,7 +76,7 @@ fn hear(records: &mut Records, message: RecordMessage) -> Vec<Output> {
     out
 }
 
-/// What holds for every batch of outputs.
+/// Checks the invariants of every batch of outputs.
 fn check_batch(out: &[Output]) {
     let sends = |output: &Output| matches!(output, Output::Send { .. });
     let first_send = out.iter().position(sends).unwrap_or(out.len());
@@ -276,7 +276,7 @@ fn a_record_from_the_future_is_reported_once_and_taken_when_its_time_has_come() 
     assert_eq!(**records.get(&about(1)).unwrap(), future);
     assert!(matches!(out[0], Output::Persist(_)));
     assert_eq!(records.held_back().count(), 0);
-    // What this node writes now is after it.
+    // This node's next write is ordered after it.
     let own = records.sign(later, &key(1), about(9), RecordBody::Tombstone).unwrap();
     assert!(own.version.at > future.version.at);
 }

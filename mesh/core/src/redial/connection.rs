@@ -1,4 +1,4 @@
-//! Two connections where one is enough.
+//! Chooses among duplicate connections to one peer.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -7,32 +7,33 @@ use wattle_contracts::id::NodeId;
 
 use crate::time::Time;
 
-/// Between the decision which connection stays and the closing of the others: the peer decides
-/// the same, but a moment later.
+/// Delay between choosing the connection that stays and closing the others. The peer makes the same
+/// choice a moment later.
 const CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 /// One of several connections between the same two nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Connection<C> {
-    /// What the driver calls it.
+    /// The driver's id of the connection.
     pub id: C,
-    /// Which of the two nodes dialled it.
+    /// The node that dialled it.
     pub dialler: NodeId,
     /// When it came up, by this node's clock.
     pub since: Time,
     /// When anything was last heard on it.
     pub heard: Time,
-    /// Whether one of the two nodes has asked the other to make no more calls on it. That can't be taken back.
+    /// Whether one of the two nodes has asked the other to make no more calls on it. That can't be
+    /// undone.
     pub is_drained: bool,
 }
 
-/// Which of several connections to one peer stays, and since when that is settled: a `grace` after
-/// the newest came up, to know whether they answer.
+/// The connection to a peer that stays, and the time at which that was settled: `grace` after the
+/// newest came up, to see which ones respond.
 ///
-/// Both sides decide alike without talking: what answers goes before what does not, then what is
-/// not drained, then what the lower node id dialled, then the newest. A node that was killed and came back dials again while
-/// its old connection still looks alive: what answers is that on which anything was heard since the
-/// newest came up.
+/// Both sides make the same choice without communicating. They prefer a connection that responds,
+/// then one that is not drained, then one that the lower node id dialled, then the newest. A node
+/// that was killed and restarted dials again while its old connection still looks alive, so a
+/// connection only counts as responding if something arrived on it since the newest came up.
 pub fn which_stays<C: Copy + Ord>(
     connections: &[Connection<C>],
     now: Time,
@@ -48,9 +49,9 @@ pub fn which_stays<C: Copy + Ord>(
     (now >= since).then_some((stays.id, since))
 }
 
-/// The connections in the order in which they are to be used for what is new: the one that stays;
-/// and until that is settled, or should it not be usable, the newest, because that one has just
-/// proven that it works.
+/// The connections in order of preference for new traffic. First is the one that stays. Until that
+/// is settled, or if it is unusable, the newest is preferred, because it has just proven that it
+/// works.
 pub fn by_preference<C: Copy + Ord>(
     connections: &[Connection<C>],
     now: Time,

@@ -1,24 +1,24 @@
-//! Who gets the attempts that may be under way at once.
+//! Shares the slots for concurrent attempts between trusted targets and hints.
 //!
-//! Some targets are sure: they were admitted before, or an operator or this machine named them. The
-//! others are hints, which anybody may make up who is a member or on the same network, as many as
-//! they like. So the sure ones go first, and hints never have more than half of the places: false
-//! ones, each of which is waited for in vain, do not keep this node from those that it knows. As a
-//! mesh may have many members that are gone for good, and those are sure, too, a quarter of the places
-//! is left to hints, if there are any.
+//! A target is trusted ("sure") if it was admitted before, or if an operator or this machine named
+//! it. The others are hints, which any member or any host on the same network can forge in any
+//! number. So trusted targets go first, and hints never get more than half of the slots: false
+//! hints, which each run into a timeout, can't keep this node from the nodes that it knows. A mesh
+//! may also have many trusted members that are gone for good, so a quarter of the slots is reserved
+//! for hints, if there are any.
 
-/// How many attempts may be under way, and how many are.
+/// The total number of slots, and those in use.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DialSlots {
     pub(super) all: usize,
-    /// Taken by sure targets.
+    /// Slots in use for trusted targets.
     pub(super) sure: usize,
-    /// Taken by hints.
+    /// Slots in use for hints.
     pub(super) hints: usize,
 }
 
 impl DialSlots {
-    /// How many may begin of those that are due, sure ones and hints.
+    /// The numbers of due trusted targets and hints that may be dialled now.
     pub(super) fn share(self, sure: usize, hints: usize) -> (usize, usize) {
         let free = self.all.saturating_sub(self.sure + self.hints);
         let at_most = self.all.div_ceil(2).saturating_sub(self.hints);
@@ -27,7 +27,7 @@ impl DialSlots {
         (sure, hints.min(at_most).min(free - sure))
     }
 
-    /// Whether another attempt on a hint may begin, if no sure target wants to be tried.
+    /// Whether another hint may be dialled if no trusted target is due.
     pub(super) fn has_room_for_hints(self) -> bool {
         self.share(0, 1) == (0, 1)
     }
@@ -48,7 +48,7 @@ mod tests {
         assert_eq!(dial_slots(16, 0, 0).share(100, 0), (16, 0));
         assert_eq!(dial_slots(16, 0, 0).share(3, 100), (3, 8));
         assert_eq!(dial_slots(16, 15, 0).share(100, 100), (0, 1));
-        // A node that is late has one: the sure go first, and without them a hint is tried.
+        // A late node has one slot: trusted targets go first, and without them a hint is tried.
         assert_eq!(dial_slots(1, 0, 0).share(1, 1), (1, 0));
         assert_eq!(dial_slots(1, 0, 0).share(0, 1), (0, 1));
         // It had more under way when it became late.
@@ -66,7 +66,7 @@ mod tests {
             prop_assert!(gets <= sure_due && hints_get <= hints_due);
             prop_assert!(gets + hints_get <= free);
             prop_assert!(hints_get == 0 || hints + hints_get <= all.div_ceil(2));
-            // Whoever is left over finds no place free, or hints have what they may have.
+            // A target is left over only if no slot is free, or if hints have used up their share.
             prop_assert!(gets == sure_due || gets + hints_get == free);
             prop_assert!(hints_get == hints_due || gets + hints_get == free
                 || hints + hints_get >= all.div_ceil(2));

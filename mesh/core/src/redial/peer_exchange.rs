@@ -1,4 +1,4 @@
-//! When peers are sent the nodes that this one knows, and how much.
+//! Decides when peers are sent the known nodes, and which ones.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use wattle_contracts::id::NodeId;
 
 use crate::time::Time;
 
-/// How many nodes a peer is sent at once, and how many are accepted.
+/// Maximum number of nodes that are sent or accepted in one message.
 pub const MAX_HINTS: usize = 128;
 
-/// Keeps peers informed: all of them of what was learned lately, and one after another of
-/// everything, should a message have been lost. Of everything to everybody would grow with the
-/// square of the number of nodes, for what most of them know from gossip.
+/// Keeps peers informed. All peers get the recent changes, and one peer per round gets the full
+/// list, in case a message was lost. Sending everything to everybody would be quadratic in the
+/// number of nodes, and most of it is known from gossip.
 ///
-/// A peer that is new is sent everything at once, by the node that sees it connect.
+/// A new peer is sent the full list at once, by the node that sees it connect.
 #[derive(Debug)]
 pub struct PeerExchange {
     every: Duration,
@@ -22,27 +22,27 @@ pub struct PeerExchange {
     last: Option<NodeId>,
 }
 
-/// What is to be sent now.
+/// The content of one round of peer exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerExchangeRound {
-    /// All peers: of the nodes of which something was learned then or later.
+    /// All peers get the nodes about which something was learned at this time or later.
     pub since: Time,
-    /// This one: of all nodes.
+    /// The peer that gets the full list.
     pub whole: Option<NodeId>,
 }
 
 impl PeerExchange {
-    /// Peers are told every so often.
+    /// A peer exchange with one round per `every`.
     pub fn new(every: Duration) -> Self {
         Self { every, told: Time::ZERO, last: None }
     }
 
-    /// When the next account is due.
+    /// The time of the next round.
     pub fn wake_at(&self) -> Time {
         self.told.plus(self.every)
     }
 
-    /// The account to give now, if it is time for one.
+    /// The round to send now, if one is due.
     pub fn due(
         &mut self,
         now: Time,
@@ -64,7 +64,7 @@ impl PeerExchange {
     }
 }
 
-/// What `peer` is sent of these nodes: not of itself, and of none that nobody knows where to reach.
+/// The hints to send to `peer`, without itself and without nodes that have no known address.
 pub fn hints_for(peer: NodeId, known: impl IntoIterator<Item = PeerHint>) -> Vec<PeerHint> {
     let others = known.into_iter().filter(|hint| hint.node != peer && !hint.addresses.is_empty());
     others.take(MAX_HINTS).collect()

@@ -1,4 +1,4 @@
-//! What is known of one target, and when it is tried next.
+//! The state of one dial target, and the time of its next attempt.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use wattle_contracts::id::NodeId;
 use super::{Config, MAX_ADDRESS, MAX_ADDRESSES, jittered};
 use crate::time::Time;
 
-/// What is dialled.
+/// A target to dial.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Target {
     /// A node.
@@ -19,7 +19,7 @@ pub enum Target {
     Address(String),
 }
 
-/// Where a hint comes from, the most trustworthy first.
+/// The source of a hint, the most trustworthy first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Source {
@@ -38,7 +38,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// Whether it says that the target is there now, and not only that it once was.
+    /// Whether it shows that the target is up now, rather than that it once was.
     pub(super) fn is_first_hand(self) -> bool {
         matches!(self, Source::Flag | Source::HostDirectory | Source::Mdns)
     }
@@ -65,7 +65,7 @@ pub(super) struct Entry {
     source: Source,
     heard: Time,
     admitted: bool,
-    /// When it was admitted first, or an address was new.
+    /// The time at which it was first admitted, or last gained an address.
     learned: Time,
     failures: u32,
     next: Time,
@@ -95,7 +95,7 @@ impl Entry {
     }
 
     pub(super) fn hinted(&mut self, now: Time, source: Source) {
-        // Only who was admitted is remembered.
+        // Only admitted nodes are remembered.
         if source == Source::Remembered {
             self.belongs(now);
         }
@@ -125,8 +125,8 @@ impl Entry {
         kept
     }
 
-    /// The addresses, the most promising first: where a connection was made last, then by the
-    /// worth of who named it, then the one named last.
+    /// The addresses, the most promising first: by the last successful connection, then by the
+    /// trustworthiness of the source, then the most recently named.
     pub(super) fn addresses(&self) -> Vec<String> {
         use std::cmp::Reverse;
         let mut sorted: Vec<_> = self.addresses.iter().collect();
@@ -167,8 +167,8 @@ impl Entry {
         self.failures = 0;
     }
 
-    /// News that it is there: the next attempt is soon. Honoured only so often, so that a false
-    /// alarm repeated forever does not make this node dial forever.
+    /// Resets the backoff after evidence that the target is up. This is rate-limited, so that an
+    /// endlessly repeated false alarm does not cause endless dialling.
     pub(super) fn start_afresh(&mut self, now: Time, first: Time, every: Duration) {
         if self.last_fresh.is_some_and(|last| now.since(last) < every) {
             return;
@@ -188,7 +188,7 @@ impl Entry {
         self.lost = now;
     }
 
-    /// When it was lost, if it is a member and was tried in vain since.
+    /// The time at which it was lost, if it is a member and attempts have failed since.
     pub(super) fn was_in_vain(&self) -> Option<Time> {
         (self.admitted && self.failures > 0).then_some(self.lost)
     }
@@ -238,7 +238,7 @@ impl Entry {
         self.admitted
     }
 
-    /// Whether it is more than a hint that anybody can make up.
+    /// Whether it is trusted, rather than a hint that anybody could forge.
     pub(super) fn is_sure(&self) -> bool {
         self.admitted || matches!(self.source, Source::Flag | Source::HostDirectory)
     }

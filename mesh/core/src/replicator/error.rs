@@ -1,4 +1,4 @@
-//! Why a record is not taken, or not kept.
+//! The errors of inserting and storing records.
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::RecordError;
@@ -12,13 +12,13 @@ pub struct StoreError(pub String);
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PutError {
-    /// It is not a record that anybody would take.
+    /// The record is invalid.
     #[error(transparent)]
     Record(#[from] RecordError),
     /// It could not be made durable; nobody has seen it.
     #[error("the record could not be written to disk, so nothing was changed: {0}")]
     Store(#[from] StoreError),
-    /// The set of records does not take it.
+    /// The record set refused it.
     #[error("the record was not taken: {0}")]
     Refused(String),
     /// Some members run a version that can't read it.
@@ -32,7 +32,7 @@ pub enum PutError {
     Stopped,
 }
 
-/// As many as a line has room for.
+/// Lists as many nodes as fit on a line.
 fn listed(nodes: &[NodeId]) -> String {
     let shown: Vec<String> = nodes.iter().take(8).map(ToString::to_string).collect();
     match nodes.len() - shown.len() {

@@ -1,12 +1,12 @@
-//! Which key the mesh's authority has, and what is worth that its old ones signed.
+//! The authority's current key, and the validity of what its old keys signed.
 //!
-//! Of two rotations of one key the first that a node knows stands there: a holder of the old key,
-//! and comes later with another one, is refused. Who comes first with a stolen one has the mesh: its
-//! name is that key, and nothing stands above it.
+//! Of two rotations of one key, a node keeps the first that it learns of: a holder of the old key
+//! who comes later with another rotation is refused. A thief who rotates first owns the mesh, since
+//! the mesh's id is that key and nothing ranks above it.
 //!
-//! What an old key signed as records counts as far as the rotation lists it, on every node alike.
-//! Certificates, invitations and rights to renew are taken until the time that the rotation
-//! states, by the clock of the node that is shown them; members are given others at once.
+//! Records signed by an old key stay valid if the rotation lists them, on every node alike.
+//! Certificates, invitations and renewal rights are accepted until the time in the rotation, by the
+//! clock of the verifying node. Members get new ones at once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,12 +17,13 @@ use wattle_contracts::trust::{KeyRotationChain, NodeCertificate, UnixMillis, Val
 
 use super::{NotAMember, Rights, Unauthorized};
 
-/// By which key one of the authority was replaced.
+/// The rotation of one of the authority's keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RotatedKey {
     successor: AuthorityKey,
     until: UnixMillis,
-    /// `None` where the rotation is known by what stands on it, and its list is not here yet.
+    /// `None` if the rotation is known only from something based on it, and its list has not
+    /// arrived yet.
     retained: Option<Arc<BTreeSet<Fingerprint>>>,
 }
 
@@ -32,17 +33,17 @@ impl Rights {
         self.authorities().last().unwrap_or(KeyRotationChain::NONE.leads_to(self.mesh))
     }
 
-    /// The keys that it had before, each with the time until which its certificates are taken.
+    /// The authority's former keys, each with the time until which its certificates are accepted.
     pub fn former_authorities(&self) -> impl Iterator<Item = (AuthorityKey, UnixMillis)> + '_ {
         self.authorities().filter_map(|key| Some((key, self.rotated.get(&key)?.until)))
     }
 
-    /// Whether this is a key of the authority, of now or before.
+    /// Whether this is a current or former key of the authority.
     pub fn is_of_authority(&self, writer: NodeId) -> bool {
         self.authorities().any(|key| key.as_bytes() == writer.as_bytes())
     }
 
-    /// Each of its keys after the one before.
+    /// The authority's keys, oldest first.
     fn authorities(&self) -> impl Iterator<Item = AuthorityKey> + '_ {
         let first = KeyRotationChain::NONE.leads_to(self.mesh);
         let next = |key: &AuthorityKey| self.rotated.get(key).map(|rotated| rotated.successor);
@@ -59,7 +60,7 @@ impl Rights {
         }
     }
 
-    /// Takes note of proven key rotations.
+    /// Adds verified key rotations.
     pub(super) fn know(&mut self, key_rotations: &KeyRotationChain) {
         for rotation in key_rotations.iter() {
             let (successor, until) = (rotation.body.successor, rotation.body.until);
@@ -68,9 +69,9 @@ impl Rights {
         }
     }
 
-    /// Whether this record's rotation is the one that is known, or the first. Of one that is known,
-    /// nobody says anything else who has been followed himself: with two old keys, the list of what
-    /// stays could be written again.
+    /// Checks that this record's rotation is the known one, or the first. A key that was itself
+    /// replaced can't restate a rotation, or a holder of two old keys could rewrite the list of
+    /// retained records.
     pub(super) fn check_key_rotation(
         &self,
         rotated: &KeyRotationRecord,
@@ -87,9 +88,9 @@ impl Rights {
         }
     }
 
-    /// Whether a certificate that is to take the place of another is by the key that the authority
-    /// has now. By no clock, so that all nodes hold the same one; within the time that is given for
-    /// it, the node goes on with the one that it has.
+    /// Checks that a replacement certificate is based on the authority's current key. No clock is
+    /// involved, so that all nodes hold the same certificate. During the transition period, the
+    /// node keeps using the one that it has.
     pub(super) fn check_given(&self, certificate: &NodeCertificate) -> Result<(), Unauthorized> {
         for chain in certificate.chains() {
             self.check_chain(chain)?;
@@ -106,7 +107,7 @@ impl Rights {
         self.rotated.is_empty() || certificate.chains().all(|chain| self.another(chain).is_none())
     }
 
-    /// The key and its successor as they are known here, where this chain says something else.
+    /// The key and its known successor, if this chain names a different successor.
     fn another(&self, key_rotations: &KeyRotationChain) -> Option<(AuthorityKey, AuthorityKey)> {
         key_rotations.iter().find_map(|rotation| {
             let former = rotation.body.former;
@@ -115,15 +116,14 @@ impl Rights {
         })
     }
 
-    /// Whether what this record says stands by the authority's word; `None` if its writer is not the
-    /// authority.
+    /// Checks a record that the authority wrote; `None` if its writer is not the authority.
     pub(super) fn by_authority(&self, record: &Record) -> Option<Result<(), Unauthorized>> {
         let writer = record.version.writer;
         let key = self.authorities().find(|key| key.as_bytes() == writer.as_bytes())?;
         Some(self.is_retained(key, record))
     }
 
-    /// Whether a record stands by the invitation in it, as far as the authority's key goes.
+    /// Checks the authority's key behind the invitation in a record.
     pub(super) fn check_inviter(
         &self,
         operator: &Operator,
@@ -144,13 +144,14 @@ impl Rights {
         if is_retained { Ok(()) } else { Err(Unauthorized::FormerAuthority(key)) }
     }
 
-    /// Until when what stands on the key to which this chain leads is taken; `None` for the present one.
+    /// The time until which the key at the end of this chain is accepted; `None` for the current
+    /// key.
     fn until(&self, chain: &KeyRotationChain) -> Option<UnixMillis> {
         self.rotated.get(&chain.leads_to(self.mesh)).map(|rotated| rotated.until)
     }
 
-    /// From when until when a proven certificate is good: by itself, and by the key on which it
-    /// stands.
+    /// The validity period of a verified certificate, limited by that of the key on which it is
+    /// based.
     pub fn validity(&self, certificate: &NodeCertificate) -> Option<ValidityPeriod> {
         let until = certificate.chains().filter_map(|chain| self.until(chain)).min();
         match (certificate.validity(), until) {
@@ -160,13 +161,15 @@ impl Rights {
         }
     }
 
-    /// Whether a proven certificate stands on a key of the authority that is good at `now`.
+    /// Checks that a verified certificate is based on a key of the authority that is valid at
+    /// `now`.
     pub fn check_authority(
         &self,
         certificate: &NodeCertificate,
         now: UnixMillis,
     ) -> Result<(), NotAMember> {
-        // Asked for each peer several times a second, and mostly there is nothing to ask.
+        // Fast path: this runs for each peer several times a second, and usually there are no
+        // rotations.
         if self.rotated.is_empty() {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Whether the writer of a record may say what it says, by the rights that are known.
+//! Checks that the writer of a record is authorized by the known rights.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ impl Rights {
         }
     }
 
-    /// Whether the writer of `record` may say what it says.
+    /// Checks that the writer of `record` is authorized to write it.
     pub fn check(&self, record: &Record) -> Result<(), Unauthorized> {
         let writer = record.version.writer;
         if let RecordBody::KeyRotation(rotated) = &record.body {
@@ -59,12 +59,12 @@ impl Rights {
         if let Some(stands) = self.by_authority(record) {
             return stands;
         }
-        // A node's certificate proves itself. Revoking a node does not affect members whose
-        // certificate he brought: an invitation may have expired since.
+        // A node's certificate is its own proof. Revoking a node does not affect the members whose
+        // certificates it recorded, since their invitation may have expired since.
         if !matches!(record.body, RecordBody::Membership(_) | RecordBody::Renewed(_)) {
             self.check_standing(record)?;
         }
-        // In a form that is not known here, this says whose apps it touches.
+        // This lists the apps that the record affects, even if its format is unknown here.
         if let RecordBody::Open(open) = &record.body {
             open.also.iter().try_for_each(|app| self.check_declares(record, Some(app)))?;
         }
@@ -103,7 +103,8 @@ impl Rights {
             (RecordKey::App(app), _) => self.check_declares(record, Some(app)),
             (RecordKey::Link(link), body) => {
                 self.check_declares(record, Some(&link.from.app))?;
-                // What it opens belongs to the target's app, and is that one's to give.
+                // The link grants access to the target's app, so the writer needs rights to that
+                // app too.
                 let RecordBody::Link(opened) = body else { return Ok(()) };
                 let app = &opened.to.app;
                 self.check_declares(record, Some(app)).map_err(|why| match why {
@@ -115,19 +116,19 @@ impl Rights {
             }
             (RecordKey::Config(key), _) => self.check_declares(record, Some(&key.component.app)),
             (RecordKey::Secret(key), _) => self.check_declares(record, Some(&key.component.app)),
-            // Publishers among them: whose components run is for admins to say.
+            // This includes publishers: only admins decide whose components run.
             _ => self.check_declares(record, None),
         }
     }
 
-    /// Whether the writer was not revoked, or the revocation lets this record stand.
+    /// Checks that the writer was not revoked, or that the revocation retains this record.
     fn check_standing(&self, record: &Record) -> Result<(), Unauthorized> {
         let writer = record.version.writer;
         let operator = OperatorKey::from_bytes(*writer.as_bytes());
         let (is_admin, is_operator) =
             (self.admins.contains(&operator), self.operators.contains_key(&operator));
-        // Nobody below takes an admin's right away, by whatever name. A node that was revoked is not
-        // worth more for being an operator as well.
+        // A lower rank can't revoke an admin, whatever kind of revocation it uses. A revoked node
+        // gains nothing by also being an operator.
         let names: &[Revoked] = match (is_admin, is_operator) {
             (true, _) => &[Revoked::Admin(operator)],
             (false, true) => &[Revoked::Operator(operator), Revoked::Node(writer)],
@@ -136,7 +137,7 @@ impl Rights {
         let is_retained = |retained: &BTreeSet<Fingerprint>| {
             record.fingerprint().is_ok_and(|fingerprint| retained.contains(&fingerprint))
         };
-        // As with revocations: of an admin's or an operator's key nobody says this.
+        // As with revocations, a node key rotation does not affect an admin's or an operator's key.
         if !is_admin
             && !is_operator
             && let Some(replaced_keys) = self.replaced_keys.get(&writer)
@@ -152,8 +153,8 @@ impl Rights {
         }
     }
 
-    /// Whether it is recorded how `writer` came: a node without a certificate has no say in this
-    /// mesh.
+    /// Checks that `writer` has a membership record: a node without a certificate has no rights in
+    /// this mesh.
     fn check_member(&self, writer: NodeId) -> Result<(), Unauthorized> {
         match self.is_recorded(writer) {
             true => Ok(()),
@@ -204,13 +205,13 @@ impl Rights {
         }
     }
 
-    /// When it is the turn of whom this record says that he came.
+    /// The position of this membership record in the order of admissions.
     pub(super) fn admission_order(&self, record: &Record) -> AdmissionOrder {
         (self.check_standing(record).is_err(), record.version)
     }
 
-    /// Whether `node` is among the first that came by its invitation. That it came proves itself,
-    /// whichever node says it.
+    /// Checks that `node` is among the first nodes that used its invitation. The certificate proves
+    /// that it joined, whichever node records it.
     fn check_invitation_use(
         &self,
         node: NodeId,
@@ -227,8 +228,8 @@ impl Rights {
         }
     }
 
-    /// Whether more nodes are recorded for the invitation of this record than may come by it,
-    /// so that the last one goes.
+    /// Whether more nodes are recorded for this record's invitation than it allows, so that the
+    /// last one must be dropped.
     pub fn is_overfull(&self, record: &Record) -> bool {
         let RecordBody::Membership(admitted) = &record.body else { return false };
         admitted.first_certificate.invitation.as_ref().is_some_and(|invitation| {

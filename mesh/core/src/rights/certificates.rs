@@ -1,4 +1,4 @@
-//! Which certificate of a node counts, and who may renew it.
+//! The effective certificate of a node, and the right to renew it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,15 +10,14 @@ use wattle_contracts::trust::{Delegation, KeyRotationChain, NodeCertificate, Uni
 use super::{Rights, Unauthorized};
 
 impl Rights {
-    /// The certificate that counts of `node`, which shows `shown` if it has shown any: of that and
-    /// those which are recorded, the one that supersedes the others. What a revoked renewer has
-    /// renewed counts as if it had not.
+    /// The effective certificate of `node`: the one that supersedes the others, among the recorded
+    /// ones and the one that it has `shown`. Renewals by a revoked renewer are ignored.
     pub fn certificate(
         &self,
         node: NodeId,
         shown: Option<&NodeCertificate>,
     ) -> Option<NodeCertificate> {
-        // Also those of the time when it had another key.
+        // Include the certificates of its earlier keys.
         let names = std::iter::once(node).chain(self.before(node).map(|(before, _)| before));
         let recorded = names.flat_map(|name| {
             let invited = self.admitted.get(&name).map(|admitted| &admitted.first_certificate);
@@ -42,8 +41,8 @@ impl Rights {
         self.admitted.keys().chain(self.renewed.keys()).copied()
     }
 
-    /// The records that bring the certificate of a node which came by an invitation, as far as nothing is
-    /// known of its coming. A holder of an invitation's key can make such for any number of keys.
+    /// The certificate records of invited nodes that have no membership record. The holder of an
+    /// invitation's key can create these for any number of keys.
     pub fn without_membership(&self) -> impl Iterator<Item = RecordKey> + '_ {
         let without_membership = self
             .renewed
@@ -52,7 +51,8 @@ impl Rights {
         without_membership.map(|(node, _)| RecordKey::Renewed(*node))
     }
 
-    /// Whether it is recorded how the node of a certificate came, if that was by an invitation.
+    /// Whether the certificate's node has a membership record, or needs none because it did not
+    /// join by invitation.
     pub fn is_membership_recorded(&self, certificate: &NodeCertificate) -> bool {
         certificate.invitation.is_none() || self.admitted.contains_key(&certificate.body.node)
     }
@@ -88,7 +88,8 @@ impl Rights {
     fn check_renewal(&self, certificate: &NodeCertificate) -> Result<(), Unauthorized> {
         let Some(renewal) = &certificate.renewal else { return Ok(()) };
         let renewer = renewal.renewer();
-        // Asked for each peer several times a second, and mostly there is no list to look into.
+        // Lazy: this runs for each peer several times a second, and usually there is no list to
+        // search.
         let is_retained = |retained: &BTreeSet<Fingerprint>| {
             let fingerprint = certificate.renewal_fingerprint().ok().flatten();
             fingerprint.is_some_and(|fingerprint| retained.contains(&fingerprint))
@@ -110,9 +111,9 @@ impl Rights {
     }
 }
 
-/// When a record stands that brings this certificate: by the certificate's own date, and of one
-/// date by the latest key of the authority. So no older certificate of a node takes the place of a
-/// later one, whichever node writes it again.
+/// The timestamp of a record with this certificate: the certificate's own date, with ties broken by
+/// the latest key of the authority. So an older certificate never replaces a newer one, whichever
+/// node rewrites it.
 pub fn certificate_hlc(certificate: &NodeCertificate) -> Hlc {
     let keys = certificate.chains().map(KeyRotationChain::len).max().unwrap_or(0);
     Hlc { millis: certificate.dated().0, counter: u32::try_from(keys).unwrap_or(u32::MAX) }

@@ -9,111 +9,111 @@ use wattle_contracts::trust::{
 };
 use wattle_contracts::wire::reasons::Reason;
 
-/// Why a record does not count, although its writer signed it.
+/// The reason why a correctly signed record is unauthorized.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unauthorized {
-    /// Its writer was revoked, and the revocation does not name it among what stays.
+    /// Its writer was revoked, and the revocation does not retain it.
     #[error("{0} was revoked")]
     Revoked(Revoked),
     /// It names a version to roll back to that was checked against another mesh.
     #[error("its previous version was checked against the operators of another mesh")]
     ForeignRollback,
-    /// Its writer has another key now, and the rotation does not name it among what stays.
+    /// Its writer's key was rotated, and the rotation does not retain it.
     #[error("{0} has another key now")]
     KeyReplaced(NodeId),
-    /// Another key follows that one already, or this one follows another.
+    /// The old key already has another successor, or the new key already succeeds another key.
     #[error("{successor} can't follow {former}: {why}")]
     NodeKeyRotation {
         /// The old key.
         former: NodeId,
-        /// The new one.
+        /// The new key.
         successor: NodeId,
-        /// Why not.
+        /// The reason.
         why: &'static str,
     },
     /// The key rotation in it is not valid.
     #[error(transparent)]
     BadNodeKeyRotation(#[from] NodeKeyRotationError),
-    /// The authority has another key now, and the rotation does not name this among what stays.
+    /// The authority's key was rotated, and the rotation does not retain this record.
     #[error("the mesh's authority has another key now than {0}")]
     FormerAuthority(AuthorityKey),
-    /// The authority's key was replaced by another one than is said.
+    /// The authority's key has a different successor than the record claims.
     #[error("as far as is known here, the mesh's authority replaced {former} by {successor}")]
     RotatedKey {
         /// The old key.
         former: AuthorityKey,
-        /// The new one.
+        /// The new key.
         successor: AuthorityKey,
     },
     /// The key rotation in it is not valid.
     #[error(transparent)]
     BadKeyRotation(#[from] KeyRotationError),
-    /// Only the authority may say this.
+    /// Only the authority may write this record.
     #[error("only the mesh's authority may say this")]
     OnlyAuthority,
-    /// Only an admin may say this.
+    /// Only an admin may write this record.
     #[error("only an admin may say this, and {writer} is none")]
     OnlyAdmin {
-        /// Who said it.
+        /// The writer.
         writer: NodeId,
     },
-    /// It is for members to say, and of its writer no certificate is recorded.
+    /// Only members may write this record, and no certificate of its writer is recorded.
     #[error("only members may say this, and as far as is known here {writer} is none")]
     NotAMember {
-        /// Who said it.
+        /// The writer.
         writer: NodeId,
     },
     /// Its writer is an operator of other apps.
     #[error("{operator} is an operator of {}, and of nothing else", shown(apps))]
     OtherApps {
-        /// Who.
+        /// The operator.
         operator: OperatorKey,
-        /// Of which apps.
+        /// The operator's apps.
         apps: BTreeSet<AppName>,
     },
-    /// It opens something of an app whose operator its writer is not.
+    /// It links to an app of which its writer is not an operator.
     #[error(
         "a link to something of `{to}` is for an operator of that app, or an admin, to give; \
          {operator} is an operator of {}",
         shown(apps)
     )]
     LinksElsewhere {
-        /// Who.
+        /// The operator.
         operator: OperatorKey,
-        /// Of which apps.
+        /// The operator's apps.
         apps: BTreeSet<AppName>,
-        /// Whose target it is.
+        /// The app of the link's target.
         to: AppName,
     },
-    /// Its writer may only look.
+    /// Its writer has read-only access.
     #[error("{viewer} is a viewer, who declares nothing")]
     ReadOnly {
-        /// Who.
+        /// The viewer.
         viewer: OperatorKey,
     },
-    /// A node has no say in a mesh that has operators.
+    /// A node may not declare anything in a mesh that has operators.
     #[error(
         "this mesh has operators, and {writer} is none of them: say whose key is to sign it \
          (--operator-key, or operator.key in the data folder)"
     )]
     NoOperator {
-        /// Who signed it.
+        /// The signer.
         writer: NodeId,
     },
-    /// The invitation on which it stands does not cover it.
+    /// The invitation on which it is based does not cover it.
     #[error("the invitation does not cover it: {0}")]
     BeyondInvitation(&'static str),
     /// The certificate in it is not valid.
     #[error(transparent)]
     NodeCertificate(#[from] NodeCertificateError),
-    /// The certificate in it is of another time.
+    /// Its date differs from that of the certificate in it.
     #[error("the record that brings a certificate has another date than the certificate")]
     WrongDate,
-    /// Who is said to have accepted the invitation has not.
+    /// The named operator has not accepted the invitation.
     #[error("{operator} has not signed that they come by this invitation, at this time")]
     NotAccepted {
-        /// Who.
+        /// The operator.
         operator: OperatorKey,
     },
     /// The delegation in it is not valid.
@@ -138,10 +138,11 @@ pub enum NotAMember {
     /// It has another key now.
     #[error("the node has another key now, and is {0}")]
     KeyReplaced(NodeId),
-    /// Another key than this one follows that of the node.
+    /// The node's old key has a different successor.
     #[error("the node that it was has another key already, and is {0}: see wattle revoke")]
     OtherKeyRotation(NodeId),
-    /// The authority has had another key for longer than certificates by this one are taken.
+    /// Its certificate is based on a former key of the authority, whose transition period has
+    /// ended.
     #[error(
         "its certificate is by a key that the mesh's authority had before, and it has no other: the holder of \
          the mesh's key gives one (wattle mesh renew, or wattle mesh admit)"
@@ -150,16 +151,16 @@ pub enum NotAMember {
     /// It is based on another rotation of the authority's key.
     #[error("its certificate is by another key than {0}, which the mesh's authority has now")]
     OtherAuthority(AuthorityKey),
-    /// Its invitation was revoked before it was known to have come.
+    /// Its invitation was revoked before it was known to have joined.
     #[error("the {} by which the node came was revoked", Reason::Invitation)]
     InvitationRevoked,
-    /// Its invitation has expired, and it is not known to have come before.
+    /// Its invitation has expired, and it is not known to have joined before that.
     #[error("the {} has expired; is the clock right?", Reason::Invitation)]
     InvitationExpired,
-    /// So many others came by its invitation before.
+    /// Other nodes have used up its invitation.
     #[error("the {} is used up: {uses} came by it before", Reason::Invitation)]
     InvitationUsedUp {
-        /// How many may come by it.
+        /// Number of uses that the invitation allows.
         uses: u32,
     },
 }

@@ -1,9 +1,9 @@
 //! The grace period of certificates that have expired because they could not be renewed.
 //!
-//! A known member stays one for [`GRACE_PERIOD`] after its certificate has expired, so that a renewer can still renew it.
-//! While a node reaches no renewer, that period does not run: the node judges by the date of the latest certificate that it
-//! knows. So the nodes of a site stay together however long it is cut off, and still refuse a machine that was lost long
-//! before.
+//! A known member stays one for [`GRACE_PERIOD`] after its certificate has expired, so that a
+//! renewer can still renew it. While a node reaches no renewer, that period does not run: the node
+//! judges by the date of the latest certificate that it knows. So the nodes of a site stay together
+//! however long it is partitioned, and still refuse a machine that was lost long before.
 //!
 //! A certificate's start date is not enforced between nodes: it would only shut out nodes whose clocks are behind.
 
@@ -47,8 +47,9 @@ impl Rights {
         Err(NodeCertificateError::Expired(ago))
     }
 
-    /// The time by which grace periods are measured; `None` if there are none. In a mesh without renewers, expiry is an
-    /// end that the authority chose, unless the verifier's own certificate is overdue too.
+    /// The time by which grace periods are measured; `None` if there are none. In a mesh without
+    /// renewers, expiry is an end that the authority chose, unless the verifier's own certificate
+    /// is overdue too.
     fn grace_time(&self, now: UnixMillis, verifier: Verifier<'_>) -> Option<UnixMillis> {
         if verifier.reaches_renewer {
             return Some(now);

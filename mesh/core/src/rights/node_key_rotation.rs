@@ -1,9 +1,9 @@
-//! Nodes that go on with another key.
+//! The key rotations of nodes.
 //!
-//! Of two rotations of one key the first that a node knows stands there: a thief of an old key
-//! comes too late for all who know the new one. Where two sides of a partition know another one
-//! each, both refuse the other's, and say so, until an admin revokes one of the two
-//! ([`Revoked::Node`] of the successor, with nothing kept): then the other one is taken.
+//! Of two rotations of one key, a node keeps the first that it learns of, so a thief of an old key
+//! is too late for all nodes that know the new one. If the two sides of a partition each know a
+//! different rotation, both refuse the other's and report it. Once an admin revokes one of the two
+//! ([`Revoked::Node`] of the successor, with nothing retained), the other is accepted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use wattle_contracts::trust::{NodeCertificate, NodeKeyRotation};
 
 use super::{NotAMember, Rights, Unauthorized};
 
-/// How many keys may follow one another. A node that changes its key every month comes into the mesh
-/// again after five years; a member that makes up keys has no more places than this.
+/// Maximum length of a chain of key rotations. A node that rotates its key every month has to
+/// rejoin after five years, and a member that generates keys can't fill more records than this.
 pub const MAX_CHAINED_ROTATIONS: usize = 64;
 
-/// By whom a node is followed, and what stays of what its old key signed.
+/// The successor of a node's key, and the retained records of the old key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KeyReplaced {
     pub(super) successor: NodeId,
@@ -28,17 +28,18 @@ pub(super) struct KeyReplaced {
 }
 
 impl Rights {
-    /// The node as it is called now.
+    /// The current id of a node.
     pub fn present(&self, node: NodeId) -> NodeId {
         self.after(node).last().unwrap_or(node)
     }
 
-    /// The key by which that of `node` is followed.
+    /// The key that directly succeeds that of `node`.
     pub fn successor(&self, node: NodeId) -> Option<NodeId> {
         self.replaced_keys.get(&node).map(|by| by.successor)
     }
 
-    /// The node as it was called first: by that it is remembered what it had, sent and was sent.
+    /// The original id of a node, under which its data and its sent and received messages are
+    /// tracked.
     pub fn first(&self, node: NodeId) -> NodeId {
         let before = |node: &NodeId| self.predecessors.get(node).copied();
         std::iter::successors(Some(node), before)
@@ -47,13 +48,12 @@ impl Rights {
             .unwrap_or(node)
     }
 
-    /// Whether it is recorded how the node came whose key this is, or was.
+    /// Whether the node that has or had this key has a membership record.
     pub fn is_recorded(&self, node: NodeId) -> bool {
         self.admitted(self.first(node)).is_some()
     }
 
-    /// The keys that are followed and of which nobody knows whose they were, the one first that was
-    /// followed first.
+    /// The rotated keys that belong to no known node, oldest rotation first.
     pub fn rotations_of_unknown_nodes(&self) -> Vec<(Version, NodeId)> {
         let unknown = self.replaced_keys.iter().filter(|(former, _)| !self.is_recorded(**former));
         let mut unknown: Vec<_> = unknown.map(|(former, by)| (by.version, *former)).collect();
@@ -92,8 +92,8 @@ impl Rights {
         if self.revokes_successor(former, successor) {
             return no("it was revoked before");
         }
-        // A holder of several keys can have them follow each other in circles, or all by one. Of
-        // those, the first by version stands, on every node.
+        // A holder of several keys can rotate them in a cycle, or all to one key. Every node keeps
+        // the rotation with the lowest version.
         let other = self.predecessors.get(&successor).filter(|other| **other != former);
         let other = other.and_then(|other| self.replaced_keys.get(other));
         if other.is_some_and(|other| other.version < version) {
@@ -103,8 +103,8 @@ impl Rights {
         if earlier {
             return no("it came before it");
         }
-        // Those that came first here, and not those of the lowest versions: else a member could have
-        // the beginning of a chain thrown out by its end, and begin another one, forever.
+        // Keep the rotations that arrived first, not those with the lowest versions. Otherwise a
+        // member could make the end of a chain evict its start, and begin a new chain, forever.
         match self.before(former).count() + self.after(successor).count() < MAX_CHAINED_ROTATIONS {
             true => Ok(()),
             false => {
@@ -114,7 +114,7 @@ impl Rights {
         }
     }
 
-    /// Those that `node` was before, the latest first, each with when the next followed.
+    /// The former ids of `node`, latest first, each with the version of its rotation.
     pub fn before(&self, node: NodeId) -> impl Iterator<Item = (NodeId, Version)> + '_ {
         let step = move |(node, _): &(NodeId, Version)| {
             let former = self.predecessors.get(node)?;
@@ -125,14 +125,14 @@ impl Rights {
             .take(MAX_CHAINED_ROTATIONS)
     }
 
-    /// Those that `node` became.
+    /// The later ids of `node`.
     fn after(&self, node: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         let next = |node: &NodeId| self.successor(*node);
         std::iter::successors(Some(node), next).skip(1).take(MAX_CHAINED_ROTATIONS)
     }
 
-    /// Whether `former` was revoked by an operator who did not know of this successor, or meant it
-    /// too.
+    /// Whether the revocation of `former` also covers this successor, because the operator did not
+    /// know of it or meant to include it.
     fn revokes_successor(&self, former: NodeId, successor: NodeId) -> bool {
         let retained = self.revoked.get(&Revoked::Node(former));
         retained.is_some_and(|retained| {
@@ -140,7 +140,7 @@ impl Rights {
         })
     }
 
-    /// Whether the keys by which a certificate goes on are those that are known here.
+    /// Checks that the key rotations in a certificate match those known here.
     pub(super) fn check_node_key_rotations(
         &self,
         certificate: &NodeCertificate,
@@ -159,7 +159,8 @@ impl Rights {
         Ok(())
     }
 
-    /// A certificate that was signed for what `node` was once, as one of `node`.
+    /// Converts a certificate that was issued for a former key of `node` into one for its current
+    /// key.
     pub(super) fn for_present(
         &self,
         certificate: &NodeCertificate,

@@ -1,4 +1,4 @@
-//! What the holder of a key may do who is no node.
+//! The roles of keys that don't belong to nodes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,13 +11,13 @@ use super::Rights;
 /// The role of an operator in a mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
-    /// As its authority.
+    /// The mesh's authority.
     Authority,
-    /// As one who declares every app.
+    /// May declare every app.
     Admin,
-    /// As one who declares these.
+    /// May declare these apps.
     Deployer(BTreeSet<AppName>),
-    /// As one who only looks.
+    /// Has read-only access.
     Viewer,
 }
 
@@ -59,13 +59,12 @@ impl fmt::Display for Role {
 }
 
 impl Rights {
-    /// As what the holder of `key` works with this mesh: `None` for an unknown key, and for an
-    /// operator who was revoked.
+    /// The role of `key` in this mesh; `None` for an unknown key or a revoked operator.
     pub fn role(&self, key: &OperatorKey) -> Option<Role> {
         if key.as_bytes() == self.authority().as_bytes() {
             return Some(Role::Authority);
         }
-        // A key that the authority had has no role, also where it had been given one.
+        // A former key of the authority has no role, even if it had been given one.
         if self.is_of_authority(NodeId::from_bytes(*key.as_bytes())) {
             return None;
         }

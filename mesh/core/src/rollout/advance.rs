@@ -227,7 +227,8 @@ fn final_prober<'a>(
     Some((probed.name, *probed.nodes.first()?))
 }
 
-/// Reports the end of an update. Every node that had a part repeats it in its verdict, so that it is not lost with one node.
+/// Reports the end of an update. Every node that had a part repeats it in its verdict, so that it
+/// is not lost with one node.
 fn end(
     app: &AppName,
     trial: &mut Trial,

@@ -77,8 +77,9 @@ impl Rollouts {
         version.is_some_and(|version| verdicts.any(|verdict| verdict.rejected.contains(&version)))
     }
 
-    /// The nodes to which a pause confines `update`: those that have proven a component, or else its first wave. They are
-    /// written into the record, so that no restart or partition moves the pause to other nodes.
+    /// The nodes to which a pause confines `update`: those that have proven a component, or else
+    /// its first wave. They are written into the record, so that no restart or partition moves the
+    /// pause to other nodes.
     pub fn canaries(
         &self,
         app: &App,

@@ -1,8 +1,8 @@
 //! The parts of an app with two versions that are in force on one node.
 //!
-//! A node takes a component in two steps. When it is its turn, it starts the new version and probes it. Only after the probe
-//! do the component's new links, routes, subscriptions and timers count there, so the instance that still serves never gets
-//! them early.
+//! A node takes a component in two steps. When it is its turn, it starts the new version and probes
+//! it. Only after the probe do the component's new links, routes, subscriptions and timers count
+//! there, so the instance that still serves never gets them early.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use wattle_contracts::record::{App, ComponentSpec, ProviderKind, ProviderSpec, U
 
 use super::{Outcome, StartupProbe};
 
-/// An app that is updated, or was, as one node runs it.
+/// An app with a current or finished update, as one node runs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InForce {
     /// The app.
@@ -36,8 +36,9 @@ pub struct InForce {
 pub struct StartupCheck {
     /// The probe.
     pub probe: StartupProbe,
-    /// The id of the update that waits for the result. The component is then started even if it runs as declared, and a pass
-    /// is reported to [`Rollouts::handle_passed`](super::Rollouts::handle_passed).
+    /// The id of the update that waits for the result. The component is then started even if it
+    /// runs as declared, and a pass is reported to
+    /// [`Rollouts::handle_passed`](super::Rollouts::handle_passed).
     pub update: Option<String>,
 }
 
@@ -57,7 +58,7 @@ pub fn needs_trial(app: &App, update: &Update) -> bool {
     on_trial(app, update).any(|(_, spec)| spec.max_replicas() > 0)
 }
 
-/// Whether two differ in nothing but where and how often they run.
+/// Whether two specs differ only in their labels and replica counts.
 pub(super) fn runs_alike(one: &ComponentSpec, other: &ComponentSpec) -> bool {
     let ComponentSpec { replicas, on, .. } = other;
     ComponentSpec { replicas: *replicas, on: on.clone(), ..one.clone() } == *other
@@ -104,7 +105,8 @@ impl InForce {
         }
     }
 
-    /// The parts in force on a node that has taken `steps`, one for each component on trial. A `bystander` runs none of them.
+    /// The parts in force on a node that has taken `steps`, one for each component on trial. A
+    /// `bystander` runs none of them.
     pub(super) fn new(
         app: &App,
         update: &Update,

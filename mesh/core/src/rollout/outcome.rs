@@ -1,4 +1,5 @@
-//! How an update stands, as a function of what nodes have signed: whoever holds the same records comes to the same answer.
+//! The state of an update, as a function of the signed verdicts. All nodes with the same records
+//! compute the same state.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,26 +7,28 @@ use std::time::Duration;
 use wattle_contracts::record::{Update, UpdateFailure, UpdateVerdict};
 use wattle_contracts::trust::UnixMillis;
 
-/// A failure that is noted so long after the deadline does not count against an update that others have seen done. Until
-/// then, a node on the other side of a network partition may still go back, and the others with it.
+/// Time after the deadline from which a failure no longer counts against an update that others have
+/// seen finish. Until then, a node on the other side of a network partition may still roll back,
+/// and the others with it.
 pub const LATE_AFTER: Duration = Duration::from_secs(60);
 
-/// How an update stands.
+/// The state of an update.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The new version has yet to prove itself.
     UnderWay,
     /// The new version has proven itself.
     Done,
-    /// The new version has failed, and that before runs again.
+    /// The new version has failed, and the app was rolled back to the previous one.
     WentBack(UpdateFailure),
-    /// The new version has failed, and the app leaves it to the operators to go back.
+    /// The new version has failed, and the app leaves the rollback to the operators.
     Stopped(UpdateFailure),
 }
 
 impl Outcome {
-    /// What `verdicts` make of an update; those about other updates don't count. A failure counts more than that others
-    /// have seen it done, so that a version which has failed anywhere is left nowhere.
+    /// The outcome of an update according to `verdicts`, ignoring those about other updates. A
+    /// failure takes precedence over reports of success, so that a version that has failed anywhere
+    /// stays nowhere.
     pub fn of<'a>(update: &Update, verdicts: impl IntoIterator<Item = &'a UpdateVerdict>) -> Self {
         let (mut is_done, mut failure) = (false, None);
         for verdict in verdicts.into_iter().filter(|verdict| verdict.update == update.id) {
@@ -55,12 +58,12 @@ fn is_late(update: &Update, at: UnixMillis) -> bool {
     at.0 > update.deadline.0.saturating_add(late)
 }
 
-/// How far an update has come.
+/// The progress of an update.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// On how many nodes the new version has proven itself.
+    /// Number of nodes on which the new version has proven itself.
     pub proven: usize,
-    /// On how many it is to run.
+    /// Number of nodes on which it is to run.
     pub nodes: usize,
     /// Number of components on trial that no reachable node can run.
     pub unplaced: usize,
@@ -80,7 +83,7 @@ impl fmt::Display for Progress {
     }
 }
 
-/// How the update of an app stands, in words for operators.
+/// Describes the state of an app's update for operators.
 pub fn in_words(update: &Update, outcome: &Outcome, progress: Progress) -> String {
     match outcome {
         Outcome::UnderWay if progress.waits_for_nodes() => {

@@ -1,4 +1,5 @@
-//! What a new version of a component has to do on a node before it takes the place of the one before.
+//! The startup probe that a new version of a component must pass on a node before it replaces the
+//! previous one.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,10 +8,10 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::LocalName;
 use wattle_contracts::record::{App, UpdatePolicy};
 
-/// What a component is put to before it serves.
+/// The check that a component must pass before it serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StartupProbe {
-    /// An instance of it is made.
+    /// The component must instantiate.
     Instantiate,
     /// It has to answer a request.
     Request(ProbeRequest),
@@ -21,7 +22,7 @@ pub enum StartupProbe {
 pub struct ProbeRequest {
     /// The host that it is for.
     pub host: String,
-    /// The path, with what follows a `?`.
+    /// The path, including the query.
     pub path: String,
 }
 
@@ -37,7 +38,7 @@ pub enum ProbeError {
 }
 
 impl StartupProbe {
-    /// How long the component may take for it.
+    /// Timeout of the probe.
     pub const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// The probe of `component` in this version of an app: a request if the policy's probe is routed to it.
@@ -49,7 +50,8 @@ impl StartupProbe {
         Self::Request(ProbeRequest { host, path: policy.probe.clone().unwrap_or_default() })
     }
 
-    /// Judges how an instance was made. That none was free says nothing about the component.
+    /// Judges the result of instantiation. A lack of free instances says nothing about the
+    /// component.
     pub fn judge_instance(made: Result<(), CallError>) -> Result<(), ProbeError> {
         match made {
             Err(error) if error.kind != ErrorKind::Overloaded => {
@@ -61,17 +63,17 @@ impl StartupProbe {
 }
 
 impl ProbeRequest {
-    /// Its whole target.
+    /// The full URI of the request.
     pub fn uri(&self) -> String {
         format!("http://{}{}", self.host, self.path)
     }
 
-    /// What is said of it when it was in vain, where `why` tells what became of it.
+    /// The error for this request, where `why` describes its outcome.
     pub fn failed(&self, why: impl fmt::Display) -> ProbeError {
         ProbeError::Request(self.path.clone(), why.to_string())
     }
 
-    /// Judges the answer by its status.
+    /// Judges the response by its status.
     pub fn judge<S>(&self, answered: Result<S, CallError>) -> Result<(), ProbeError>
     where
         S: Into<u16> + Copy + fmt::Display,

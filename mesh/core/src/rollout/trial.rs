@@ -31,7 +31,8 @@ pub(super) enum TrialFailure {
 #[derive(Debug)]
 pub(super) struct Trial {
     pub(super) id: String,
-    /// The components whose turn it was on this node. It stays, whoever joins the mesh meanwhile.
+    /// The components whose turn has come on this node. A turn is kept, even if other nodes join
+    /// the mesh.
     pub(super) granted: BTreeSet<LocalName>,
     /// The components whose new version has passed its probe here.
     pub(super) passed: BTreeSet<LocalName>,
@@ -42,15 +43,16 @@ pub(super) struct Trial {
     pub(super) is_bystander: bool,
     /// Whether it was seen under way.
     pub(super) is_watched: bool,
-    /// How it has ended.
+    /// Its outcome, once it has ended.
     pub(super) ended: Option<Outcome>,
-    /// By when it has to be over, and the deadline of which that was computed.
+    /// Its local expiry time, and the deadline from which that was computed.
     expires: Option<(Time, UnixMillis)>,
     running: BTreeMap<LocalName, Running>,
     failing: BTreeMap<LocalName, Time>,
 }
 
-/// The last probe of an update with several components. Earlier probes may have called the previous version of the others.
+/// The last probe of an update with several components. Earlier probes may have called the previous
+/// version of the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FinalProbe {
     NotDue,
@@ -83,8 +85,8 @@ impl Trial {
         }
     }
 
-    /// By when it has to be over. A node that was away all the time, or stopped, gives it the whole time once more: it
-    /// can't know yet what the others have seen.
+    /// The time by which the update must finish. A node that was unreachable or stopped until after
+    /// the deadline grants the full time again, since it can't know yet what the others have seen.
     pub(super) fn expires(&mut self, now: Time, wall: UnixMillis, update: &Update) -> Time {
         if let Some((at, deadline)) = self.expires
             && deadline == update.deadline
@@ -104,7 +106,8 @@ impl Trial {
         self.expires = None;
     }
 
-    /// When a component that runs here has proven itself, if nothing happens; or why it has failed.
+    /// Returns the time at which a local component will have proven itself if nothing changes, or
+    /// the reason why it has failed.
     pub(super) fn judge(
         &mut self,
         now: Time,
@@ -181,8 +184,9 @@ impl<'a> Placed<'a> {
     }
 }
 
-/// The number of replicas that an update goes through. With a range, it is the number that the load needs (`scaled`) or that
-/// are `running`, and at least one, so that a sleeping component is tried too.
+/// The number of replicas that an update goes through. With a range, it is the number that the load
+/// needs (`scaled`) or that are `running`, and at least one, so that a sleeping component is tried
+/// too.
 pub fn replicas_on_trial(spec: &ComponentSpec, scaled: u32, running: usize) -> u32 {
     let Some(range) = &spec.range else { return spec.replicas };
     let running = u32::try_from(running).unwrap_or(u32::MAX);
@@ -194,8 +198,8 @@ pub(super) fn first_wave(nodes: usize, policy: &UpdatePolicy) -> usize {
     (nodes * usize::from(policy.canary_percent.unwrap_or(0))).div_ceil(100).max(1)
 }
 
-/// How many of `nodes`, the first by rank, may have the new version: each wave is twice as large as the one before, and
-/// begins when that has proven itself.
+/// Number of `nodes`, the first by rank, that may run the new version. Each wave is twice as large
+/// as the previous one, and begins once that has proven itself.
 pub(super) fn wave(
     nodes: &[NodeId],
     is_proven: impl Fn(&NodeId) -> bool,

@@ -1,13 +1,13 @@
-//! The nodes that may answer a call, by what this one knows of them.
+//! The nodes that may answer a call, according to this node's view.
 //!
 //! Of those that serve the target and can be reached, a call may choose among:
 //!
-//! 1. **The current**: nodes that serve the target as it is declared now. While a declaration is on
-//!    its way, those that serve an earlier one.
-//! 2. **Those with the link's labels**: nodes that carry all that the link requires; of those, the
-//!    ones that carry all that it prefers, if there are any.
-//! 3. **The living**: one that has fallen silent just now may be back in a moment, and till then
-//!    others are called.
+//! 1. **Current**: nodes that serve the target as it is declared now. While a declaration is on its
+//!    way, those that serve an earlier one.
+//! 2. **With the link's labels**: nodes that carry all that the link requires; of those, the ones
+//!    that carry all that it prefers, if there are any.
+//! 3. **Alive**: a node that has just fallen silent may be back in a moment; until then, others are
+//!    called.
 
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{Declaration, LinkOptions, ProviderSpec};
@@ -16,7 +16,7 @@ use super::Candidate;
 use super::link::{carries, narrow, prefer, provides};
 use crate::membership::NodeStatus;
 
-/// What this node knows of another one.
+/// This node's view of another node.
 pub trait KnownNode {
     /// The node.
     fn id(&self) -> NodeId;
@@ -35,13 +35,13 @@ pub trait KnownNode {
     /// Its labels.
     fn labels(&self) -> &Labels;
 
-    /// By which declaration it says that it serves `target`.
+    /// The declaration with which it reports serving `target`.
     fn serves(&self, target: &ComponentId) -> Option<&Declaration>;
 
     /// The declaration of `target` that it reports it can't run.
     fn fails(&self, target: &ComponentId) -> Option<&Declaration>;
 
-    /// What the router compares, for a call of `target`.
+    /// The data that the router compares for a call of `target`.
     fn candidate(&self, target: &ComponentId) -> Candidate;
 }
 
@@ -50,7 +50,7 @@ pub trait KnownNode {
 pub struct CallTarget<'a> {
     /// Its name.
     pub id: &'a ComponentId,
-    /// How it is declared, if it is a provider.
+    /// Its declaration, if it is a provider.
     pub provider: Option<&'a ProviderSpec>,
 }
 
@@ -109,7 +109,7 @@ impl CallTarget<'_> {
             || others.any(|node| self.is_callable_on(&node, options))
     }
 
-    /// Whether a node serves it, by what that says.
+    /// Whether a node serves the target, according to its statements.
     pub fn is_served_by(&self, node: &impl KnownNode) -> bool {
         match self.provider {
             Some(spec) => provides(spec, node.id(), node.labels()),

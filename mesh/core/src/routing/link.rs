@@ -1,16 +1,16 @@
-//! What a link asks for, before a node is looked for.
+//! Applies a link's requirements, before the router picks a node.
 //!
 //! In this order:
 //!
-//! 1. **The link**: where an import has several links, [`draw_link`] chooses one of those along
-//!    which a node can be called, at random, in proportion to their weights. A link of weight 0
-//!    is a spare: drawn only where no other can be called.
-//! 2. **Its labels**: of the nodes that serve its target, those are called that carry all that the
-//!    link requires; of those, the ones that carry all that it prefers, if there are any.
-//! 3. **This node first**, if it is left ([`super::CallTarget::is_answered_here`]); else the nearest
-//!    and idlest of the [`super::CallTarget::candidates`] ([`super::Router::pick`]).
+//! 1. **The link**: if an import has several links, [`draw_link`] chooses at random, in proportion
+//!    to their weights, among those with a callable node. A link of weight 0 is a standby, used
+//!    only if no other link is callable.
+//! 2. **Its labels**: only nodes with all the labels that the link requires are called; and among
+//!    those, the nodes with all the labels that it prefers, if there are any.
+//! 3. **This node first**, if it qualifies ([`super::CallTarget::is_answered_here`]); otherwise the
+//!    nearest and least busy of the [`super::CallTarget::candidates`] ([`super::Router::pick`]).
 //!
-//! So a link may send a call away from a node that could have answered it itself.
+//! So a link may send a call away from a node that could have served it locally.
 
 use rand::Rng;
 use wattle_contracts::id::{Labels, NodeId};
@@ -25,13 +25,12 @@ pub struct Share {
     pub callable: bool,
 }
 
-/// Chooses the link that takes a call, by its place among `links`; `None` only if there is none.
-/// Where no node can be called along any of them, one is chosen as if one could: the caller
-/// shall hear what is wrong with it.
+/// Chooses the link for a call, and returns its index in `links`; `None` only if there are no
+/// links. If none is callable, one is chosen anyway, so that the caller gets its error.
 pub fn draw_link(links: &[Share], random: &mut impl Rng) -> Option<usize> {
     let best = links.iter().map(Share::class).min()?;
     let drawn = || links.iter().enumerate().filter(|(_, link)| link.class() == best);
-    // Spares, all of weight 0, are equals.
+    // Standby links, which have weight 0, are equally likely.
     let weight = |link: &Share| u64::from(link.weight.max(1));
     let total: u64 = drawn().map(|(_, link)| weight(link)).sum();
     let mut left = random.random_range(0..total.max(1));
@@ -45,14 +44,14 @@ pub fn draw_link(links: &[Share], random: &mut impl Rng) -> Option<usize> {
 }
 
 impl Share {
-    /// Of the classes that are there, only the lowest is drawn from.
+    /// The priority class of the link. Only the lowest class that is present is drawn from.
     fn class(&self) -> (bool, bool) {
         (!self.callable, self.weight == 0)
     }
 }
 
-/// Keeps of the nodes that serve a link's target those that the link wants called: those that
-/// carry what it requires, and of these only those that carry what it prefers, if there are any.
+/// Narrows the nodes that serve a link's target to those with its required labels, and further to
+/// those with its preferred labels, if there are any.
 pub(super) fn narrow<T>(
     options: &LinkOptions,
     mut serving: Vec<T>,

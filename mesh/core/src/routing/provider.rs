@@ -23,7 +23,8 @@ pub trait LocalNode {
     fn may_answer(&self) -> bool;
 }
 
-/// The constraints on the node that serves a call. The default has none, and is that of a component that acts as a provider.
+/// The constraints on the node that serves a call. The default has none, and is that of a component
+/// that acts as a provider.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ProviderCall<'a> {
     /// The node that holds the call's session.

@@ -1,9 +1,10 @@
-//! What a node passes on for others: bounded, never twice, and never under another's name.
+//! Relays calls for other nodes: a bounded number, never twice, and never under another node's
+//! name.
 //!
-//! A call that goes round is noticed three ways: by its number, which a node that passes it on
-//! already knows; by the nodes on its path; and by how many they are.
+//! A loop is detected in three ways: by the call's number, which the relay already knows; by the
+//! nodes on its path; and by the length of that path.
 //!
-//! Bound: [`MAX_RELAYED_CALLS`] calls under way.
+//! Bound: [`MAX_RELAYED_CALLS`] calls in flight.
 
 use std::collections::BTreeSet;
 
@@ -11,20 +12,20 @@ use wattle_contracts::call::{CallError, ErrorKind, Relay};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::reasons::Reason;
 
-/// How many calls of others a node passes on at once.
+/// Maximum number of calls that a node relays at once.
 pub const MAX_RELAYED_CALLS: usize = 4096;
 
-/// Why a call is not passed on.
+/// The reason why a call is not relayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
     /// It has been here already.
     #[error("the call goes round in circles")]
     GoesRound,
-    /// Too many nodes have passed it on.
+    /// Too many nodes have relayed it.
     #[error("it has come through as many nodes as a call may")]
     TooFar,
-    /// Too much is being passed on.
+    /// This node is relaying too many calls.
     #[error("it passes on as many calls as it may")]
     Full,
     /// This node does not reach the target either.
@@ -58,7 +59,8 @@ impl Refusal {
     }
 }
 
-/// Whether a call that a node has taken over may go on to `peer`, who must pass it on as well if `is_relayed`.
+/// Checks that a relayed call may be forwarded to `peer`, which must relay it further if
+/// `is_relayed`.
 pub fn check_next(relay: &Relay, peer: NodeId, is_relayed: bool) -> Result<(), Refusal> {
     if is_relayed && relay.path.len() >= Relay::MAX {
         return Err(Refusal::NoWay);
@@ -69,15 +71,15 @@ pub fn check_next(relay: &Relay, peer: NodeId, is_relayed: bool) -> Result<(), R
     }
 }
 
-/// The calls that a node is passing on.
+/// The calls that a node is relaying.
 #[derive(Debug, Default)]
 pub struct RelayGuard {
     under_way: BTreeSet<(NodeId, u64)>,
 }
 
 impl RelayGuard {
-    /// Takes over a call that `from`, whom this node has authenticated, has handed to it, and
-    /// writes that down on its path. [`RelayGuard::end`] is owed what comes back.
+    /// Accepts a call from the authenticated peer `from`, and adds that peer to its path. The
+    /// returned id must be passed to [`RelayGuard::end`].
     pub fn begin(&mut self, from: NodeId, relay: &mut Relay) -> Result<(NodeId, u64), Refusal> {
         if relay.path.len() >= Relay::MAX {
             return Err(Refusal::TooFar);
@@ -85,7 +87,7 @@ impl RelayGuard {
         if relay.path.contains(&from) {
             return Err(Refusal::GoesRound);
         }
-        // Numbers are each caller's own: two that draw the same one do not meet.
+        // Numbers are per caller, so two callers that draw the same one don't collide.
         let id = (relay.path.first().copied().unwrap_or(from), relay.call);
         if self.under_way.contains(&id) {
             return Err(Refusal::GoesRound);
@@ -103,7 +105,7 @@ impl RelayGuard {
         self.under_way.remove(&id);
     }
 
-    /// How many calls are under way.
+    /// Number of calls in flight.
     pub fn under_way(&self) -> usize {
         self.under_way.len()
     }
@@ -164,9 +166,8 @@ mod tests {
     }
 
     proptest! {
-        /// However nodes believe each other to be the way, right or wrong and changing all the
-        /// time: a call ends, after few nodes, and no node is asked to pass on the same one twice
-        /// at once.
+        /// For any routes, even wrong and changing ones, a call ends after a few hops, and no node
+        /// relays the same call twice at once.
         #[test]
         fn no_call_goes_round(
             ways in prop::collection::vec(prop::collection::vec(0u8..6, 6), 1..6),

@@ -1,12 +1,12 @@
-//! Each signed call of an operator is accepted once.
+//! Replay protection for operators' signed calls: each is accepted once.
 //!
-//! An operator has no connection and no numbers of its own: each `wattle call` is a process by
-//! itself. So a call carries a random nonce, and the callee's node remembers every nonce for as
-//! long as its signature is good. What was signed before the node remembers anything is refused, so
-//! that a restart accepts nothing twice.
+//! An operator has no connection and no sequence numbers, since each `wattle call` is a separate
+//! process. So a call carries a random nonce, which the callee's node remembers for as long as the
+//! signature is valid. Calls that were signed before the node started are refused, so that nothing
+//! is accepted twice across a restart.
 //!
-//! Bounds: [`MAX`] calls in all and [`MAX_OF_ONE`] of one operator. Beyond that calls are refused
-//! until older ones have expired: nothing is forgotten to make room.
+//! Bounds: [`MAX`] calls in all and [`MAX_OF_ONE`] of one operator. Beyond that, calls are refused
+//! until older ones have expired; nothing is evicted to make room.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +15,17 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::replay_window::{MAX_AGE, Refusal};
 
-/// How many calls are remembered.
+/// Maximum number of remembered calls.
 pub const MAX: usize = 1 << 18;
 
-/// How many of one operator.
+/// Maximum number of remembered calls of one operator.
 pub const MAX_OF_ONE: usize = 1 << 16;
 
-/// One in this many places keeps a call that has expired. Forgetting a call refuses all that are signed earlier, so the
-/// calls of a clock that was ahead are kept for as long as possible.
+/// One in this many slots may keep an expired call. Forgetting a call refuses all that are signed
+/// earlier, so the calls of a clock that was ahead are kept for as long as possible.
 const EXPIRED_FRACTION: usize = 64;
 
-/// The calls that were taken.
+/// The calls that were accepted.
 #[derive(Debug)]
 pub struct ReplayCache {
     /// The node's start. Calls that were signed earlier are refused.
@@ -39,7 +39,7 @@ pub struct ReplayCache {
 }
 
 impl ReplayCache {
-    /// One that remembers what comes from `since` on.
+    /// A cache that remembers the calls signed from `since` on.
     pub fn new(since: UnixMillis) -> Self {
         Self::bounded(since, MAX, MAX_OF_ONE)
     }
@@ -54,7 +54,7 @@ impl ReplayCache {
         self.started = started;
     }
 
-    /// Takes the call of the holder of `key` with this nonce, signed at `at`; at `now`.
+    /// Accepts, at `now`, the call that `key` signed at `at` with this nonce.
     pub fn take(
         &mut self,
         now: UnixMillis,
@@ -80,8 +80,8 @@ impl ReplayCache {
         Ok(())
     }
 
-    /// Forgets what would be refused for its age. The clock may be set back after that: what was
-    /// forgotten stays refused.
+    /// Forgets the calls that are too old to be accepted. They stay refused even if the clock is
+    /// set back later.
     fn forget(&mut self, now: UnixMillis) {
         while let Some((at, key, _)) = self.taken.first().copied()
             && at.plus(MAX_AGE) < now

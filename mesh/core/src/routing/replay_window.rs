@@ -1,14 +1,15 @@
-//! Each call that another node has passed on is taken once.
+//! Replay protection for relayed calls: each is accepted once.
 //!
-//! Who passes a call on has its bytes, with its caller's signature, and could hand them over again
-//! later. So the callee's node remembers which calls it has taken: of each run of each caller's node
-//! the highest number and which of the [`WINDOW`] numbers below it came (as in IPsec: RFC 4303,
-//! section 3.4.3). What is older than that, or signed too long ago, is refused.
+//! A relay has the bytes of a call, including the caller's signature, and could send them again
+//! later. So the callee's node remembers the calls that it has accepted: for each run of each
+//! calling node, the highest number and which of the [`WINDOW`] numbers below it have arrived (as
+//! in IPsec: RFC 4303, section 3.4.3). Calls that are older than that, or were signed too long ago,
+//! are refused.
 //!
-//! Bounds: [`MAX_RUNS`] runs, and [`MAX_OF_ONE`] of one node. Beyond that, of the same node's runs the longest
-//! unused is forgotten; for another node's no room is made as long as a call of theirs could come again, and the
-//! newcomer is refused. What a restart of this node forgets can be replayed until its signatures are
-//! [`MAX_AGE`] old.
+//! Bounds: [`MAX_RUNS`] runs, and [`MAX_OF_ONE`] of one node. Beyond that, the same node's least
+//! recently used run is evicted. Another node's run is never evicted while one of its calls could
+//! be replayed; the newcomer is refused instead. Calls that this node forgets in a restart can be
+//! replayed until their signatures are [`MAX_AGE`] old.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,27 +17,28 @@ use std::time::Duration;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 
-/// How far behind the highest number a call may come.
+/// Maximum distance of a call's number below the highest one.
 pub const WINDOW: u64 = 1024;
 
-/// How long after it was signed a call is taken, and how far two clocks may be apart.
+/// Maximum age of a call's signature, and maximum difference between two clocks.
 pub const MAX_AGE: Duration = Duration::from_secs(15 * 60);
 
-/// How many runs of nodes are remembered.
+/// Maximum number of remembered runs of nodes.
 pub const MAX_RUNS: usize = 4096;
 
-/// How many of one node: it may start again some times within the age of a call.
+/// Maximum number of remembered runs of one node, which may restart several times within a call's
+/// lifetime.
 pub const MAX_OF_ONE: usize = 16;
 
-/// Nothing of a run that was not used for so long is taken any more, by its age: the last may have been signed
-/// this far ahead, and is good for as long again.
+/// Idle time after which all calls of a run are too old to be accepted. The last may have been
+/// signed [`MAX_AGE`] ahead, and is valid for as long again.
 const RUN_LIFETIME: Duration = Duration::from_secs(2 * MAX_AGE.as_secs());
 
-/// Why a call is not taken.
+/// The reason why a call is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// It came before, or might have.
+    /// It was received before, or might have been.
     #[error("it has come already")]
     Repeated,
     /// It was signed too long ago, or the clocks are apart.
@@ -45,19 +47,19 @@ pub enum Refusal {
     /// It is from the future.
     #[error("it was signed {0:?} ahead of this node's clock; is a clock wrong?")]
     Ahead(Duration),
-    /// It was signed before the node that remembers what came was started.
+    /// It was signed before this node started.
     #[error(
         "it was signed before this node started, and may have come before that: sign it again, and \
          set the clocks right if that is refused, too"
     )]
     BeforeStart,
-    /// So many came that no more can be remembered.
+    /// There is no room to remember more calls.
     #[error("so many came that no more can be told apart for now")]
     TooMany,
 }
 
 impl Refusal {
-    /// Whether something that was signed at `at` is taken at `now`.
+    /// Checks that a call signed at `at` is acceptable at `now`.
     pub(super) fn check_age(now: UnixMillis, at: UnixMillis) -> Result<(), Self> {
         let apart = Duration::from_millis(now.0.abs_diff(at.0));
         match apart > MAX_AGE {
@@ -68,7 +70,7 @@ impl Refusal {
     }
 }
 
-/// The calls that were taken.
+/// The calls that were accepted.
 #[derive(Debug, Default)]
 pub struct Taken {
     runs: BTreeMap<(NodeId, u64), Window>,
@@ -77,13 +79,13 @@ pub struct Taken {
 #[derive(Debug)]
 struct Window {
     highest: u64,
-    /// A bit for each number, by its remainder.
+    /// One bit for each number, indexed modulo the window.
     came: [u64; (WINDOW / 64) as usize],
     used: UnixMillis,
 }
 
 impl Taken {
-    /// Takes the call `number` of the run `run` of `caller`, signed at `at`; at `now`.
+    /// Accepts, at `now`, the call `number` of the run `run` of `caller`, signed at `at`.
     pub fn take(
         &mut self,
         now: UnixMillis,
@@ -119,7 +121,7 @@ impl Window {
         if self.highest.saturating_sub(number) >= WINDOW {
             return Err(Refusal::Repeated);
         }
-        // What the window now moves over did not come yet.
+        // The numbers that enter the window have not arrived yet.
         let moved = number.saturating_sub(self.highest).min(WINDOW);
         for step in 0..moved {
             self.set(number - step, false);
@@ -131,11 +133,11 @@ impl Window {
         }
     }
 
-    /// Notes whether `number` came, and says what was noted before.
+    /// Sets whether `number` has arrived, and returns the previous value.
     fn set(&mut self, number: u64, came: bool) -> bool {
         let place = number % WINDOW;
         let mask = 1u64 << (place % 64);
-        // The place is less than the window, and so the word is there.
+        // The index is less than the window, so the word exists.
         let Some(word) = self.came.get_mut((place / 64) as usize) else { return true };
         let before = *word & mask != 0;
         *word = if came { *word | mask } else { *word & !mask };
@@ -208,7 +210,7 @@ mod tests {
         taken.take(later, node(1), 0, NOW, 2).unwrap();
         taken.take(later, node(1), 99, NOW, 1).unwrap();
         assert_eq!(taken.runs.len(), 1 + MAX_OF_ONE);
-        // The longest unused, not the first.
+        // The least recently used run is evicted, not the first.
         assert!(taken.runs.contains_key(&(node(1), 0)) && !taken.runs.contains_key(&(node(1), 1)));
         assert_eq!(taken.take(later, node(2), 0, NOW, 1), Err(Refusal::Repeated));
     }
@@ -226,7 +228,7 @@ mod tests {
         first[..8].copy_from_slice(&[0; 8]);
         let first = NodeId::from_bytes(first);
         assert_eq!(taken.take(NOW, first, 0, NOW, 1), Err(Refusal::Repeated));
-        // Until nothing of them would be taken any more.
+        // Room is made once all their calls are too old to be accepted.
         let late = NOW.plus(RUN_LIFETIME).plus(Duration::from_millis(1));
         taken.take(late, node(1), 0, late, 1).unwrap();
         assert_eq!(taken.runs.len(), 1);

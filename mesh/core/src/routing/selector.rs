@@ -25,8 +25,8 @@ pub trait MeshView {
 
 /// The routing decisions of one node at one moment.
 ///
-/// Some methods take `runs`, which tells whether a component runs on the local node. The node's own statement in the view may
-/// lag behind that.
+/// Some methods take `runs`, which tells whether a component runs on the local node. The node's own
+/// statement in the view may lag behind that.
 #[derive(Debug)]
 pub struct NodeSelector<'a, V> {
     /// The local node.
@@ -38,7 +38,8 @@ pub struct NodeSelector<'a, V> {
 }
 
 impl<V: MeshView> NodeSelector<'_, V> {
-    /// Chooses among the `links` that grant a call. `draw` is [`draw_link`](super::draw_link) with the driver's randomness.
+    /// Chooses among the `links` that grant a call. `draw` is [`draw_link`](super::draw_link) with
+    /// the driver's randomness.
     pub fn choose_link<'t>(
         &self,
         links: &[&'t Link],

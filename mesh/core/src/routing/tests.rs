@@ -135,7 +135,7 @@ proptest! {
                 prop_assert!(until.since(now) <= MAX_BACKOFF);
             }
         }
-        // From then on, each call probes one of them, until all are.
+        // From then on, each call probes one of them, until all are probed.
         let later = now.plus(MAX_BACKOFF);
         while !broken.is_empty() {
             let probed = router.pick(later, &nodes, &mut random).unwrap();

@@ -1,28 +1,29 @@
-//! How busy a component is on its node, smoothed: calls come and go within milliseconds, replicas do not.
+//! The smoothed load of a component on its node. Calls come and go within milliseconds, but
+//! replicas don't.
 
 use std::time::Duration;
 
 use crate::time::Time;
 
-/// What happened in about this time counts.
+/// Time constant of the smoothing.
 const SMOOTHING: Duration = Duration::from_secs(5);
 
-/// Whoever was called so recently is not idle, however short its calls are.
+/// Time without calls after which a component is idle, however short its calls are.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 
-/// All calls that a component takes at once, in the unit of the mean.
+/// The value of the mean at full concurrency.
 const FULL: u64 = 1_000_000;
 
-/// How a component is doing at one moment.
+/// The call counters of a component at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sample {
     /// Calls under way.
     pub calls: u32,
-    /// Calls that it takes at once.
+    /// Maximum number of concurrent calls.
     pub capacity: u32,
     /// Calls that it has begun so far.
     pub begun: u64,
-    /// Calls that it has refused so far, having as many as it takes.
+    /// Calls that it has refused so far because it was at capacity.
     pub refused: u64,
 }
 
@@ -31,12 +32,12 @@ pub struct Sample {
 pub struct Meter {
     last: Option<(Time, Sample)>,
     called: Option<Time>,
-    /// In millionths of the calls that it takes at once.
+    /// The mean load, in millionths of its capacity.
     mean: u64,
 }
 
 impl Meter {
-    /// Takes over how it is doing. What is between two samples counts as the later one.
+    /// Adds a sample. The time since the previous sample counts at the new sample's level.
     pub fn handle(&mut self, now: Time, sample: Sample) {
         let (at, before) = self.last.unwrap_or((now, Sample { begun: 0, ..sample }));
         self.last = Some((now, sample));
@@ -54,8 +55,8 @@ impl Meter {
         self.mean = u64::try_from(mean / smoothing).unwrap_or(u64::MAX);
     }
 
-    /// How busy it is, in percent of the calls that it takes at once: more than 100 where more are under way than that, and 0
-    /// only if it was not called for a while.
+    /// The load in percent of its capacity. It exceeds 100 if more calls are in flight than that,
+    /// and is 0 only if there were no recent calls.
     pub fn percent(&self, now: Time) -> u32 {
         let percent = u32::try_from((self.mean + FULL / 200) / (FULL / 100)).unwrap_or(u32::MAX);
         let is_idle = self.called.is_none_or(|at| now.since(at) >= IDLE_AFTER);

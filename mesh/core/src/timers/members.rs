@@ -1,4 +1,4 @@
-//! Who of the mesh's members is there, as far as a node can tell.
+//! The live members of the mesh, as one node sees them.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ pub(super) struct Members {
     alive: BTreeSet<NodeId>,
     count: usize,
     has_majority: bool,
-    /// Since when all are alive.
+    /// The time since which all members have been alive.
     complete_since: Option<Time>,
 }
 
 impl Members {
-    /// `all` are those that belong to the mesh, wherever they are. Of two halves, the one with the lowest id is the
-    /// majority.
+    /// `all` are the members of the mesh, reachable or not. Of two equal halves, the one with the
+    /// lowest id is the majority.
     pub(super) fn update(&mut self, now: Time, all: &BTreeSet<NodeId>, alive: BTreeSet<NodeId>) {
         let seen = all.intersection(&alive).count();
         let has_first = all.first().is_some_and(|first| alive.contains(first));
@@ -39,7 +39,7 @@ impl Members {
         self.alive.iter().copied()
     }
 
-    /// How many are alive, and how many there are.
+    /// The numbers of live members and of all members.
     pub(super) fn counts(&self) -> (usize, usize) {
         (self.alive.len(), self.count)
     }
@@ -58,7 +58,7 @@ impl Members {
         self.is_one() || self.alive.len() > 1 || now.elapsed() >= JOIN_TIME
     }
 
-    /// Since when nobody is missing.
+    /// The time since which no member has been missing.
     pub(super) fn complete_since(&self) -> Option<Time> {
         self.complete_since
     }

@@ -1,4 +1,4 @@
-//! What a node does about timers.
+//! The outputs of the timer state machine.
 
 use std::fmt;
 use std::time::Duration;
@@ -25,61 +25,61 @@ pub struct Firing {
     pub component: ComponentId,
     /// The time for which it was planned.
     pub planned: UnixMillis,
-    /// How often this node has called the component for that, this time included.
+    /// Number of this node's calls for that time, including this one.
     pub attempt: u32,
 }
 
-/// What the machine wants done.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Write this into the records, as this node's. Once it is on the disk it is handed in with
+    /// Write this node's runs into the records. Once they are on disk, pass them to
     /// [`Timers::handle_runs`](super::Timers::handle_runs).
     Write(TimerRuns),
     /// Call the component, and report that with [`Timers::handle_ended`](super::Timers::handle_ended).
     Fire(Firing),
     /// Report that the component has failed.
     Failed {
-        /// For what it was called.
+        /// The call that failed.
         firing: Firing,
-        /// Why.
+        /// The reason.
         why: String,
-        /// When it is called again, if it is.
+        /// The delay until the retry, if there is one.
         again: Option<Duration>,
     },
     /// Report that both this node and another one have run a timer for the same times.
     RanTwice {
         /// The timer.
         timer: TimerId,
-        /// What ran here.
+        /// The run on this node.
         here: TimerRun,
         /// The other node.
         node: NodeId,
-        /// What ran there.
+        /// The run on the other node.
         there: TimerRun,
     },
-    /// Report that a timer is not run, as this side of a network partition has not most of the members.
+    /// Report that a timer is not run, because this side of a network partition lacks a majority.
     HeldBack {
         /// The timer.
         timer: TimerId,
-        /// How many members this node sees.
+        /// Number of members that this node sees.
         alive: usize,
-        /// How many there are.
+        /// Total number of members.
         members: usize,
     },
-    /// Report what ran elsewhere while it was held back here.
+    /// Report that a timer ran elsewhere while it was held back here.
     RanElsewhere {
         /// The timer.
         timer: TimerId,
         /// The other node.
         node: NodeId,
-        /// What ran there.
+        /// The run on the other node.
         there: TimerRun,
     },
     /// Report that a later version has declared a timer which this one can't run.
     Unknown {
         /// The timer.
         timer: TimerId,
-        /// What is not known.
+        /// The reason why it can't be run.
         why: String,
     },
 }

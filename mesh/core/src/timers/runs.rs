@@ -1,4 +1,5 @@
-//! What nodes have run, as they write it: where this one goes on, and what several have run for the same times.
+//! The runs that nodes have recorded. They determine where this node continues, and reveal
+//! duplicate runs.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use super::{Output, TimerId, Timers, firing, is_from_wrong_clock};
 use crate::time::Time;
 
 impl Timers {
-    /// A node has written what it has run. What this node has written itself is on its disk then.
+    /// Handles a node's recorded runs. If they are this node's own, they are now on its disk.
     pub fn handle_runs(&mut self, by: NodeId, report: &TimerRuns, out: &mut Vec<Output>) {
         for (name, run) in &report.timers {
             let id = TimerId { app: report.app.clone(), name: name.clone() };
@@ -28,7 +29,8 @@ impl Timers {
     fn handle_own_run(&mut self, id: TimerId, run: &TimerRun, out: &mut Vec<Output>) {
         let runs = self.runs.entry(id.clone()).or_default();
         let own = runs.entry(self.me).or_insert_with(|| {
-            // Of its earlier life, a node knows what is in the records. What has no end there will have none.
+            // After a restart, a node only knows its recorded runs. One without an end was
+            // interrupted.
             let interrupted = run.ended.is_none();
             if interrupted {
                 self.unwritten.insert(id.app.clone(), Time::ZERO);
@@ -78,7 +80,8 @@ impl Timers {
     }
 }
 
-/// The run that begins. It goes on with the row of the last one, unless another node has run the timer since.
+/// Creates a new run. It continues this node's last series, unless another node has run the timer
+/// since.
 pub(super) fn begin(
     me: NodeId,
     planned: UnixMillis,

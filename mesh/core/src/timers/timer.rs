@@ -1,4 +1,4 @@
-//! One timer, on one node: whether one of its times is this node's to run now.
+//! One timer on one node: decides whether this node should run it now.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,25 +18,25 @@ use crate::time::Time;
 pub(super) struct Timer {
     pub(super) spec: TimerSpec,
     pub(super) component: ComponentId,
-    /// When its app was declared: nothing before that is made up for.
+    /// The time at which its app was declared. Earlier times are not caught up.
     pub(super) since: UnixMillis,
     schedule: Schedule,
     /// The time that was due last, and the next one.
     around: (UnixMillis, UnixMillis),
-    /// Since when it is this node that runs it.
+    /// The time since which this node has been the one that runs it.
     leads_since: Option<Time>,
     pub(super) phase: Phase,
     /// The first time that was held back since this node has lost the majority.
     pub(super) held_back: Option<UnixMillis>,
-    /// Until when it ran here and on each other node, as far as that was told.
+    /// For each other node, the time up to which duplicate runs have been reported.
     pub(super) told: BTreeMap<NodeId, UnixMillis>,
 }
 
-/// What this node does about a timer.
+/// The state of a timer on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Phase {
     Idle,
-    /// That a run begins is being written. It is not begun before.
+    /// The start of a run is being stored. The run waits for that.
     Writing,
     Running {
         attempt: u32,
@@ -69,7 +69,7 @@ impl Timer {
             schedule: spec.schedule()?,
             spec: spec.clone(),
             since,
-            // Holds no moment, so that it is worked out at first.
+            // An empty range, so that it is computed on first use.
             around: (UnixMillis(1), UnixMillis(0)),
             leads_since: None,
             phase: Phase::Idle,
@@ -82,7 +82,7 @@ impl Timer {
         self.spec.during_partition == DuringPartition::Majority
     }
 
-    /// Takes note of whether this node is the one that runs it.
+    /// Records whether this node is the one that runs it.
     pub(super) fn lead(&mut self, now: Time, leads: bool) {
         self.leads_since = leads.then(|| self.leads_since.unwrap_or(now));
     }
@@ -90,7 +90,7 @@ impl Timer {
     /// The last time at which it was due, and the next.
     pub(super) fn around(&mut self, wall: UnixMillis) -> (UnixMillis, UnixMillis) {
         let (latest, next) = self.around;
-        // Looked up once for each time: a pattern may be slow to follow.
+        // Cached for each interval, since evaluating a pattern may be slow.
         if !(latest..next).contains(&wall) {
             let latest = self.schedule.latest(wall).unwrap_or(UnixMillis(0));
             let next = self.schedule.next_after(wall).unwrap_or(UnixMillis(u64::MAX));
@@ -110,7 +110,7 @@ impl Timer {
         let late = Duration::from_millis(wall.0.saturating_sub(planned.0));
         let is_missed = late > MISSED_AFTER && !self.catches_up(wall, runs);
         let is_taken = |(by, run): (&NodeId, &TimerRun)| {
-            // A node that is lost ends nothing.
+            // A lost node never finishes its run.
             let is_under_way = run.ended.is_none()
                 && !run.interrupted
                 && members.is_alive(*by)

@@ -38,7 +38,7 @@ fn summary(nodes: impl IntoIterator<Item = NodeId>) -> Summary {
     Summary { members: nodes.into_iter().map(member).collect() }
 }
 
-/// The version of what `writer` wrote so many milliseconds after the beginning.
+/// The version of a record that `writer` wrote `millis` milliseconds after the start.
 fn written(writer: NodeId, millis: u64) -> Version {
     Version { at: Hlc { millis: WALL.0 + millis, counter: 0 }, writer }
 }
@@ -165,7 +165,7 @@ fn one_cell_has_no_bridges_and_does_nothing() {
 
 #[test]
 fn a_node_that_joins_through_another_cell_finds_its_own() {
-    // It is alone, and knows one node of another cell, which let it in.
+    // The node is alone, and knows one node of another cell, which admitted it.
     let (me, door) = (node(0, 0), node(1, 0));
     let mut cells = Cells::new(me, cell(0), Config::default());
     let announced_cells = BTreeMap::from([(door, cell(1))]);
@@ -240,11 +240,11 @@ fn nobody_speaks_for_a_cell_that_it_is_not_in() {
         };
     let right = vec![node(1, 0), node(1, 1)];
     assert_eq!(hear((node(1, 0), 1), &north, &nobody), (vec![], right.clone()));
-    // The south lists its writer, and the north never did.
+    // The writer is listed by the south, and never was by the north.
     let lie = summary([node(2, 1)]);
     let stranger = |who| vec![(cell(1), who)];
     assert_eq!(hear((node(2, 1), 2), &lie, &nobody), (stranger(node(2, 1)), right.clone()));
-    // It says so again after the north has spoken.
+    // It writes again after the north has written.
     assert_eq!(hear((node(1, 0), 3), &north, &nobody), (vec![], right.clone()));
     assert_eq!(hear((node(2, 1), 4), &lie, &nobody), (stranger(node(2, 1)), right.clone()));
     // One of this node's own cell, and this node's own key.
@@ -256,11 +256,12 @@ fn nobody_speaks_for_a_cell_that_it_is_not_in() {
     );
     let mine = summary([node(0, 0)]);
     assert_eq!(hear((node(0, 0), 6), &mine, &announced_cells), (stranger(node(0, 0)), right));
-    // Of whom nothing is known may have come to the north just now.
+    // An unknown writer may have just joined the north.
     let new = summary([node(1, 0), node(1, 2)]);
     let taken = vec![node(1, 0), node(1, 2)];
     assert_eq!(hear((node(1, 2), 7), &new, &nobody), (vec![], taken.clone()));
-    // Who moves is believed once it says so itself, or when its old cell's word is old.
+    // A node that moves is trusted once it announces its new cell, or once its old cell's summary
+    // has expired.
     let moved = summary([node(2, 1), node(1, 0)]);
     let announced_cells = BTreeMap::from([(node(2, 1), cell(1))]);
     assert_eq!(hear((node(2, 1), 8), &moved, &nobody), (stranger(node(2, 1)), taken));
@@ -297,7 +298,7 @@ fn a_summary_is_written_when_it_changes_or_gets_old_and_not_too_often() {
         let current = current.map(|(writer, summary)| Current { writer, at: WALL, summary });
         author.is_due(now, wall, current, mine, 500)
     };
-    // Somebody else has said more than a node that has just started can know.
+    // Another node's summary lists more than a node that has just started can know.
     assert!(!due(&author, at(5_000), WALL, Some((other, &large)), &small));
     assert!(due(&author, at(21_000), WALL, Some((other, &large)), &small));
     assert!(!due(&author, at(0), WALL, None, &small));
@@ -311,7 +312,7 @@ fn a_summary_is_written_when_it_changes_or_gets_old_and_not_too_often() {
     // Another one, which sees other nodes, writes too.
     assert!(!due(&author, at(40_000), WALL, Some((other, &large)), &small));
     assert!(due(&author, at(60_000), WALL, Some((other, &large)), &small));
-    // Much to say takes its time.
+    // A large summary is written less often.
     let much = Current { writer: me, at: WALL, summary: &small };
     assert!(!author.is_due(at(39_000), WALL, Some(much), &large, 10 * 1024));
     assert!(author.is_due(at(41_000), WALL, Some(much), &large, 10 * 1024));

@@ -166,7 +166,7 @@ fn both_dial_at_the_same_moment_a_few_times_and_then_rest() {
     }
     let last = world.dials.last().unwrap().0;
     assert!(last < 120_000, "{last}");
-    // It never ends, as nothing does that might bring a mesh together.
+    // Attempts never stop, like everything that might reconnect a mesh.
     world.run(400_000, 1_300_000, || Some(20));
     assert!(world.dials.last().unwrap().0 > 400_000, "{:?}", world.dials);
 }
@@ -185,7 +185,7 @@ fn another_address_of_this_node_is_worth_another_attempt() {
     assert_eq!(world.dials.len(), before);
     world.seekers.get_mut(&1).unwrap().seen_at(at(304_000), node(P), "there".into());
     world.run(304_000, 308_000, || Some(20));
-    // The other has given up, and does it for the asking.
+    // The other node has given up, but still responds to the request.
     assert_eq!(world.dials.len(), before + 2, "{:?}", world.dials);
 }
 
@@ -257,8 +257,8 @@ fn what_a_matchmaker_keeps_is_bounded() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever is lost, late or out of order: who dials has asked before, once for each time, and
-    /// nobody asks often.
+    /// Despite lost, late and reordered messages, every dial follows its own request, and no node
+    /// sends many requests.
     #[test]
     fn every_dial_was_asked_for(
         delays in prop::collection::vec(prop::option::weighted(0.7, 0u64..8_000), 1..50),
@@ -272,7 +272,7 @@ proptest! {
         for who in [1, 2] {
             let (asks, dials) = (World::count(&world.asks, who), World::count(&world.dials, who));
             prop_assert!(dials <= asks);
-            // Five of its own, and what it does for the other's asking.
+            // Five requests of its own, plus those that the other node triggers.
             prop_assert!((4..=18).contains(&asks), "{:?}", world.asks);
             let mine: Vec<u64> =
                 world.asks.iter().filter(|ask| ask.1 == who).map(|ask| ask.0).collect();
@@ -280,7 +280,7 @@ proptest! {
         }
     }
 
-    /// Where messages arrive, both dial within the difference of their delays.
+    /// If messages arrive, both dial within the difference of their delays.
     #[test]
     fn both_dial_together(one in 1u64..400, other in 1u64..400) {
         let mut world = World::new();

@@ -37,7 +37,7 @@ fn link(to: &str) -> Link {
     Link { to: id(to), options: LinkOptions::default() }
 }
 
-/// Where an import goes, as `name>target` for each link.
+/// The targets of an import, as `name>target` for each link.
 fn goes(links: &Links, from: &str, wanted: &str) -> Vec<String> {
     let import = links.get(&id(from), &contract(wanted));
     let targets = import.map(Import::targets).unwrap_or_default();
@@ -127,7 +127,7 @@ fn key((from, contract, name, _): Numbers) -> LinkKey {
 }
 
 proptest! {
-    /// Against the rule as the module states it, spelled out over a plain list.
+    /// Compares with the module's rule, implemented over a plain list.
     #[test]
     fn a_lookup_finds_what_a_walk_over_all_links_would(
         declared in some_links(),

@@ -1,5 +1,5 @@
-//! Scenarios and property tests that drive the state machines through their public API. Tests that inspect private state
-//! are unit tests beside the code.
+//! Scenarios and property tests that drive the state machines through their public API. Tests that
+//! inspect private state are unit tests beside the code.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests")]
 #![allow(clippy::indexing_slicing, reason = "tests")]

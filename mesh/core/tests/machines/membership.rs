@@ -30,7 +30,7 @@ fn dead(byte: u8) -> Evidence {
     Evidence::Gossip { live: BTreeSet::new(), dead: [node(byte)].into() }
 }
 
-/// How node 9 stands after each of these.
+/// The status of node 9 after each step.
 fn story(steps: &[(u64, Evidence)]) -> Vec<NodeStatus> {
     let mut members = Membership::new(ME, Config::default(), at(0), []);
     let mut seen = Vec::new();
@@ -197,7 +197,7 @@ fn nobody_is_made_known_by_a_question_about_them() {
     assert!(members.node(node(9)).is_none() && out.is_empty());
 }
 
-/// A node with a key, so that it can say something.
+/// A node with a key, so that it can sign statements.
 fn speaker(seed: u8) -> (SigningKey, NodeId) {
     let key = SigningKey::from_seed([seed; 32]).unwrap();
     let id = NodeId::from_bytes(key.public());
@@ -234,7 +234,7 @@ fn a_detour_leads_over_who_just_asked_else_over_the_nearest_who_reports_a_connec
     assert_eq!(members.detours(), [(node(9), near_id)].into());
     let through = members.round_trip_through(near_id, node(9));
     assert_eq!(through, Some(Duration::from_millis(6)));
-    // Node 7 is reported by nobody; and a neighbour that is gone is no way.
+    // No node reports node 7, and a disconnected neighbour can't be a relay.
     take(&mut members, Unlinked(near_id));
     assert_eq!(members.detours(), [(node(9), far_id)].into());
     take(&mut members, Linked(node(9)));

@@ -46,14 +46,14 @@ fn taken(mux: &mut Mux<u64, u64>) -> Vec<Frame> {
     due
 }
 
-/// Hands everything that `from` has to say to `to`.
+/// Delivers all outgoing frames of `from` to `to`.
 fn deliver(from: &mut Mux<u64, u64>, to: &mut Mux<u64, u64>) {
     for frame in taken(from) {
         to.receive(frame, |call, _| call).unwrap();
     }
 }
 
-/// What one side remembers, to check the other by.
+/// One side's bookkeeping, against which the other side is checked.
 #[derive(Default)]
 struct Ledger {
     /// Calls made, and how often each has ended.

@@ -29,7 +29,7 @@ fn config() -> Config {
     Config { window: 8, batch: 4, lanes: 2, tries: 5, ..Config::default() }
 }
 
-/// Who can be reached, in a test.
+/// The reachable nodes in a test.
 #[derive(Default, Clone)]
 struct Roads {
     connected: BTreeSet<NodeId>,

@@ -94,7 +94,8 @@ fn a_lost_connection_is_dialled_again_and_a_held_one_is_not() {
     assert_eq!(dials, [Dial { target: Target::Node(node(9)), addresses: addresses("a").into() }]);
 }
 
-/// Nodes that were connected and lost, and tried in vain until the next attempt is far. When that is.
+/// Connects and loses these nodes, and fails attempts until the next one is far off. Returns the
+/// time then.
 fn cut_off(redial: &mut Redial, ids: &[u8], lost: u64, far: u64) -> u64 {
     for id in ids {
         redial.connected(at(0), node(*id), Some(format!("node-{id}")));
@@ -112,7 +113,7 @@ fn cut_off(redial: &mut Redial, ids: &[u8], lost: u64, far: u64) -> u64 {
     now + 1_000
 }
 
-/// Who is dialled within so long, and when.
+/// The targets that are dialled within `millis`, each with its time.
 fn dialled(redial: &mut Redial, from: u64, millis: u64) -> BTreeMap<Target, u64> {
     let steps = (from..from + millis).step_by(100);
     let dials = steps.flat_map(|now| {
@@ -231,7 +232,7 @@ fn a_flood_of_hearsay_does_not_drive_out_what_a_person_said() {
     assert!(redial.found_by(&Target::Address(last)).is_some());
 }
 
-/// What is dialled of these, of which none is ever heard again, in so many seconds.
+/// The targets that are dialled within `seconds`, if none of them ever responds.
 fn tried(redial: &mut Redial, seconds: u64) -> BTreeMap<Target, u64> {
     let mut tried = BTreeMap::new();
     for now in 10..10 + seconds {
@@ -250,7 +251,7 @@ fn false_hints_do_not_keep_it_from_those_that_it_knows() {
         let source = if nth % 2 == 0 { Source::Told } else { Source::Mdns };
         redial.hint(at(0), Target::Address(format!("false-{nth}")), [], source);
     }
-    // They have all that hints may have, and each is waited for.
+    // The hints use all their slots, and each attempt runs until its timeout.
     assert_eq!(redial.due(at(5_000), &mut rng()).len(), 8);
     assert_eq!(redial.wake_at(), at(20_000), "it does not spin for those that have no place");
     // Later than all of them, and due after them.
@@ -294,7 +295,7 @@ fn who_is_left_alone_is_remembered_and_not_dialled_until_it_is_needed() {
     let dialled: Vec<Target> =
         redial.due(at(60_000), &mut rng()).into_iter().map(|dial| dial.target).collect();
     assert!(dialled.contains(&Target::Node(node(9))));
-    // What has just failed waits, however much it is needed.
+    // A target that has just failed waits, even if it is needed.
     redial.failed(at(60_001), &Target::Node(node(9)), &mut rng());
     redial.need(at(60_002), node(9));
     let again = redial.due(at(60_002), &mut rng());

@@ -42,7 +42,7 @@ fn a_certificate_is_renewed_when_a_third_of_its_time_is_left_and_once() {
     let mut due = |second, until| renewals.due(at(second), &by, &alone, [member(2, 0, until)]);
     assert!(due(599, 900).is_empty());
     assert_eq!(due(600, 900), [node(2)]);
-    // Not again at once, but when nothing has come of it.
+    // It is not renewed again at once, but later if the renewal had no effect.
     assert!(due(601, 900).is_empty() && due(629, 900).is_empty());
     assert_eq!(due(660, 900), [node(2)]);
     // A long certificate is renewed only when the new one is the longer one by far.
@@ -82,7 +82,7 @@ fn many_at_once_are_renewed_in_portions_and_the_most_urgent_first() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// A mesh in virtual time, cut into two again and again, with a renewer on both sides.
+    /// A mesh in virtual time that is partitioned repeatedly, with a renewer on both sides.
     #[test]
     fn no_certificate_runs_out_where_a_renewer_is_and_each_is_renewed_about_once(
         certificates in 60u32..600,
@@ -94,7 +94,7 @@ proptest! {
     ) {
         let count = renewers + members;
         let mut deciders: Vec<Renewals> = (0..renewers).map(|n| Renewals::new(node(n))).collect();
-        // What each node knows of each other one's certificate.
+        // Each node's view of every other node's certificate.
         let validities: Vec<Member> = (0..count)
             .zip(first.iter().cycle())
             .map(|(n, part)| member(n, 0, (f64::from(certificates) * part) as u32 + 30))
@@ -125,7 +125,7 @@ proptest! {
                     }
                 }
             }
-            // What is known on one side is known to all of it.
+            // All nodes on one side share their knowledge.
             for n in 0..count {
                 for other in (0..count).filter(|other| side(*other) == side(n)) {
                     let theirs = known[usize::from(other)].clone();
@@ -141,8 +141,8 @@ proptest! {
                 prop_assert!(own.until > at(second), "{n} ran out in second {second}");
             }
         }
-        // In two thirds of the time of a certificate at the earliest, and on two sides at the most
-        // twice.
+        // A certificate is renewed after two thirds of its lifetime at the earliest, and at most
+        // once on each side.
         prop_assert!(given.iter().all(|given| *given <= 2 * (4 * 3 / 2 + 1)), "{given:?}");
     }
 }

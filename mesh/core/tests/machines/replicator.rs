@@ -55,12 +55,12 @@ struct Driver {
     rng: SmallRng,
     behind: Behind,
     disk: BTreeMap<RecordKey, Arc<Record>>,
-    /// Whatever was on the disk at some time.
+    /// Every record that was ever on the disk.
     written: BTreeSet<(RecordKey, Version)>,
     writing: Option<Vec<Write>>,
     is_broken: bool,
     loads: usize,
-    /// What became of each declaration, once that is known.
+    /// The result of each declaration, once it is known.
     answers: Vec<Option<Result<(RecordKey, Version), PutError>>>,
 }
 
@@ -193,7 +193,7 @@ impl Driver {
         assert!(self.answers[to].replace(answer).is_none(), "answered twice");
     }
 
-    /// What was acknowledged is on the disk, or what has taken its place.
+    /// Checks that every acknowledged record, or its replacement, is on the disk.
     fn check(&self) {
         for (key, version) in self.answers.iter().flatten().flatten() {
             assert!(self.disk.get(key).is_some_and(|record| record.version >= *version));
@@ -299,7 +299,7 @@ fn a_disk_that_has_failed_is_left_alone_for_a_while_and_declarations_wait_for_it
         driver.advance();
     }
     assert_eq!((driver.loads, driver.refusals().len()), (1, 2));
-    // It can't be read either: who has waited is told so.
+    // Reading fails too, which is reported to the waiting requests.
     driver.wait(DISK_RETRY_DELAY);
     assert_eq!((driver.loads, driver.refusals().len()), (2, 2 + MAX_POSTPONED_PUTS));
     driver.put(app(3));

@@ -115,7 +115,7 @@ fn every_member_declares_until_there_are_operators_and_then_only_they() {
     let before = app(NODE, 1, "shop");
     open.check(&before).unwrap();
     let closed = rights(&[&operators_only(AUTHORITY, 2, &[&before]), &admin(AUTHORITY, 2, ADMIN)]);
-    // What was declared before and is on the list stays; what is said to be as old does not.
+    // An earlier declaration on the list is retained; a backdated one is not.
     closed.check(&before).unwrap();
     for forged in [app(NODE, 0, "shop"), app(NODE, 3, "shop")] {
         let refused = closed.check(&forged);
@@ -177,7 +177,7 @@ fn a_link_to_another_app_is_for_those_who_declare_both() {
     assert!(matches!(refused, Err(Unauthorized::LinksElsewhere { .. })), "{refused:?}");
     let refused = all.check(&link(OPERATOR, foreign, "shop/carts"));
     assert!(matches!(refused, Err(Unauthorized::OtherApps { .. })), "{refused:?}");
-    // Its own component may go without what somebody else gave it.
+    // An operator may remove a link that somebody else gave its own component.
     all.check(&write(OPERATOR, 4, key(own), RecordBody::Tombstone)).unwrap();
     // Without operators every member declares all apps.
     rights(&[]).check(&link(NODE, own, "bank/accounts")).unwrap();
@@ -249,7 +249,7 @@ fn nobody_but_the_authority_touches_an_admin() {
     ] {
         assert_eq!(both.check(&beyond), Err(Unauthorized::OnlyAuthority), "{}", beyond.key);
     }
-    // Nor by another name.
+    // Nor with another kind of revocation.
     for disguised in [Revoked::Operator(operator(OTHER)), Revoked::Node(node(OTHER))] {
         let with = [all[0], all[1], &revoke(ADMIN, 2, disguised, &[])];
         rights(&with).check(&app(OTHER, 3, "shop")).unwrap();
@@ -324,7 +324,7 @@ fn a_member_has_the_certificate_that_a_renewer_gave_it_and_a_revoked_node_is_giv
     for shown in [None, Some(&old), Some(&new)] {
         assert_eq!(all.certificate(node(10), shown).as_ref(), Some(&new));
     }
-    // What the authority says later counts, and no older renewal changes it.
+    // A later certificate from the authority wins over any older renewal.
     let later = NOW.plus(HOUR / 2);
     let newer =
         NodeCertificate::issue(&key(AUTHORITY), node(10), later, Some(later.plus(HOUR))).unwrap();
@@ -347,7 +347,7 @@ fn only_the_authority_makes_renewers_and_nobody_a_member() {
     }
     let forged = make(AUTHORITY, OTHER);
     assert!(matches!(all.prove(&forged), Err(Unauthorized::Delegation(_))));
-    // A renewer's own word that somebody belongs is none.
+    // A renewer can't admit a node by itself.
     let stranger = NodeCertificate::issue(&key(NODE), node(11), NOW, None).unwrap();
     let renewed = stranger.renew(delegation(AUTHORITY, NODE), &key(NODE), NOW).unwrap();
     for certificate in [stranger, renewed] {
@@ -370,7 +370,7 @@ fn what_a_revoked_renewer_had_renewed_counts_only_where_the_revocation_lists_it(
         let taken_back = revoke(AUTHORITY, 7, what, &retained);
         let all = rights(&[&taken_back]);
         assert!(all.renewer(node(NODE)).is_none());
-        // Whoever brings it.
+        // The writer of the record does not matter.
         all.check(&give(OTHER, &new)).unwrap();
         assert_eq!(all.certificate(node(10), Some(&new)).as_ref(), Some(&new));
         assert_eq!(all.check(&give(OTHER, &unlisted)), Err(Unauthorized::Revoked(what)));
@@ -393,7 +393,7 @@ fn a_certificate_is_written_down_under_its_own_date_so_that_no_older_one_takes_i
         let again = write(OTHER, millis, RecordKey::Renewed(node(10)), body);
         assert_eq!(prove(&again), Err(Unauthorized::WrongDate));
     }
-    // Signed again by a later key of the authority, it counts before what it was.
+    // Signed again by a later key of the authority, it supersedes the original.
     let authority = wattle_contracts::trust::Authority::first(key(AUTHORITY));
     let next = authority.rotate_key(key(OTHER), NOW, NOW.plus(HOUR), &BTreeSet::new()).unwrap();
     let resigned = old.resigned(&next, NOW, |_| true).unwrap();

@@ -1,4 +1,5 @@
-//! Nodes that update an app in virtual time, whose network is cut and heals, and which crash and come back.
+//! Nodes that update an app in virtual time, whose network is partitioned and heals, and which
+//! crash and come back.
 
 mod guards;
 mod probe;
@@ -64,10 +65,10 @@ struct Machine {
     started: u64,
     app: (u64, App),
     disk: BTreeMap<usize, (u64, UpdateVerdicts)>,
-    /// What runs, and what is started in its place, with when that is done.
+    /// The running version. `starting` is its replacement, with the time at which that is ready.
     running: Digest,
     starting: Option<(u64, Digest)>,
-    /// How far its clock is off.
+    /// The error of its clock.
     offset: u64,
     /// The version that can't be started here.
     refuses: Option<Digest>,
@@ -77,7 +78,7 @@ struct World {
     rng: SmallRng,
     now: u64,
     machines: Vec<Machine>,
-    /// On which side of a network partition each node is.
+    /// The side of a network partition that each node is on.
     sides: Vec<bool>,
     /// The most nodes that ran a version which none of them had proven.
     unproven: usize,
@@ -100,7 +101,7 @@ impl World {
         Self { rng, now: 0, machines, sides: vec![false; count], unproven: 0 }
     }
 
-    /// Has `version` take the place of what has proven itself last by what node `number` knows.
+    /// Starts an update to `version` from the last proven version that node `number` knows.
     fn update(&mut self, number: usize, version: u64) {
         let (count, now) = (self.machines.len(), UnixMillis(BEGINNING + self.now));
         let machine = &mut self.machines[number];
@@ -235,12 +236,12 @@ impl World {
         }
     }
 
-    /// What runs anywhere.
+    /// The versions that run on any node.
     fn versions(&self) -> BTreeSet<String> {
         self.machines.iter().map(|machine| machine.running.to_string()).collect()
     }
 
-    /// How the update has ended in the eyes of each node.
+    /// The outcome of the update as each node sees it.
     fn outcomes(&self) -> Vec<Outcome> {
         let outcome = |machine: &Machine| {
             let (_, app) = &machine.app;
@@ -318,7 +319,8 @@ proptest! {
         prop_assert!(ends.windows(2).all(|two| two[0] == two[1]), "{:?}", ends);
         match &ends[0] {
             Outcome::WentBack(_) => prop_assert_eq!(world.versions(), World::only(1)),
-            // What fails on a node that was away until it was done, fails there alone.
+            // A failure on a node that was unreachable until the update finished affects only that
+            // node.
             Outcome::Done => {
                 world.machines.remove(broken);
                 prop_assert_eq!(world.versions(), World::only(2));

@@ -50,7 +50,7 @@ fn app(min: u32, max: u32) -> App {
     app
 }
 
-/// What a node makes of these reports, one for each node that is alive.
+/// The replica count that a node computes from these reports, one for each live node.
 fn update(scaling: &mut Scaling, now: Time, app: &App, reports: &[Report]) -> u32 {
     let labels = Labels::new();
     let nodes: Vec<Candidate<'_>> =
@@ -67,7 +67,8 @@ fn busy(percent: u32) -> Report {
 }
 
 proptest! {
-    /// Nodes hear of the load late, some of them join late, and parts of the mesh don't hear of each other for a while.
+    /// Nodes hear of the load late, some of them join late, and parts of the mesh don't hear of
+    /// each other for a while.
     #[test]
     fn numbers_stay_in_their_range_and_end_where_all_nodes_agree(
         seed in any::<u64>(), count in 1..8usize, min in 0..4u32, more in 1..6u32, steady in 0..600u32,
@@ -79,7 +80,7 @@ proptest! {
         for second in 0..120 {
             let side = random.random_range(0..=count);
             for me in 0..count {
-                // It is cut off from the others, or hears of one of them.
+                // It is partitioned from the others, or hears of one of them.
                 let of = random.random_range(0..count);
                 heard[me][of] = busy(random.random_range(0..200));
                 let hears = |of: &usize| (*of < side) == (me < side);
@@ -122,7 +123,7 @@ fn more_replicas_are_started_at_once_and_fewer_run_after_the_cooldown() {
     assert_eq!(number(10, &[10, 10, 10, 0]), (3, Some(at(30))));
     assert_eq!(number(29, &[50, 50, 60, 0]), (3, None));
     assert_eq!(number(40, &[10, 10, 10, 0]), (3, Some(at(60))));
-    // And one that comes back in part has kept what it needed.
+    // A load that partly returns keeps the replicas that it needed.
     assert_eq!(number(50, &[40, 50, 10, 0]), (3, Some(at(60))));
     assert_eq!(number(60, &[10, 10, 10, 0]), (2, Some(at(80))));
     assert_eq!(number(80, &[10, 10, 0, 0]), (1, None));

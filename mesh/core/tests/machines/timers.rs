@@ -1,4 +1,5 @@
-//! Nodes with timers in virtual time, whose network is cut and heals, and which crash and come back.
+//! Nodes with timers in virtual time, whose network is partitioned and heals, and which crash and
+//! come back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::*;
 
 const TICK: u64 = 500;
-/// Both timers are due so often, in milliseconds.
+/// Interval of both timers, in milliseconds.
 const EVERY: u64 = 30_000;
 /// When the world begins, in milliseconds since the Unix epoch: a time at which they are due.
 const BEGINNING: u64 = 60_000 * EVERY;
@@ -45,7 +46,7 @@ struct Machine {
     timers: Option<Timers>,
     started: u64,
     disk: BTreeMap<usize, (u64, TimerRuns)>,
-    /// Whom it sees alive, and when it will see that otherwise.
+    /// The nodes that it sees alive. `notices` holds the times at which that changes.
     sees: Vec<bool>,
     notices: Vec<Option<u64>>,
     ends: Vec<(u64, Firing)>,
@@ -55,7 +56,7 @@ struct World {
     rng: SmallRng,
     now: u64,
     machines: Vec<Machine>,
-    /// On which side of a network partition each node is.
+    /// The side of a network partition that each node is on.
     sides: Vec<bool>,
     fails: bool,
     /// The error of all wall clocks, in milliseconds.
@@ -204,7 +205,8 @@ impl World {
         }
     }
 
-    /// How often a timer began for each of its times from `from` to `until`, in milliseconds since the beginning.
+    /// Number of runs of a timer for each planned time from `from` to `until`, in milliseconds
+    /// since the start.
     fn counts(&self, timer: &str, from: u64, until: u64) -> Vec<usize> {
         let due = (from..until).filter(|at| at.is_multiple_of(EVERY));
         let count = |at: u64| {
@@ -341,7 +343,7 @@ fn a_run_that_was_interrupted_holds_up_nobody() {
     };
     let name: LocalName = "each-side".parse().unwrap();
     let report = TimerRuns { app: "shop".parse().unwrap(), timers: [(name.clone(), run)].into() };
-    // This node wrote that in an earlier life.
+    // This node wrote that before its restart.
     timers.handle_runs(id(1), &report, &mut out);
     timers.handle_members(Time::ZERO, &[id(1), id(2)].into(), [id(1), id(2)].into());
     timers.handle_timeout(Time::ZERO, at, |node, _| node == id(2), &mut out);

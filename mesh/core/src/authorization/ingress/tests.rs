@@ -78,7 +78,7 @@ fn a_component_may_call_what_it_is_linked_to_and_nothing_else() {
     for (target, contract, way) in [
         ("shop/web", pricing, Encoding::Values),
         ("shop/pricing", "example:shop/other", Encoding::Values),
-        // What is granted as one thing is not another.
+        // A grant for one encoding does not cover another.
         ("shop/pricing", pricing, Encoding::Message),
         ("shop/pricing", pricing, Encoding::Wave),
         ("shop/store", "wasi:keyvalue/store", Encoding::Values),
@@ -113,7 +113,7 @@ fn a_link_of_its_own_moves_what_a_component_may_call() {
     };
     let app = app(&[]);
     assert_eq!(allowed(&DesiredState::new([&app, &put_link])), [false, true]);
-    // Whichever comes first.
+    // The order of the records does not matter.
     assert_eq!(allowed(&DesiredState::new([&put_link, &app])), [false, true]);
     assert_eq!(allowed(&DesiredState::new([&app, &put(RecordBody::Tombstone)])), [true, false]);
 }

@@ -7,7 +7,7 @@ use super::*;
 /// By the side that can't begin a call, and the connection.
 type Stopped = RefCell<BTreeSet<(usize, u64)>>;
 
-/// Which calls a node has under way.
+/// The calls that a node has in flight.
 #[derive(Clone, Copy)]
 enum Calls {
     None,
@@ -66,8 +66,9 @@ fn at(millis: u64) -> Time {
     Time::since_start(Duration::from_millis(millis))
 }
 
-/// The connections that stand after `seconds`, each with whether both nodes can call on it. The second node has dialled
-/// both; each node sees them come up in its own order. `lost` names one that breaks, and when.
+/// The connections that are open after `seconds`, each with whether both nodes can call on it. The
+/// second node has dialled both; each node sees them come up in its own order. `lost` names one
+/// that breaks, and when.
 fn left(
     orders: [[u64; 2]; 2],
     calls: Calls,
@@ -126,7 +127,7 @@ fn a_drained_connection_does_not_stay_where_the_other_one_is_lost() {
     for calls in [Calls::None, Calls::Short] {
         for when in (5_000..9_000).step_by(100) {
             let left = left([[1, 2], [1, 2]], calls, Some((2, when)), 12);
-            // Where none is left, a new one is dialled.
+            // If none is left, a new one is dialled.
             assert!(left.iter().all(|(_, both_call)| *both_call), "lost at {when} ms: {left:?}");
         }
     }

@@ -1,4 +1,4 @@
-//! Which messages of a group go next, and where to.
+//! Chooses a group's next messages and their destination.
 
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::Group;
@@ -8,7 +8,7 @@ use crate::outbox::{Action, Config, Reach, Sending};
 use crate::time::Time;
 
 impl Queue {
-    /// Sends what may be sent.
+    /// Sends the messages that are ready.
     pub(in crate::outbox) fn send(
         &mut self,
         now: Time,
@@ -51,8 +51,8 @@ impl Queue {
         self.ready.extend(passed_over);
     }
 
-    /// The next messages of a lane that may go together: as far as the window reaches. The oldest
-    /// one may always go, and what may have been sent already as well.
+    /// The next batch of a lane, as far as the window allows. The oldest message is always allowed,
+    /// as are those that may have been sent already.
     fn batch(&self, subject: &Subject, floor: u64, config: &Config) -> Vec<u64> {
         let mut sequences = Vec::new();
         let mut room = config.window.saturating_sub(self.ahead.len() + self.doubt.len());
@@ -76,8 +76,8 @@ impl Queue {
         sequences
     }
 
-    /// Where the messages go now. The node that had the last ones keeps them, since it knows what
-    /// it has handled.
+    /// Chooses the node for the messages. The previous node is preferred, since it knows what it
+    /// has handled.
     fn choose(
         &mut self,
         now: Time,
@@ -91,8 +91,9 @@ impl Queue {
             let connected = reach.connected(node);
             let since = if connected {
                 self.away = None;
-                // Each refusal takes only what was sent out of doubt, so that a long queue would
-                // never get out of it. After a loss it may run there again: ask again.
+                // Each refusal only clears the doubt about the messages sent, so a long queue would
+                // stay in doubt forever. After a lost response, the component may run there again:
+                // ask again.
                 self.refused.filter(|_| self.lost == 0)
             } else {
                 Some(*self.away.get_or_insert(now))
@@ -106,11 +107,11 @@ impl Queue {
         }
         let serving = reach.serving(group);
         if let Some(node) = self.node.filter(|node| serving.contains(node)) {
-            // What it said before it ran the component again no longer counts.
+            // Its refusals from before it ran the component again no longer count.
             self.refused = None;
             return Some(node);
         }
-        // What is under way must come to an end before anything goes elsewhere.
+        // Deliveries in flight must finish before anything goes to another node.
         let best = serving.first().copied().filter(|_| self.busy == 0)?;
         (self.node, self.away, self.refused) = (Some(best), None, None);
         self.doubt.clear();
@@ -131,7 +132,7 @@ impl Queue {
         }
     }
 
-    /// When something can be sent that can't be sent at `now`, if nothing else changes.
+    /// The next time after `now` at which something can be sent, if nothing else changes.
     pub(in crate::outbox) fn wake_at(&self, now: Time, config: &Config) -> Time {
         let later = self.later.first().map(|(at, _)| *at);
         let sends = !self.ready.is_empty();

@@ -1,4 +1,4 @@
-//! What members may fill, and what always finds a place.
+//! The limits on what members can store, and the records that always fit.
 
 use wattle_contracts::id::{Fingerprint, MeshId};
 use wattle_contracts::record::{
@@ -32,7 +32,7 @@ fn sign(writer: u8, millis: u64, about: RecordKey, body: RecordBody) -> Record {
     Record::sign(&key(writer), about, at, body).unwrap()
 }
 
-/// It is recorded that `who` was admitted by the authority.
+/// The membership record of `who`, admitted by the authority.
 fn admitted(who: u8) -> Record {
     let came = NodeCertificate::issue(&key(AUTHORITY), id(who), WALL, None).unwrap();
     let body = RecordBody::Membership(Box::new(MembershipRecord { first_certificate: came }));
@@ -51,7 +51,7 @@ fn summary(writer: u8, millis: u64, cell: u16) -> Record {
     sign(writer, millis, RecordKey::Cell(name), body)
 }
 
-/// The key that `former` is the seed of is followed by another.
+/// A rotation of the key with the seed `former`.
 fn followed(former: [u8; 32], millis: u64) -> Record {
     let mut next = former;
     next[31] ^= 0xff;
@@ -87,7 +87,7 @@ fn who_has_no_certificate_sums_up_no_cell() {
     let mut records = governed(Limits::default());
     hear(&mut records, push(vec![summary(2, 1, 1)]));
     assert!(cells(&records).is_empty());
-    // It comes again, once that is known.
+    // It is sent again once the membership is known.
     hear(&mut records, push(vec![admitted(2), summary(2, 1, 1)]));
     assert_eq!(cells(&records).len(), 1);
 }
@@ -124,7 +124,7 @@ fn rotations_of_keys_that_nobody_has_heard_of_have_a_few_places() {
     }
     recompute_rights(&mut records);
     assert_eq!(node_key_rotations(&records), MAX_ROTATIONS_OF_UNKNOWN_NODES);
-    // A member's finds its place all the same.
+    // A member's rotation is still accepted.
     let own = followed(*key(2).seed(), 2);
     hear(&mut records, push(vec![own.clone()]));
     assert_eq!(node_key_rotations(&records), MAX_ROTATIONS_OF_UNKNOWN_NODES);
@@ -133,8 +133,7 @@ fn rotations_of_keys_that_nobody_has_heard_of_have_a_few_places() {
     assert_eq!(node_key_rotations(&records), MAX_ROTATIONS_OF_UNKNOWN_NODES + 1);
 }
 
-/// A member's key is followed by another, and that by another, which lets stay what the one before
-/// has signed, or does not.
+/// A chain of rotations of a member's key. With `keeps`, each retains what the previous key signed.
 fn chain(member: u8, length: u8, keeps: bool) -> Vec<Record> {
     let seed = |at: u8| {
         let mut seed = [member; 32];
@@ -173,7 +172,7 @@ fn a_member_that_goes_on_with_key_after_key_has_a_bounded_number_of_places() {
             let kept = node_key_rotations(&records);
             assert!(kept <= MAX_CHAINED_ROTATIONS + MAX_ROTATIONS_OF_UNKNOWN_NODES, "{kept}");
             assert!(!keeps || kept >= MAX_CHAINED_ROTATIONS, "{kept}");
-            // And everybody else has theirs.
+            // Other members still have their own allowance.
             hear(&mut records, push(chain(3, 1, true)));
             assert_eq!(node_key_rotations(&records), kept + 1);
         }
@@ -218,7 +217,7 @@ fn what_one_member_writes_again_and_again_has_the_rights_recomputed_now_and_then
     for millis in 1..100 {
         hear(&mut records, push(vec![followed(*key(2).seed(), millis)]));
     }
-    // The old key has no say any more, and what it said goes when it is time.
+    // The old key has no rights any more, and its records are dropped at the next revalidation.
     assert!(records.rights().unwrap().is_revoked(id(2)));
     hear(&mut records, push(vec![record(2, 2, 0)]));
     assert!(records.get(&about(2)).is_none());

@@ -18,7 +18,7 @@ fn summary(writer: u8, millis: u64) -> Record {
     Record::sign(&key(writer), RecordKey::Cell("north".parse().unwrap()), at, body).unwrap()
 }
 
-/// Whom the node has told by then what it hears.
+/// The peers to which the node has forwarded a received record by the time `by`.
 fn told(records: &mut Records, heard: Record, by: Time) -> Vec<NodeId> {
     let mut out = hear(records, push(vec![heard]));
     records.tick(by, WALL, &mut rng(), &mut out);
@@ -42,7 +42,7 @@ fn news_go_to_peers_here_and_to_peers_as_well() {
     assert!(to.contains(&node(100)) && to.contains(&node(101)), "{to:?}");
     let far = to.iter().filter(|to| is_far(to)).count();
     assert_eq!(far * 2, to.len(), "as many there as here");
-    // One that is gone is told no more.
+    // A disconnected peer gets no more rumours.
     records.peer_down(node(100));
     let to = told(&mut records, record(1, 2, 0), Time::ZERO.plus(10 * SYNC_INTERVAL));
     assert!(!to.contains(&node(100)) && to.contains(&node(101)), "{to:?}");
@@ -77,7 +77,7 @@ fn a_summary_is_offered_and_travels_to_who_lacks_it() {
     let offers: Vec<_> = sent(&out);
     let [(_, RecordMessage::Have(lines))] = offers.as_slice() else { panic!("{offers:?}") };
     let offer = |lines: &[(ElementId, Hlc)]| RecordMessage::Have(lines.to_vec());
-    // Who has it, or a later one, does not ask.
+    // A node that has this summary or a later one does not request it.
     let mut same = holding(9, [summary(1, 0)]);
     assert!(sent(&hear(&mut same, offer(lines))).is_empty());
     let mut later = holding(9, [summary(1, 8)]);
@@ -95,7 +95,7 @@ fn a_summary_is_offered_and_travels_to_who_lacks_it() {
 fn a_summary_that_loses_leaves_no_history() {
     let mut records = empty(Limits::default());
     hear(&mut records, push(vec![summary(1, 0)]));
-    // Made at the same time, by one that did not know it.
+    // Concurrent writes by nodes that did not know it.
     hear(&mut records, push(vec![summary(2, 8)]));
     hear(&mut records, push(vec![summary(3, 4)]));
     assert_eq!(records.lost().count(), 0);

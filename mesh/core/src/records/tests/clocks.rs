@@ -132,8 +132,9 @@ fn a_correction_covers_only_its_range_and_no_date_that_has_no_successor() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// However clocks jump, also across restarts: no change is refused, all nodes agree once the clocks are right, and the
-    /// change that is made then stays when real time passes the wrong dates.
+    /// However clocks jump, also across restarts: no change is refused, all nodes agree once the
+    /// clocks are right, and the change that is made then stays when real time passes the wrong
+    /// dates.
     #[test]
     fn nodes_agree_and_take_changes_as_soon_as_their_clocks_are_right(
         steps in prop::collection::vec((0u8..5, 0usize..3, 0u8..2, -5i64..=5), 1..20),

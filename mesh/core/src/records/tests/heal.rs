@@ -1,4 +1,5 @@
-//! What a node says of its own accord when peers come up, and when it has just heard something.
+//! The unsolicited messages that a node sends when peers connect, and after it has received a
+//! record.
 
 use super::*;
 
@@ -6,7 +7,7 @@ fn at(millis: u64) -> Time {
     Time::since_start(Duration::from_millis(millis))
 }
 
-/// A node with so many peers that came up at once, and what it said then.
+/// A node whose `peers` connected at once, and its outputs.
 fn with_peers(peers: u8) -> (Records, Vec<Output>) {
     let mut records = empty(Limits::default());
     let mut out = Vec::new();
@@ -16,7 +17,7 @@ fn with_peers(peers: u8) -> (Records, Vec<Output>) {
     (records, out)
 }
 
-/// What it says until a time, by itself.
+/// Counts the unsolicited messages that it sends until `end`.
 fn said_until(records: &mut Records, end: Time) -> usize {
     let (mut rng, mut said) = (rng(), 0);
     while records.wake_at() <= end {
@@ -44,7 +45,7 @@ fn of_a_few_peers_the_first_is_greeted_at_once_and_of_many_none() {
 fn however_much_comes_in_after_a_cut_a_node_says_little_by_itself() {
     let (mut records, _) = with_peers(100);
     let mut out = Vec::new();
-    // From thirty peers, all within a second: each tells something else.
+    // Thirty peers each send a different record within a second.
     for nth in 0..30u16 {
         let millis = 10 + u64::from(nth) * 30;
         let news = push(vec![record(1, nth, 0)]);
@@ -54,7 +55,7 @@ fn however_much_comes_in_after_a_cut_a_node_says_little_by_itself() {
     let at_once = sent(&out).len();
     let later = said_until(&mut records, at(1000));
     assert!(at_once + later <= 5, "{at_once} and {later}");
-    // And still, everything is told to somebody.
+    // Every record is still forwarded to some peer.
     assert!(later > 0 && !records.rumours.are_told() || said_until(&mut records, at(3000)) > 0);
 }
 
@@ -67,7 +68,7 @@ fn who_knows_something_else_is_given_what_was_heard_lately() {
     records.handle(at(5), WALL, node(8), RecordMessage::Root([7; 32]), &mut rng(), &mut out);
     let given = (node(8), &push(vec![record(1, 1, 0)]));
     assert!(sent(&out).contains(&given), "{out:?}");
-    // Much later, it is compared and not guessed.
+    // Much later, the node compares instead of guessing.
     let mut out = Vec::new();
     records.handle(at(20_000), WALL, node(8), RecordMessage::Root([7; 32]), &mut rng(), &mut out);
     assert!(!sent(&out).contains(&given), "{out:?}");

@@ -1,4 +1,4 @@
-//! What becomes of changes that lost.
+//! The history of superseded writes.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn a_change_that_lost_against_one_made_at_the_same_time_is_kept_and_one_that_was
         Record::sign_after(&key(writer), about(1), at, Some(previous), body).unwrap()
     };
     let (left, right) = (replaces(2, 10, &first), replaces(3, 20, &first));
-    // Whatever comes first, and also where nobody has seen the first one.
+    // The order does not matter, even if the first write is never seen.
     for order in [[&first, &left, &right], [&right, &left, &first], [&left, &right, &left]] {
         let mut records = empty(Limits::default());
         for record in order {
@@ -24,7 +24,7 @@ fn a_change_that_lost_against_one_made_at_the_same_time_is_kept_and_one_that_was
         hear(&mut records, push(vec![last.clone(), first.clone()]));
         assert_eq!(records.get(&about(1)).unwrap().version, last.version);
         assert_eq!(lost(&records, 1), [left.version]);
-        // Who never saw the two learns of both.
+        // A node that saw neither write learns of both.
         let mut other = empty(Limits::default());
         assert!(exchange(&mut other, &mut records, Time::ZERO));
         assert_eq!((lost(&other, 1), other.root()), (vec![left.version], records.root()));

@@ -1,4 +1,4 @@
-//! What peers do that no honest peer does.
+//! Misbehaving peers.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn forged(app: u16) -> Record {
     forged
 }
 
-/// What `from` says at a time.
+/// Delivers a message from `from` at `now`.
 fn says(records: &mut Records, from: u8, now: Time, message: RecordMessage) -> Vec<Output> {
     let mut out = Vec::new();
     records.handle(now, WALL, node(from), message, &mut rng(), &mut out);
@@ -25,7 +25,7 @@ fn who_sends_many_bad_records_is_not_listened_to_for_a_while_and_others_are() {
     let soon = Time::ZERO.plus(PEER_SILENCE_TIME / 2);
     assert_eq!(says(&mut records, 7, soon, good()), [Output::Ignored { from: node(7) }]);
     assert!(!says(&mut records, 8, soon, good()).is_empty());
-    // One mistake now and then is none of a flood.
+    // An occasional fault is not a flood.
     let later = Time::ZERO.plus(PEER_SILENCE_TIME);
     assert_eq!(refusals(&says(&mut records, 7, later, push(vec![forged(1)]))).len(), 1);
     assert_eq!(records.faults.len(), 1);
@@ -60,7 +60,7 @@ fn a_record_that_is_too_large_is_refused() {
     let mut app = App::new("app-1".parse().unwrap());
     app.http.push(route);
     let body = RecordBody::App(Box::new(app));
-    // Nobody can sign one; so it is one that was signed small, and was blown up on the way.
+    // An oversized record can't be signed, so this one is enlarged after signing.
     let at = Hlc { millis: WALL.0, counter: 0 };
     let signed = Record::sign(&key(1), about(1), at, body.clone());
     assert!(matches!(signed, Err(RecordError::TooLarge { .. })));

@@ -1,4 +1,4 @@
-//! Records whose writers may, or may not, say what they say.
+//! Records with authorized and unauthorized writers.
 
 use std::collections::BTreeSet;
 
@@ -61,7 +61,7 @@ fn revocation(writer: u8, millis: u64, what: Revoked, retained: &[&Record]) -> R
     sign(writer, millis, RecordKey::Revocation(what), body)
 }
 
-/// What lets a record stay.
+/// The fingerprints by which a record is retained.
 fn fingerprints(record: &Record) -> Vec<Fingerprint> {
     let renewal = match &record.body {
         RecordBody::Renewed(certificate) => certificate.renewal_fingerprint().unwrap(),
@@ -76,7 +76,7 @@ fn hear(records: &mut Records, message: RecordMessage) -> Vec<Output> {
     out
 }
 
-/// The certificate of somebody who comes by an invitation that has two uses.
+/// The certificate of a node that joins with an invitation that has two uses.
 fn invited(who: u8) -> NodeCertificate {
     let body = InvitationBody {
         mesh: mesh(),
@@ -92,7 +92,7 @@ fn invited(who: u8) -> NodeCertificate {
     NodeCertificate::by_invitation(invitation, &key(40), &key(who), WALL).unwrap()
 }
 
-/// Somebody is said to have come so.
+/// The membership record of an invited node.
 fn came(writer: u8, millis: u64, who: u8) -> Record {
     let came = invited(who);
     let about = RecordKey::Membership(came.node());
@@ -104,7 +104,7 @@ fn came(writer: u8, millis: u64, who: u8) -> Record {
     )
 }
 
-/// Somebody has renewed the certificate of a node, which came by the invitation or not.
+/// The renewed certificate of a node, which may have joined by invitation.
 fn renewed(renewer: u8, millis: u64, who: u8, is_invited: bool) -> Record {
     let hour = Duration::from_secs(3600);
     let body = DelegationBody {
@@ -125,7 +125,7 @@ fn renewed(renewer: u8, millis: u64, who: u8, is_invited: bool) -> Record {
     sign(renewer, millis, RecordKey::Renewed(id), RecordBody::Renewed(certificate))
 }
 
-/// Somebody goes on with another key: always the same one.
+/// A rotation of a node's key, always to the same successor.
 fn followed(who: u8, millis: u64, retained: BTreeSet<Fingerprint>) -> Record {
     let (former, successor) = (key(who), key(who + 20));
     let at = WALL.plus(Duration::from_millis(millis));
@@ -135,7 +135,7 @@ fn followed(who: u8, millis: u64, retained: BTreeSet<Fingerprint>) -> Record {
     sign(who + 20, millis, about, body)
 }
 
-/// Everything that `from` holds, told to `to`.
+/// Sends all records of `from` to `to`.
 fn tell_all(from: &Records, to: &mut Records) {
     let all = |records: &mut dyn Iterator<Item = &Arc<Record>>| {
         records.map(|record| Record::clone(record)).collect()
@@ -184,10 +184,10 @@ fn what_a_key_wrote_is_dropped_from_set_and_disk_when_it_turns_out_to_be_revoked
     let out = hear(&mut records, push(vec![gone]));
     assert!(records.get(&about(7)).is_none());
     assert!(out.contains(&Output::Persist(Write::CurrentGone(about(7)))), "{out:?}");
-    // What the revocation lets stay comes from whoever still holds it.
+    // A retained record is accepted from any node that still holds it.
     hear(&mut records, push(vec![honest.clone()]));
     assert_eq!(records.version(&about(7)), Some(honest.version));
-    // Whoever brings it again brings it in vain, older ones and newer ones.
+    // The revoked key's other records are refused, whether older or newer.
     hear(&mut records, push(vec![stolen, record(2, 7, 12), record(2, 7, 80)]));
     assert_eq!(records.version(&about(7)), Some(honest.version));
     // The same after a restart.
@@ -249,8 +249,8 @@ fn a_certificate_by_an_invitation_has_a_place_as_long_as_its_node_has_one_there(
         records.get(&certificate_of(2).key).is_some()
             && records.get(&certificate_of(3).key).is_some()
     );
-    // Another one was there before, on the far side of a partition: the last one goes, with its
-    // certificate.
+    // Another node joined earlier on the far side of a partition, so the last one is dropped with
+    // its certificate.
     hear(&mut records, push(vec![came(9, 1, 4)]));
     assert!(
         records.get(&certificate_of(2).key).is_some()
@@ -258,7 +258,7 @@ fn a_certificate_by_an_invitation_has_a_place_as_long_as_its_node_has_one_there(
     );
 }
 
-/// What somebody writes, with a right to it or without.
+/// A write, authorized or not.
 #[derive(Debug, Clone)]
 enum Step {
     Declare { writer: u8, app: u16 },
@@ -325,9 +325,8 @@ fn written(steps: &[Step]) -> Vec<Record> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever is written by whom, and in whatever order and in whatever company it arrives: once
-    /// they have told each other everything, nodes hold the same, and nothing that its writer may
-    /// not say.
+    /// For any writes, order and batching, nodes that have exchanged everything hold the same
+    /// records, and no unauthorized ones.
     #[test]
     fn nodes_agree_on_what_counts_in_whatever_order_they_hear_it(
         steps in prop::collection::vec(step(), 1..25),

@@ -37,7 +37,8 @@ proptest! {
         for node in &chosen {
             prop_assert!(may_answer(node) && carries(&node.labels, &options.require));
         }
-        // What else could be called is worse by the first of the three that tells them apart.
+        // Every other callable node is worse by the first of the three criteria in which they
+        // differ.
         let left_out = others.into_iter().filter(may_answer);
         let callable: Vec<&Known> =
             left_out.filter(|node| carries(&node.labels, &options.require)).collect();
@@ -48,7 +49,7 @@ proptest! {
             prop_assert!(chosen.iter().all(|node| rank(node) == rank(first)));
             prop_assert!(callable.iter().all(|node| rank(node) < rank(first)));
         } else {
-            // Where current nodes lack the labels, an outdated one does not stand in for them.
+            // If current nodes lack the labels, an outdated one does not stand in for them.
             prop_assert!(callable.iter().all(|node| node.serves != Some(CURRENT)));
             prop_assert_eq!(is_missing, nodes.iter().any(|node| may_answer(&node)));
         }

@@ -1,4 +1,4 @@
-//! How cells are joined, whatever is cut and whoever dies.
+//! The connections between cells, under partitions and node failures.
 
 use proptest::prelude::*;
 
@@ -20,7 +20,7 @@ proptest! {
             }
         }
         world.connect(at(0), |_, _| true);
-        // What is settled stays.
+        // The settled connections stay.
         let links = world.links.clone();
         for step in 1..4 {
             world.connect(at(step * 60_000), |_, _| true);
@@ -63,8 +63,8 @@ proptest! {
         }
     }
 
-    /// Whoever dies, in whatever order: those that are left join the cells again, at once by what
-    /// they see of their own cell, and the way that works is kept meanwhile.
+    /// Whichever nodes fail, in any order, the others reconnect the cells at once from their view
+    /// of their own cell. A working path is kept meanwhile.
     #[test]
     fn bridges_that_die_are_replaced(
         sizes in prop::collection::vec(3usize..9, 2..5),

@@ -1,4 +1,4 @@
-//! One thing at a time.
+//! Individual cases of the outbox.
 
 use std::collections::BTreeSet;
 
@@ -125,7 +125,8 @@ fn messages_stay_with_their_node_and_move_at_once_only_when_nothing_is_in_doubt(
     let sent = sending(&actions).clone();
     assert_eq!(sent.node, two);
 
-    // No answer: nobody else gets it until the node was away for long.
+    // Without a response, no other node gets it until this one has been unreachable for a long
+    // time.
     let lost = Outcome::Lost("cut".into());
     outbox.outcome(at(3), &sent, lost, &mut rng(), &mut Vec::new());
     let only_one = roads(&[one], &[one]);
@@ -134,7 +135,8 @@ fn messages_stay_with_their_node_and_move_at_once_only_when_nothing_is_in_doubt(
     assert_eq!(sending(&stepped(&mut outbox, 40_001, &only_one)).node, one);
 }
 
-/// What is stored for the group, of these subjects in turn, and the node to which it went.
+/// An outbox after a restart, with stored messages that cycle through the subjects, and the node to
+/// which they went.
 fn restarted(count: u64, subjects: u64, config: Config) -> Outbox {
     let stored = (1..=count).map(|sequence| StoredMessage {
         sequence,
@@ -149,15 +151,15 @@ fn restarted(count: u64, subjects: u64, config: Config) -> Outbox {
 
 #[test]
 fn a_long_queue_in_doubt_leaves_a_node_that_keeps_saying_the_component_is_not_there() {
-    // Of one subject, more than go at once: the last ones stay in doubt. Of many, it is asked for
-    // all, and nothing stays in doubt.
+    // With one subject and more messages than fit into a batch, the last ones stay in doubt. With
+    // many subjects, all are sent, and nothing stays in doubt.
     for (count, subjects, earliest) in [(70, 1, 30_000), (300, 1, 30_000), (300, 100, 0)] {
         let [one, two] = RECEIVERS;
         let mut outbox = restarted(count, subjects, Config::default());
         let roads = roads(&[one, two], &[two]);
         let (mut arrived, mut first_moved) = (Vec::new(), None);
         let mut under_way: Vec<Sending> = Vec::new();
-        // Answers come a step later than what they answer.
+        // Responses arrive one step after their deliveries.
         for now in (0..60_000).step_by(50) {
             for sent in std::mem::take(&mut under_way) {
                 if sent.node == one {
@@ -196,7 +198,7 @@ fn what_is_in_doubt_does_not_move_while_its_node_still_handles_some() {
         let actions = stepped(&mut outbox, now, &roads);
         let sent = sending(&actions).clone();
         assert_eq!(sent.node, one);
-        // It knows one more message each time: whatever it says besides, it handles them.
+        // It handles one more message each time, whatever else its reply says.
         let stopped = (now % 20_000 == 0).then_some(DeliveryStop::NotHere);
         answered(&mut outbox, now, &sent, DeliveryReply { handled: 1, stopped });
         floor += 1;
@@ -216,7 +218,7 @@ fn what_is_parked_is_taken_up_once() {
 
     let moved = outbox.unpark(OutboxTime(5), &group());
     assert_eq!(moved, [(first, first + 1)]);
-    // While that is being written, nobody else finds it: not to retry, to drop or to give up.
+    // While that is being written, no retry, drop or expiry finds the message.
     assert_eq!(outbox.unpark(OutboxTime(5), &group()), []);
     assert_eq!(outbox.take_parked(&group()), [] as [u64; 0]);
     let old = Config::default().max_age.as_millis() as u64;
@@ -271,7 +273,7 @@ fn a_subject_whose_handler_fails_does_not_hold_up_another() {
     let actions = stepped(&mut outbox, 0, &roads);
     let stopped = Some(DeliveryStop::Failed("no".into()));
     answered(&mut outbox, 1, sending(&actions), DeliveryReply { handled: 0, stopped });
-    // As far as the window reaches: so much the receiver must remember.
+    // Messages are sent up to the window, which is what the receiver must remember.
     let mut went = 0;
     loop {
         published(&mut outbox, "good");
@@ -313,7 +315,7 @@ fn nothing_becomes_old_when_the_wall_clock_is_put_right_or_while_the_machine_is_
     // A machine starts in 1970, takes a message after 30 s, and notes its clock after 60.
     let clock = AgeClock::resume(None, OutboxTime::default(), machine("one", 0));
     let mut outbox = Outbox::new(config.clone(), 1, [message(clock.time(secs(30)))], []);
-    // By its wall clock it is 2026 now. Only what has passed counts.
+    // Its wall clock now says 2026, but only the elapsed time counts.
     assert!(!expires(&mut outbox, clock.time(secs(130))));
     assert!(expires(&mut outbox, clock.time(secs(131))));
     // It is off for whatever time, and started again: the message has its 70 s left.

@@ -15,11 +15,11 @@ use rand::{Rng as _, SeedableRng as _};
 use self::receivers::Work;
 use super::*;
 
-/// How long the publisher waits for the answer to a delivery. It travels with the delivery, which
-/// is dropped when it is over.
+/// Timeout for the response to a delivery. It is sent with the delivery, which is dropped when it
+/// expires.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What survives a crash of the publisher.
+/// The state that survives a crash of the publisher.
 #[derive(Default)]
 struct Disk {
     next: u64,
@@ -27,7 +27,7 @@ struct Disk {
     group: StoredGroup,
 }
 
-/// What survives a crash of a receiver: the floor, and what is handled above.
+/// The state that survives a crash of a receiver: the floor, and the handled messages above it.
 #[derive(Default)]
 struct Memory {
     floor: u64,
@@ -69,7 +69,7 @@ enum Event {
         work: u64,
         sequence: u64,
     },
-    /// What a receiver handled is on its disk.
+    /// A receiver has stored a handled message on its disk.
     Remember {
         to: usize,
         life: u64,
@@ -103,17 +103,18 @@ struct World {
     requests: BTreeMap<u64, Sending>,
     receivers: Vec<Receiver>,
     roads: Roads,
-    /// What was published and not refused, by subject.
+    /// The messages that were published and not refused, by subject.
     published: BTreeMap<Subject, BTreeSet<u64>>,
-    /// What the publisher was told is kept.
+    /// The messages that were confirmed to the publisher.
     promised: BTreeSet<u64>,
-    /// What no handler takes.
+    /// The messages that no handler accepts.
     poison: BTreeSet<u64>,
     handled: BTreeSet<u64>,
     parked: BTreeSet<u64>,
-    /// What a receiver is handling in its present life, or has handled: it must not be given again.
+    /// The messages that each receiver is handling in its current run, or has handled. They must
+    /// not be handled again.
     given: Vec<BTreeMap<u64, bool>>,
-    /// What each receiver has on disk as handled: it must not be given again.
+    /// The messages that each receiver has stored as handled. They must not be handled again.
     remembered: Vec<BTreeSet<u64>>,
     doubles: u64,
     trouble: bool,
@@ -302,7 +303,7 @@ impl World {
         let Some(to) = who.checked_sub(1) else {
             self.life += 1;
             self.requests.clear();
-            // What was not on disk was never promised, and is gone.
+            // Messages that were not on disk were never confirmed, and are gone.
             for published in self.published.values_mut() {
                 published.retain(|sequence| self.promised.contains(sequence));
             }

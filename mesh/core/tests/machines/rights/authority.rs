@@ -1,4 +1,4 @@
-//! A mesh whose authority has another key.
+//! A mesh whose authority has rotated its key.
 
 use wattle_contracts::record::KeyRotationRecord;
 use wattle_contracts::trust::{Authority, AuthoritySigner as _, Delegation};
@@ -25,7 +25,7 @@ fn after(keys: &[u8], retained: &BTreeSet<Fingerprint>) -> Authority {
     })
 }
 
-/// The record of the last of these handovers.
+/// The record of the last of these key rotations.
 fn rotated(keys: &[u8], millis: u64, retained: &BTreeSet<Fingerprint>) -> Record {
     let authority = after(keys, retained);
     let former = authority.key_rotations().last().unwrap().body.former;
@@ -50,7 +50,7 @@ fn the_new_key_is_the_authority_and_of_the_old_one_stays_what_is_listed() {
     assert_eq!(former, [(authority_key(AUTHORITY), NOW.plus(HOUR))]);
     assert!([AUTHORITY, NEXT].iter().all(|one| all.is_of_authority(node(*one))));
     assert!(!all.is_of_authority(node(THIEF)));
-    // The admin of before is one; who was made one by the old key alone is not, now or later.
+    // The earlier admin stays one. An admin that only the old key appointed is none, now or later.
     assert_eq!(all.role(&operator(ADMIN)), Some(Role::Admin));
     assert_eq!(all.role(&operator(OTHER)), None);
     for by_old in [&unlisted, &admin(AUTHORITY, 9, OTHER), &app(AUTHORITY, 9, "shop")] {
@@ -62,7 +62,7 @@ fn the_new_key_is_the_authority_and_of_the_old_one_stays_what_is_listed() {
     for by_new in [admin(NEXT, 9, OTHER), app(NEXT, 9, "shop")] {
         all.check(&by_new).unwrap();
     }
-    // No admin touches it, by whatever name.
+    // No admin can revoke it, with any kind of revocation.
     let revoked = revoke(ADMIN, 9, Revoked::Node(node(NEXT)), &[]);
     let all = rights(&[&operators_only, &made, &rotation, &revoked]);
     all.check(&admin(NEXT, 10, OTHER)).unwrap();
@@ -76,7 +76,7 @@ fn the_first_rotation_that_is_known_stands_and_a_thief_comes_too_late() {
     all.prove(&theft).unwrap();
     let refused = all.check(&theft);
     assert!(matches!(refused, Err(Unauthorized::RotatedKey { .. })), "{refused:?}");
-    // Nor does what stands on his chain.
+    // Anything based on the thief's chain is refused too.
     let artifact_forwarder = rotated(&[THIEF, THIRD], 6, &none);
     assert!(all.check(&artifact_forwarder).is_err());
     let certificate =
@@ -84,7 +84,7 @@ fn the_first_rotation_that_is_known_stands_and_a_thief_comes_too_late() {
     certificate.prove(mesh(), node(NODE)).unwrap();
     let refused = all.check_authority(&certificate, NOW);
     assert_eq!(refused, Err(NotAMember::OtherAuthority(authority_key(NEXT))));
-    // The same again, with another list, is the same handover.
+    // The same rotation with another list is still the same rotation.
     let again = rotated(&[NEXT], 8, &fingerprints(&[&app(AUTHORITY, 1, "shop")]));
     all.check(&again).unwrap();
 }
@@ -108,7 +108,8 @@ fn a_second_rotation_follows_the_first_in_whatever_order_they_are_heard_of() {
         }
         assert_eq!(rights(&all), expected);
     }
-    // Who has heard of the second alone knows of the first by that, though not yet what stays.
+    // A node that has only the second rotation learns of the first from it, but not yet what that
+    // retains.
     let second_only = rights(&[&second]);
     assert_eq!(second_only.authority(), authority_key(THIRD));
     second_only.check(&admin(AUTHORITY, 1, OTHER)).unwrap();
@@ -154,10 +155,10 @@ fn certificates_by_the_old_key_are_taken_for_a_while_and_those_by_the_new_one_fo
             certificate.invitation.as_ref().map(|by| by.body.expires)
         };
         assert!(over(&resigned).is_none_or(|at| at == NOW), "nobody else comes by it");
-        // Who renews by a right that nobody knows of has renewed nothing.
+        // A renewal under an unknown right is dropped.
         let bare = old.resigned(&new, NOW, |_| false).unwrap();
         assert_eq!(bare, old.unrenewed().resigned(&new, NOW, |_| true).unwrap());
-        // Shown the old one, nodes go by what the records give it.
+        // Shown the old certificate, nodes use the one in the records.
         let all = rights(&[&rotated(&[NEXT], 5, &none), &give(OTHER, &resigned)]);
         assert_eq!(all.certificate(node(NODE), Some(old)), Some(resigned));
     }
@@ -213,7 +214,7 @@ fn no_certificate_takes_the_place_of_one_by_the_present_key_but_by_that() {
     assert_eq!(refused, Err(Unauthorized::FormerAuthority(authority_key(AUTHORITY))));
     let refused = all.check(&give(&longer));
     assert!(matches!(refused, Err(Unauthorized::RotatedKey { .. })), "{refused:?}");
-    // Longer, and still not what counts, whoever shows it.
+    // It is valid for longer, but still does not count, whoever shows it.
     assert!(longer.supersedes(&good));
     let all = rights(&[&rotated(&[NEXT], 5, &none), &give(&good)]);
     assert_eq!(all.certificate(node(NODE), Some(&longer)), Some(good));
@@ -229,6 +230,6 @@ fn a_newcomer_knows_by_its_own_certificate_to_whom_the_mesh_was_handed_over() {
     assert!(all.check(&theft).is_err());
     let old = NodeCertificate::issue(&key(AUTHORITY), node(NODE), NOW, None).unwrap();
     assert_eq!(all.check_authority(&old, NOW.plus(2 * HOUR)), Err(NotAMember::FormerAuthority));
-    // What stays of the old key's word it does not know yet, and takes nothing away for that.
+    // It does not know yet which of the old key's records are retained, so it drops none.
     all.check(&admin(AUTHORITY, 1, ADMIN)).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Who comes by an invitation, and who stays when it is revoked.
+//! Joining by invitation, and the members that stay when an invitation is revoked.
 
 use super::*;
 
@@ -37,10 +37,10 @@ fn the_first_to_be_written_down_came_by_an_invitation_and_no_more_than_it_has_us
     one.belongs(node(10), &certificate(10), late, 0).unwrap();
     let refused = one.belongs(node(11), &certificate(11), late, 0);
     assert_eq!(refused, Err(NotAMember::InvitationExpired));
-    // Also when whoever wrote that down is revoked, with all that he signed.
+    // This also holds if the node that recorded it is revoked with everything it signed.
     let gone = revoke(AUTHORITY, 2, Revoked::Node(node(OTHER)), &[]);
     rights(&[&gone, &invited(10, 1)]).belongs(node(10), &certificate(10), late, 0).unwrap();
-    // Only, those whom he brought are the last, whatever he wrote.
+    // But the nodes that it recorded come last, whatever dates it wrote.
     let all = [&invited(10, 1), &invited(11, 2), &recorded(NODE, 12, 3), &recorded(NODE, 13, 4)];
     assert_eq!(belongs(&rights(&all), 12, 0), Err(NotAMember::InvitationUsedUp { uses: 2 }));
     let all = rights(&[all.as_slice(), &[&gone]].concat());
@@ -123,7 +123,7 @@ fn whoever_has_an_operators_invitation_names_nobody_who_has_not_accepted_it() {
     let genuine = accepted(&invitation, OPERATOR, 1);
     all.prove(&named(OPERATOR, 1, genuine.clone())).unwrap();
     for forged in [
-        // In another's name, and again later, when that one has become more.
+        // In another operator's name, or replayed later when that operator has more rights.
         named(OPERATOR, 1, accepted(&invitation, OTHER, 1)),
         named(OTHER, 1, genuine.clone()),
         named(OPERATOR, 2, genuine),

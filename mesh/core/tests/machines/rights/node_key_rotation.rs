@@ -1,4 +1,4 @@
-//! Nodes that go on with another key.
+//! The key rotations of nodes.
 
 use wattle_contracts::record::NodeKeyRotationRecord;
 use wattle_contracts::trust::NodeKeyRotation;
@@ -20,7 +20,7 @@ fn replace_key(former: u8, successor: u8, millis: u64, retained: BTreeSet<Finger
     write(successor, millis, RecordKey::NodeKeyRotation(node(former)), body)
 }
 
-/// The certificate of a node, as it goes on under the keys after.
+/// The certificate of a node that has rotated through these keys.
 fn certificate_of(keys: &[u8]) -> NodeCertificate {
     let (first, _) = keys.split_first().unwrap();
     let certificate =
@@ -47,11 +47,12 @@ fn the_old_key_is_worth_nothing_and_the_new_one_is_the_node() {
     assert_eq!((all.present(node(NODE)), all.first(node(NEXT))), (node(NEXT), node(NODE)));
     assert!(all.is_revoked(node(NODE)) && !all.is_revoked(node(NEXT)));
     assert_eq!(all.belongs(node(NODE), &invited, NOW, 0), Err(NotAMember::KeyReplaced(node(NEXT))));
-    // It has the place of the old one at the invitation, which is used up, also after its time.
+    // The new key takes the old one's use of the invitation, even after that is used up and
+    // expired.
     let own = all.certificate(node(NEXT), None).unwrap();
     own.verify(mesh(), node(NEXT), NOW).unwrap();
     all.belongs(node(NEXT), &own, NOW.plus(2 * HOUR), 0).unwrap();
-    // What the old key had declared stays where it is listed, and nothing comes to that.
+    // The old key's listed declarations are retained, and no others.
     all.check(&before).unwrap();
     assert_eq!(all.check(&unlisted), Err(Unauthorized::KeyReplaced(node(NODE))));
     all.check(&app(NEXT, 6, "bank")).unwrap();
@@ -68,7 +69,7 @@ fn of_two_that_follow_one_key_the_first_that_is_known_stands_until_it_is_revoked
     certificate.prove(mesh(), node(THIEF)).unwrap();
     let refused = all.belongs(node(THIEF), &certificate, NOW, 0);
     assert_eq!(refused, Err(NotAMember::OtherKeyRotation(node(NEXT))));
-    // Where the thief was faster, an admin decides.
+    // If the thief was faster, an admin decides.
     let all = rights(&[&theft, &revoke(AUTHORITY, 10, Revoked::Node(node(THIEF)), &[])]);
     assert_eq!(all.present(node(NODE)), node(NODE));
     all.check(&true_one).unwrap();
@@ -111,7 +112,7 @@ fn keys_can_not_follow_each_other_in_circles_nor_one_key_two() {
     ] {
         let all = rights(&records);
         assert!(all.check(&circle).is_err());
-        // And where both were heard, the first one stands.
+        // If both rotations are known, the first one wins.
         let mut both = records.clone();
         both.push(&circle);
         assert_eq!(rights(&both), all);

@@ -1,4 +1,4 @@
-//! What a receiver does with a delivery.
+//! The receivers' side of a delivery.
 
 use wattle_contracts::call::{CallError, ErrorKind};
 
