@@ -123,10 +123,7 @@ impl Admission {
 
     /// Maximum size of the next message, in bytes.
     pub fn limit(&self) -> usize {
-        match self.knows {
-            true => MAX_HELLO_BYTES,
-            false => MAX_PROOF_BYTES,
-        }
+        if self.knows { MAX_HELLO_BYTES } else { MAX_PROOF_BYTES }
     }
 
     /// Whether the peer has proven that it knows the mesh. Anything it sends before that is

@@ -118,9 +118,10 @@ impl Plan {
     /// cell to read it. Before the first summary, only a node with a connection to another cell
     /// knows that there is one.
     pub fn is_author(&self, is_written: bool) -> bool {
-        match is_written {
-            true => self.is_first,
-            false => self.is_bridge || (self.is_first && !self.cells.is_empty()),
+        if is_written {
+            self.is_first
+        } else {
+            self.is_bridge || (self.is_first && !self.cells.is_empty())
         }
     }
 }

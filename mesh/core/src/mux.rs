@@ -303,14 +303,10 @@ impl<O, I> Mux<O, I> {
         let lost = |(call, entry): (u64, Outgoing<O>)| {
             let may_have_run = call <= sent;
             let kind = ErrorKind::Unreachable;
-            let error = match may_have_run {
-                true => CallError::new(
-                    kind,
-                    format!("{reason}; the call had been sent, and may have run"),
-                ),
-                false => {
-                    CallError::unprocessed(kind, format!("{reason}; the call had not been sent"))
-                }
+            let error = if may_have_run {
+                CallError::new(kind, format!("{reason}; the call had been sent, and may have run"))
+            } else {
+                CallError::unprocessed(kind, format!("{reason}; the call had not been sent"))
             };
             Lost { call, handle: entry.handle, may_have_run, error }
         };

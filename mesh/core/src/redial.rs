@@ -135,9 +135,10 @@ impl Redial {
     /// and each timely one adds one. Otherwise, when many nodes start together on one machine, the
     /// handshakes would delay each other until all time out and start again.
     pub fn late(&mut self, by: Duration) {
-        self.at_once = match by > self.config.late {
-            true => (self.at_once / 2).max(1),
-            false => (self.at_once + 1).min(self.config.at_once),
+        self.at_once = if by > self.config.late {
+            (self.at_once / 2).max(1)
+        } else {
+            (self.at_once + 1).min(self.config.at_once)
         };
     }
 

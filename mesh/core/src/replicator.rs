@@ -340,9 +340,10 @@ impl<P, C> Replicator<P, C> {
             set.peer_down(*gone);
         }
         for (come, is_near) in connected.difference(&self.up) {
-            match is_near {
-                true => set.peer_up(now, *come, out),
-                false => set.remote_peer_up(now, *come, out),
+            if *is_near {
+                set.peer_up(now, *come, out)
+            } else {
+                set.remote_peer_up(now, *come, out)
             }
         }
         self.up = connected;

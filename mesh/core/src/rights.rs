@@ -238,9 +238,10 @@ impl Rights {
             return Err(NotAMember::InvitationExpired);
         }
         let before = place.unwrap_or_else(|| invited.map_or(0, BTreeSet::len) + others);
-        match before < body.uses as usize {
-            true => Ok(()),
-            false => Err(NotAMember::InvitationUsedUp { uses: body.uses }),
+        if before < body.uses as usize {
+            Ok(())
+        } else {
+            Err(NotAMember::InvitationUsedUp { uses: body.uses })
         }
     }
 

@@ -55,9 +55,8 @@ impl Cells {
     pub(super) fn plan_links(&self, remote: &RemoteCell<'_>, step: usize, plan: &mut Plan) {
         let (own, count) = (&self.inputs.own, self.config.bridges);
         let RemoteCell { members, linked, holders } = remote;
-        let holds = |node: &NodeId| match *node == self.me {
-            true => !linked.is_empty(),
-            false => holders.contains_key(node),
+        let holds = |node: &NodeId| {
+            if *node == self.me { !linked.is_empty() } else { holders.contains_key(node) }
         };
         let (holding, others): (Vec<NodeId>, Vec<NodeId>) = own.iter().copied().partition(holds);
         let mut ours: Vec<NodeId> = holding.into_iter().chain(others).take(count).collect();

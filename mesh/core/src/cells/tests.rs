@@ -149,9 +149,12 @@ impl ReferencePlan {
 
     fn plan_links(&self, own: &[NodeId], remote: &RemoteCell, step: usize, plan: &mut Plan) {
         let count = self.config.bridges;
-        let holds = |node: &&NodeId| match **node == self.me {
-            true => !remote.linked.is_empty(),
-            false => remote.holders.contains_key(*node),
+        let holds = |node: &&NodeId| {
+            if **node == self.me {
+                !remote.linked.is_empty()
+            } else {
+                remote.holders.contains_key(*node)
+            }
         };
         let holding = own.iter().filter(holds);
         let others = own.iter().filter(|node| !holds(node));

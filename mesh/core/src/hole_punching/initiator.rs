@@ -209,10 +209,8 @@ impl Target {
         out: &mut Vec<Action>,
     ) {
         self.attempts = self.attempts.saturating_add(1);
-        let wait = match self.attempts < config.attempts {
-            true => config.wait(self.attempts),
-            false => config.rest,
-        };
+        let wait =
+            if self.attempts < config.attempts { config.wait(self.attempts) } else { config.rest };
         self.next = now.plus(jittered(wait, rng));
         (self.asked, self.asked_at) = (Some(neighbour), Some(now));
         out.push(Action::Ask { neighbour, node });

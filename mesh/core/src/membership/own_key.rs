@@ -111,9 +111,10 @@ mod tests {
             let (mut own, mut now) = (OwnKey::default(), 0);
             for (pause, apart, accepted_first) in dials {
                 now += pause;
-                let ends = |own: &mut OwnKey, is_accepted, now| match is_accepted {
-                    true => own.accepted(at(now)),
-                    false => own.dialled(at(now), "here".into()),
+                let ends = |own: &mut OwnKey, is_accepted, now| if is_accepted {
+                    own.accepted(at(now))
+                } else {
+                    own.dialled(at(now), "here".into())
                 };
                 ends(&mut own, accepted_first, now);
                 let mut answered = own.tick(at(now));

@@ -243,9 +243,8 @@ impl Prober {
     pub fn wake_at(&self) -> Time {
         let silent_after = self.config.silent_after;
         let watched = self.watched.values().filter(|watch| !watch.asking);
-        let watched = watched.map(|watch| match watch.linked {
-            true => watch.next.max(watch.heard.plus(silent_after)),
-            false => watch.next,
+        let watched = watched.map(|watch| {
+            if watch.linked { watch.next.max(watch.heard.plus(silent_after)) } else { watch.next }
         });
         let asked = self.asked.values().map(|asked| asked.indirect.unwrap_or(asked.until));
         let asked = asked.chain(self.asked.values().map(|asked| asked.until));

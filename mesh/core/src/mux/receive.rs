@@ -225,17 +225,19 @@ impl<O, I> Mux<O, I> {
 
     /// Handles a frame for an unknown outgoing call, which has either ended or was never made.
     fn late_for_caller(&mut self, call: u64) -> Result<Event<'_, O, I>, Violation> {
-        match call < self.next && call > 0 {
-            true => self.late(),
-            false => violation(call, "an answer to a call that was never made"),
+        if call < self.next && call > 0 {
+            self.late()
+        } else {
+            violation(call, "an answer to a call that was never made")
         }
     }
 
     /// Handles a frame for an unknown incoming call, which has either ended or was never made.
     fn late_for_callee(&mut self, call: u64) -> Result<Event<'_, O, I>, Violation> {
-        match call <= self.seen && call > 0 {
-            true => self.late(),
-            false => violation(call, "a frame of a call that was never made"),
+        if call <= self.seen && call > 0 {
+            self.late()
+        } else {
+            violation(call, "a frame of a call that was never made")
         }
     }
 

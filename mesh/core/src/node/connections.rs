@@ -107,9 +107,10 @@ impl<C: Copy + Ord> Connections<C> {
 
     /// Polls continuously while a connection is waiting to be closed.
     pub(super) fn wake_at(&self) -> Time {
-        match self.has_closing || !self.draining.is_empty() || self.all.len() > self.used.len() {
-            true => Time::ZERO,
-            false => Time::NEVER,
+        if self.has_closing || !self.draining.is_empty() || self.all.len() > self.used.len() {
+            Time::ZERO
+        } else {
+            Time::NEVER
         }
     }
 
@@ -368,9 +369,10 @@ impl<C: Copy + Ord> Node<C> {
             let candidates = self.connections.candidates(peer, host);
             let grace = if self.config.id > peer { grace + FOLLOW_DELAY } else { grace };
             for id in superfluous(&candidates, now, grace) {
-                match self.connections.all.get(&id).is_some_and(|one| one.is_usable) {
-                    true => self.connections.drain(id, now, host),
-                    false => close.push(id),
+                if self.connections.all.get(&id).is_some_and(|one| one.is_usable) {
+                    self.connections.drain(id, now, host)
+                } else {
+                    close.push(id)
                 }
             }
         }

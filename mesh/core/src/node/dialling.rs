@@ -92,9 +92,10 @@ impl Dialling {
 
     fn rest(&mut self) {
         self.due = Time::ZERO;
-        self.redial.rest(match self.excluded.is_empty() {
-            true => Arc::clone(&self.left_to_others),
-            false => Arc::new(&*self.excluded | &*self.left_to_others),
+        self.redial.rest(if self.excluded.is_empty() {
+            Arc::clone(&self.left_to_others)
+        } else {
+            Arc::new(&*self.excluded | &*self.left_to_others)
         });
     }
 }
@@ -186,9 +187,10 @@ impl<C: Copy + Ord> Node<C> {
         };
         let news = self.hints(self.dialling.redial.learned(round.since));
         for peer in peers {
-            match Some(peer) == round.whole {
-                true => self.tell_of_all(peer),
-                false => self.tell_of(peer, news.clone()),
+            if Some(peer) == round.whole {
+                self.tell_of_all(peer)
+            } else {
+                self.tell_of(peer, news.clone())
             }
         }
     }

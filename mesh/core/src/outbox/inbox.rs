@@ -89,10 +89,7 @@ impl Inbox {
         if stream.windows.values().any(|window| window.handled.len() >= MAX_AHEAD) {
             return Err(Refused::TooFarAhead);
         }
-        match stream.running.insert(subject.clone()) {
-            true => Ok(()),
-            false => Err(Refused::Running),
-        }
+        if stream.running.insert(subject.clone()) { Ok(()) } else { Err(Refused::Running) }
     }
 
     /// Whether a message is settled already: it is to be acknowledged, not handled.

@@ -96,10 +96,7 @@ pub fn is_from_publisher(
     header: &CallHeader,
     is_signed: impl FnOnce() -> bool,
 ) -> bool {
-    match is_passed_on(header) {
-        false => delivery.publisher == from,
-        true => is_signed(),
-    }
+    if is_passed_on(header) { is_signed() } else { delivery.publisher == from }
 }
 
 /// Whether a call was relayed by another node.

@@ -60,12 +60,16 @@ impl Records {
         // Many records at once were held up by a partition, and arrive from all sides anyway. Most
         // nodes derive the superseded writes themselves when they receive the winning ones.
         let is_urgent = |id| self.set.ranges.get(id).is_some_and(|e| e.kind == Kind::Current);
-        let times = match news.iter().any(is_urgent) {
-            false => 0,
-            true if self.bytes_of(self.rumours.told()) + bytes > RUMOUR_BYTES.max(bytes) => 0,
-            true if news.len() > BULK_UPDATE_THRESHOLD => 1,
-            true if self.is_settled() => RUMOUR_FANOUT,
-            true => RUMOUR_FANOUT_AFTER_PARTITION,
+        let times = if !news.iter().any(is_urgent)
+            || self.bytes_of(self.rumours.told()) + bytes > RUMOUR_BYTES.max(bytes)
+        {
+            0
+        } else if news.len() > BULK_UPDATE_THRESHOLD {
+            1
+        } else if self.is_settled() {
+            RUMOUR_FANOUT
+        } else {
+            RUMOUR_FANOUT_AFTER_PARTITION
         };
         let wait = if self.is_settled() { Duration::ZERO } else { RUMOUR_BATCH_DELAY };
         self.rumours.hear(now, &news, times, wait);

@@ -75,13 +75,14 @@ impl Records {
         let rotations_of_unknown_nodes = rights.rotations_of_unknown_nodes();
         // An earlier one takes the place of a later one when the rights are recomputed.
         let is_later = |(last, _): &(Version, NodeId)| *last < record.version;
-        match rotations_of_unknown_nodes.len() >= 2 * MAX_ROTATIONS_OF_UNKNOWN_NODES
+        if rotations_of_unknown_nodes.len() >= 2 * MAX_ROTATIONS_OF_UNKNOWN_NODES
             || rotations_of_unknown_nodes
                 .get(MAX_ROTATIONS_OF_UNKNOWN_NODES - 1)
                 .is_some_and(is_later)
         {
-            true => Err(Refusal::UnknownNode { key: record.key.clone() }),
-            false => Ok(()),
+            Err(Refusal::UnknownNode { key: record.key.clone() })
+        } else {
+            Ok(())
         }
     }
 
@@ -115,9 +116,10 @@ impl Records {
             return AffectsRights::ByAuthority;
         }
         rights.learn(record);
-        match by_member || rights.is_overfull(record) {
-            true => AffectsRights::ByMember,
-            false => AffectsRights::Nothing,
+        if by_member || rights.is_overfull(record) {
+            AffectsRights::ByMember
+        } else {
+            AffectsRights::Nothing
         }
     }
 
@@ -128,9 +130,10 @@ impl Records {
         let every = REVALIDATION_DELAY
             .saturating_add(REVALIDATION_DELAY_PER_RECORD.saturating_mul(records));
         let due = self.revalidated.map_or(now, |at| at.plus(every));
-        match due <= now {
-            true => self.revalidate(now, out),
-            false => self.revalidate_at = self.revalidate_at.min(due),
+        if due <= now {
+            self.revalidate(now, out)
+        } else {
+            self.revalidate_at = self.revalidate_at.min(due)
         }
     }
 

@@ -34,9 +34,10 @@ impl Rights {
             (RecordKey::Operator(key), RecordBody::Operator(operator)) => {
                 let Some(accepted) = &operator.accepted else { return Ok(()) };
                 accepted.invitation.verify(self.mesh)?;
-                match accepted.is_by(*key, record.version.at) {
-                    true => Ok(()),
-                    false => Err(Unauthorized::NotAccepted { operator: *key }),
+                if accepted.is_by(*key, record.version.at) {
+                    Ok(())
+                } else {
+                    Err(Unauthorized::NotAccepted { operator: *key })
                 }
             }
             // Its signer was shown the operators of another mesh as proof of the previous version.
@@ -156,16 +157,14 @@ impl Rights {
     /// Checks that `writer` has a membership record: a node without a certificate has no rights in
     /// this mesh.
     fn check_member(&self, writer: NodeId) -> Result<(), Unauthorized> {
-        match self.is_recorded(writer) {
-            true => Ok(()),
-            false => Err(Unauthorized::NotAMember { writer }),
-        }
+        if self.is_recorded(writer) { Ok(()) } else { Err(Unauthorized::NotAMember { writer }) }
     }
 
     fn check_admin(&self, writer: NodeId) -> Result<(), Unauthorized> {
-        match self.admins.contains(&OperatorKey::from_bytes(*writer.as_bytes())) {
-            true => Ok(()),
-            false => Err(Unauthorized::OnlyAdmin { writer }),
+        if self.admins.contains(&OperatorKey::from_bytes(*writer.as_bytes())) {
+            Ok(())
+        } else {
+            Err(Unauthorized::OnlyAdmin { writer })
         }
     }
 
@@ -199,9 +198,10 @@ impl Rights {
         let before = self.operators.iter().filter(|(other, granted)| {
             **other != key && granted.by == Some(body.key) && granted.version < version
         });
-        match before.count() < body.uses as usize {
-            true => Ok(()),
-            false => Err(Unauthorized::BeyondInvitation("it is used up")),
+        if before.count() < body.uses as usize {
+            Ok(())
+        } else {
+            Err(Unauthorized::BeyondInvitation("it is used up"))
         }
     }
 
@@ -222,9 +222,10 @@ impl Rights {
         let invited = self.by_invitation.get(&invitation.body.key).into_iter().flatten();
         let before =
             invited.filter(|(recorded, other)| *other != node && *recorded < admission_order);
-        match before.count() < invitation.body.uses as usize {
-            true => Ok(()),
-            false => Err(Unauthorized::BeyondInvitation("it is used up")),
+        if before.count() < invitation.body.uses as usize {
+            Ok(())
+        } else {
+            Err(Unauthorized::BeyondInvitation("it is used up"))
         }
     }
 

@@ -23,9 +23,12 @@ impl Rights {
             let invited = self.admitted.get(&name).map(|admitted| &admitted.first_certificate);
             invited.into_iter().chain(self.renewed.get(&name).map(Arc::as_ref))
         });
-        let recorded = recorded.filter_map(|certificate| match certificate.node() == node {
-            true => Some(certificate.clone()),
-            false => self.for_present(certificate, node),
+        let recorded = recorded.filter_map(|certificate| {
+            if certificate.node() == node {
+                Some(certificate.clone())
+            } else {
+                self.for_present(certificate, node)
+            }
         });
         let counts = |certificate: NodeCertificate| match self.check_renewal(&certificate) {
             Ok(()) => certificate,
@@ -123,8 +126,5 @@ pub(super) fn check_date(
     certificate: &NodeCertificate,
     version: Version,
 ) -> Result<(), Unauthorized> {
-    match version.at == certificate_hlc(certificate) {
-        true => Ok(()),
-        false => Err(Unauthorized::WrongDate),
-    }
+    if version.at == certificate_hlc(certificate) { Ok(()) } else { Err(Unauthorized::WrongDate) }
 }

@@ -105,12 +105,11 @@ impl Rights {
         }
         // Keep the rotations that arrived first, not those with the lowest versions. Otherwise a
         // member could make the end of a chain evict its start, and begin a new chain, forever.
-        match self.before(former).count() + self.after(successor).count() < MAX_CHAINED_ROTATIONS {
-            true => Ok(()),
-            false => {
-                no("so many keys follow one another already that this one is refused: invite \
+        if self.before(former).count() + self.after(successor).count() < MAX_CHAINED_ROTATIONS {
+            Ok(())
+        } else {
+            no("so many keys follow one another already that this one is refused: invite \
                          the node again")
-            }
         }
     }
 

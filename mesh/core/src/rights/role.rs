@@ -75,9 +75,10 @@ impl Rights {
         if self.revoked(&Revoked::Operator(*key)) {
             return None;
         }
-        match granted.apps.is_empty() {
-            true => Some(Role::Viewer),
-            false => Some(Role::Deployer(granted.apps.clone())),
+        if granted.apps.is_empty() {
+            Some(Role::Viewer)
+        } else {
+            Some(Role::Deployer(granted.apps.clone()))
         }
     }
 }

@@ -37,9 +37,10 @@ impl Outcome {
         }
         match failure {
             Some(failure) if !is_done || !is_late(update, failure.at) => {
-                match update.policy.is_manual {
-                    true => Self::Stopped(failure.clone()),
-                    false => Self::WentBack(failure.clone()),
+                if update.policy.is_manual {
+                    Self::Stopped(failure.clone())
+                } else {
+                    Self::WentBack(failure.clone())
                 }
             }
             _ if is_done => Self::Done,

@@ -80,9 +80,10 @@ impl ProbeRequest {
     {
         let status = answered.map_err(|error| self.failed(format_args!("has failed: {error}")))?;
         let code: u16 = status.into();
-        match code < 400 {
-            true => Ok(()),
-            false => Err(self.failed(format_args!("was answered with {status}"))),
+        if code < 400 {
+            Ok(())
+        } else {
+            Err(self.failed(format_args!("was answered with {status}")))
         }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! 1. A call that is pinned to a node, as those of an open transaction are, goes to that node.
 //! 2. A provider with a home is served there, and nowhere else.
-//! 3. Any other is served by the local node if that has the provider's labels and may answer; otherwise by any node that
-//!    reaches it, which the [`Router`](super::Router) picks.
+//! 3. Any other is served by the local node if that has the provider's labels and may answer;
+//!    otherwise by any node that reaches it, which the [`Router`](super::Router) picks.
 
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::ProviderSpec;

@@ -65,10 +65,7 @@ pub fn check_next(relay: &Relay, peer: NodeId, is_relayed: bool) -> Result<(), R
     if is_relayed && relay.path.len() >= Relay::MAX {
         return Err(Refusal::NoWay);
     }
-    match relay.path.contains(&peer) {
-        true => Err(Refusal::GoesRound),
-        false => Ok(()),
-    }
+    if relay.path.contains(&peer) { Err(Refusal::GoesRound) } else { Ok(()) }
 }
 
 /// The calls that a node is relaying.

@@ -62,10 +62,12 @@ impl Refusal {
     /// Checks that a call signed at `at` is acceptable at `now`.
     pub(super) fn check_age(now: UnixMillis, at: UnixMillis) -> Result<(), Self> {
         let apart = Duration::from_millis(now.0.abs_diff(at.0));
-        match apart > MAX_AGE {
-            true if at < now => Err(Self::Old(apart)),
-            true => Err(Self::Ahead(apart)),
-            false => Ok(()),
+        if apart <= MAX_AGE {
+            Ok(())
+        } else if at < now {
+            Err(Self::Old(apart))
+        } else {
+            Err(Self::Ahead(apart))
         }
     }
 }
@@ -127,10 +129,7 @@ impl Window {
             self.set(number - step, false);
         }
         self.highest = self.highest.max(number);
-        match self.set(number, true) {
-            true => Err(Refusal::Repeated),
-            false => Ok(()),
-        }
+        if self.set(number, true) { Err(Refusal::Repeated) } else { Ok(()) }
     }
 
     /// Sets whether `number` has arrived, and returns the previous value.
@@ -168,9 +167,10 @@ mod tests {
             let (mut taken, mut known) = (Taken::default(), BTreeSet::new());
             let mut highest = start;
             for (step, ahead) in steps {
-                let number = match ahead {
-                    true => highest + step % 50,
-                    false => highest.saturating_sub(step),
+                let number = if ahead {
+                    highest + step % 50
+                } else {
+                    highest.saturating_sub(step)
                 };
                 let outcome = taken.take(NOW, node(1), 7, NOW, number);
                 let fits = known.is_empty() || highest.saturating_sub(number) < WINDOW;

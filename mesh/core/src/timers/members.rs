@@ -23,10 +23,8 @@ impl Members {
         let seen = all.intersection(&alive).count();
         let has_first = all.first().is_some_and(|first| alive.contains(first));
         self.has_majority = seen * 2 > all.len() || (seen * 2 == all.len() && has_first);
-        self.complete_since = match seen == all.len() {
-            true => Some(self.complete_since.unwrap_or(now)),
-            false => None,
-        };
+        self.complete_since =
+            if seen == all.len() { Some(self.complete_since.unwrap_or(now)) } else { None };
         self.count = all.len();
         self.alive = alive;
     }

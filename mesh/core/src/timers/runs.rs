@@ -16,9 +16,10 @@ impl Timers {
     pub fn handle_runs(&mut self, by: NodeId, report: &TimerRuns, out: &mut Vec<Output>) {
         for (name, run) in &report.timers {
             let id = TimerId { app: report.app.clone(), name: name.clone() };
-            match by == self.me {
-                true => self.handle_own_run(id, run, out),
-                false => self.handle_other_run(id, by, run, out),
+            if by == self.me {
+                self.handle_own_run(id, run, out)
+            } else {
+                self.handle_other_run(id, by, run, out)
             }
         }
         if by == self.me && self.own_runs(&report.app) == *report {

@@ -150,14 +150,13 @@ impl Timer {
             return Due::Now;
         }
         let leads_for = now.since(since);
-        let is_certain = match self.needs_majority() {
-            false => leads_for >= SETTLE_TIME,
-            true => {
-                let late = Duration::from_millis(wall.0.saturating_sub(planned.0));
-                let complete_for = members.complete_since().map(|since| now.since(since));
-                leads_for >= late + HANDOVER_TIME
-                    || (leads_for >= SETTLE_TIME && complete_for >= Some(COMPLETE_TIME))
-            }
+        let is_certain = if self.needs_majority() {
+            let late = Duration::from_millis(wall.0.saturating_sub(planned.0));
+            let complete_for = members.complete_since().map(|since| now.since(since));
+            leads_for >= late + HANDOVER_TIME
+                || (leads_for >= SETTLE_TIME && complete_for >= Some(COMPLETE_TIME))
+        } else {
+            leads_for >= SETTLE_TIME
         };
         if is_certain { Due::Now } else { Due::Soon }
     }

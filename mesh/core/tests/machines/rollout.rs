@@ -191,10 +191,14 @@ impl World {
         let refuses = machine.refuses;
         let mesh = Surroundings {
             placed: |_: &ComponentId, _: &ComponentSpec| seen.clone(),
-            health: |_: &ComponentId| match running == newest {
-                true => Health::Running { calls: 0, failures: 0 },
-                false if refuses == Some(newest) => Health::Failing("no room".into()),
-                false => Health::Starting,
+            health: |_: &ComponentId| {
+                if running == newest {
+                    Health::Running { calls: 0, failures: 0 }
+                } else if refuses == Some(newest) {
+                    Health::Failing("no room".into())
+                } else {
+                    Health::Starting
+                }
             },
             has_joined: seen.len() > 1 || now - machine.started > 5_000,
         };
@@ -300,12 +304,11 @@ proptest! {
             let quiet = world.rng.random_range(0..20_000);
             world.run(quiet);
             let lost = world.rng.random_range(0..count);
-            match world.rng.random_bool(0.3) {
-                true => world.crash(lost),
-                false => {
+            if world.rng.random_bool(0.3) {
+                world.crash(lost)
+            } else {
                     let side = |_| world.rng.random_bool(0.5);
                     world.sides = (0..count).map(side).collect();
-                }
             }
             let fault = world.rng.random_range(1_000..90_000);
             world.run(fault);

@@ -243,12 +243,11 @@ proptest! {
             let quiet = world.rng.random_range(40_000..90_000);
             world.run(quiet);
             let lost = world.rng.random_range(0..count);
-            match world.rng.random_bool(0.5) {
-                true => world.crash(lost),
-                false => {
+            if world.rng.random_bool(0.5) {
+                world.crash(lost)
+            } else {
                     let side = |_| world.rng.random_bool(0.5);
                     world.sides = (0..count).map(side).collect();
-                }
             }
             let fault = world.rng.random_range(15_000..90_000);
             world.run(fault);

@@ -116,9 +116,10 @@ fn renewed(renewer: u8, millis: u64, who: u8, is_invited: bool) -> Record {
     };
     let delegation = Delegation::sign(&key(AUTHORITY), body).unwrap();
     let id = NodeId::from_bytes(key(who).public());
-    let certificate = match is_invited {
-        true => invited(who),
-        false => NodeCertificate::issue(&key(AUTHORITY), id, WALL, Some(WALL.plus(hour))).unwrap(),
+    let certificate = if is_invited {
+        invited(who)
+    } else {
+        NodeCertificate::issue(&key(AUTHORITY), id, WALL, Some(WALL.plus(hour))).unwrap()
     };
     let at = WALL.plus(Duration::from_millis(millis));
     let certificate = Box::new(certificate.renew(delegation, &key(renewer), at).unwrap());

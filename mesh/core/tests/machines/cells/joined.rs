@@ -52,10 +52,12 @@ proptest! {
                     let gate = plans[node].gateways[target];
                     prop_assert!(linked.contains(&gate) || nodes.contains(&gate));
                     let theirs = world.live.iter().find(|nodes| nodes.contains(target)).unwrap();
-                    let last = match nodes.contains(&gate) {
-                        false => gate,
-                        true if world.far_of(gate).contains(target) => *target,
-                        true => plans[&gate].gateways[target],
+                    let last = if !nodes.contains(&gate) {
+                        gate
+                    } else if world.far_of(gate).contains(target) {
+                        *target
+                    } else {
+                        plans[&gate].gateways[target]
                     };
                     prop_assert!(theirs.contains(&last));
                 }

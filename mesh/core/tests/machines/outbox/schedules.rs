@@ -329,9 +329,10 @@ impl World {
     }
 
     fn cut(&mut self, node: NodeId, cut: bool) {
-        match cut {
-            true => self.roads.connected.remove(&node),
-            false => self.roads.connected.insert(node),
+        if cut {
+            self.roads.connected.remove(&node)
+        } else {
+            self.roads.connected.insert(node)
         };
     }
 }
