@@ -75,7 +75,7 @@ pub enum HandshakeError {
 
 impl HandshakeError {
     /// The error text from the peer's point of view, with the versions swapped.
-    fn as_told_to_peer(self) -> String {
+    fn text_for_peer(self) -> String {
         match self {
             HandshakeError::Version { theirs, ours } => {
                 HandshakeError::Version { theirs: ours, ours: theirs }.to_string()
@@ -191,7 +191,7 @@ impl Admission {
 
     /// The refusal to send for a handshake error.
     pub fn refusal_for(&self, why: HandshakeError) -> AdmissionMessage {
-        self.refusal(&why.as_told_to_peer())
+        self.refusal(&why.text_for_peer())
     }
 
     fn proof(&self) -> AdmissionMessage {

@@ -215,9 +215,9 @@ impl Cells {
         linked: &BTreeSet<NodeId>,
         announced_cells: &BTreeMap<NodeId, CellName>,
     ) -> Arc<Plan> {
-        self.notice(near, linked, announced_cells);
-        if !self.inputs.stands(now, wall) {
-            let plan = self.work_out(now, wall);
+        self.update_inputs(near, linked, announced_cells);
+        if !self.inputs.is_valid(now, wall) {
+            let plan = self.compute_plan(now, wall);
             if plan != *self.plan {
                 self.plan = Arc::new(plan);
             }
@@ -225,7 +225,7 @@ impl Cells {
         Arc::clone(&self.plan)
     }
 
-    fn work_out(&mut self, now: Time, wall: UnixMillis) -> Plan {
+    fn compute_plan(&mut self, now: Time, wall: UnixMillis) -> Plan {
         let remote_cells = self.inputs.remote_cells(self.me, &self.cell);
         let mut plan =
             Plan { is_first: self.inputs.own.first() == Some(&self.me), ..Plan::default() };
@@ -245,8 +245,8 @@ impl Cells {
         plan.wanted.extend(self.called.keys());
         until = self.called.values().map(|at| at.plus(linger)).fold(until, Time::min);
         let gates = self.gates(&remote_cells);
-        plan.not_dialled = self.plan_resting(&plan.wanted);
-        plan.gateways = self.plan_ways(wall, gates);
+        plan.not_dialled = self.plan_not_dialled(&plan.wanted);
+        plan.gateways = self.plan_gateways(wall, gates);
         let limits = self.known.values().map(|known| self.believed_until(known));
         let (over, young): (Vec<UnixMillis>, Vec<UnixMillis>) = limits.partition(|at| *at < wall);
         self.inputs.is_stale = false;

@@ -60,7 +60,7 @@ impl GossipBudget {
     pub fn new(config: Config, now: Time) -> Self {
         let mut budget =
             Self { config, credit: 0, counted: now, eager_until: now, rested: Time::ZERO };
-        budget.credit = budget.most();
+        budget.credit = budget.max_credit();
         budget
     }
 
@@ -90,12 +90,12 @@ impl GossipBudget {
     fn count(&mut self, now: Time) {
         let micros = i64::try_from(now.since(self.counted).as_micros()).unwrap_or(i64::MAX);
         let more = micros.saturating_mul(i64::from(self.config.bytes_per_second));
-        self.credit = self.credit.saturating_add(more).min(self.most());
+        self.credit = self.credit.saturating_add(more).min(self.max_credit());
         self.counted = now;
     }
 
     /// The maximum credit: one round's allowance, so that rounds are even.
-    fn most(&self) -> i64 {
+    fn max_credit(&self) -> i64 {
         let micros = i64::try_from(self.config.round.as_micros()).unwrap_or(i64::MAX);
         micros.saturating_mul(i64::from(self.config.bytes_per_second))
     }

@@ -183,7 +183,7 @@ impl Call {
         self.waiting.retain(|waiting| Some(*waiting) != node);
         self.under_way = self.under_way.saturating_sub(1);
         match outcome {
-            Err(kind) if may_do_better(kind) => {}
+            Err(kind) if is_retryable(kind) => {}
             _ => return Verdict::Over,
         }
         // Other attempts may still succeed. The last one to fail schedules the retry.
@@ -221,7 +221,7 @@ impl Call {
 
 /// Whether a retry may succeed after this error: it may after a missing response, but not after a
 /// refusal.
-fn may_do_better(kind: ErrorKind) -> bool {
+fn is_retryable(kind: ErrorKind) -> bool {
     match kind {
         ErrorKind::Unreachable | ErrorKind::Overloaded | ErrorKind::Internal => true,
         ErrorKind::NotLinked

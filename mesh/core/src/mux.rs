@@ -225,7 +225,7 @@ impl<O, I> Mux<O, I> {
         if !has_room {
             return Sent::Wait;
         }
-        while let Some(payload) = body.cut(part, last) {
+        while let Some(payload) = body.next_chunk(part, last) {
             let last = last && part.is_empty();
             self.queue.push(Frame { head: FrameHead::Data { call, from: side, last }, payload });
         }

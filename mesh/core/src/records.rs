@@ -388,7 +388,7 @@ impl Records {
         let is_late = self.asked.is_none_or(|(_, at)| {
             now.since(at) >= SYNC_EVERY_N_ROUNDS_WHILE_GOSSIPING * SYNC_INTERVAL
         });
-        if self.rumours.are_told() && !is_late && self.is_settled() {
+        if self.rumours.has_active() && !is_late && self.is_settled() {
             return;
         }
         if let Some(to) = self.next_to_compare(now, rng) {

@@ -199,7 +199,7 @@ impl Redial {
         self.dialling.remove(&Target::Node(node));
         let fresh = || Entry::new(now, Source::InboundHandshake, now);
         let entry = self.targets.entry(Target::Node(node)).or_insert_with(fresh);
-        if let Some(lost) = entry.was_in_vain() {
+        if let Some(lost) = entry.lost_and_failing() {
             self.back.insert(lost);
         }
         entry.admitted(now, address);
@@ -247,18 +247,20 @@ impl Redial {
     /// longest waiting first.
     pub fn due(&mut self, now: Time, rng: &mut impl Rng) -> Vec<Dial> {
         self.expire(now, rng);
-        self.try_companions(now, rng);
+        self.retry_lost_together(now, rng);
         let mut due: Vec<(Time, Source, Target, bool)> = self
             .targets
             .iter()
             .filter(|(target, entry)| entry.next() <= now && self.is_wanted(target, entry))
-            .map(|(target, entry)| (entry.next(), entry.source(), target.clone(), entry.is_sure()))
+            .map(|(target, entry)| {
+                (entry.next(), entry.source(), target.clone(), entry.is_trusted())
+            })
             .collect();
         due.sort();
-        let sure = due.iter().filter(|(.., is_sure)| *is_sure).count();
+        let sure = due.iter().filter(|(.., is_trusted)| *is_trusted).count();
         let (mut sure, mut hints) = self.dial_slots().share(sure, due.len() - sure);
-        due.retain(|(.., is_sure)| {
-            let left = if *is_sure { &mut sure } else { &mut hints };
+        due.retain(|(.., is_trusted)| {
+            let left = if *is_trusted { &mut sure } else { &mut hints };
             let has_place = *left > 0;
             *left = left.saturating_sub(1);
             has_place
@@ -288,7 +290,7 @@ impl Redial {
         }
         let hints_too = self.dial_slots().has_room_for_hints();
         let wanted = self.targets.iter().filter(|(target, entry)| {
-            (hints_too || entry.is_sure()) && self.is_wanted(target, entry)
+            (hints_too || entry.is_trusted()) && self.is_wanted(target, entry)
         });
         wanted.map(|(_, entry)| entry.next()).chain(expiries).min().unwrap_or(Time::NEVER)
     }
@@ -339,9 +341,9 @@ impl Redial {
     }
 
     fn dial_slots(&self) -> DialSlots {
-        let is_sure =
-            |target: &&Target| self.targets.get(*target).is_some_and(|entry| entry.is_sure());
-        let sure = self.dialling.iter().filter(is_sure).count();
+        let is_trusted =
+            |target: &&Target| self.targets.get(*target).is_some_and(|entry| entry.is_trusted());
+        let sure = self.dialling.iter().filter(is_trusted).count();
         DialSlots { all: self.at_once, sure, hints: self.dialling.len() - sure }
     }
 
@@ -367,7 +369,7 @@ impl Redial {
 
     /// After unreachable nodes have returned, retries the nodes that were lost at about the same
     /// time.
-    fn try_companions(&mut self, now: Time, rng: &mut impl Rng) {
+    fn retry_lost_together(&mut self, now: Time, rng: &mut impl Rng) {
         let Config { same_cut, spread, fresh_every, .. } = self.config;
         let back = std::mem::take(&mut self.back);
         if back.is_empty() {
@@ -379,7 +381,7 @@ impl Redial {
         };
         for (target, entry) in &mut self.targets {
             let Target::Node(node) = target else { continue };
-            if self.linked.contains(node) || !entry.was_in_vain().is_some_and(together) {
+            if self.linked.contains(node) || !entry.lost_and_failing().is_some_and(together) {
                 continue;
             }
             // Both sides do this, and one connection is enough.

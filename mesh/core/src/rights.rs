@@ -111,7 +111,7 @@ impl Rights {
         let mut ranked: Vec<(u8, &Record)> = ranked.collect();
         ranked.sort_by_key(|(rank, record)| (*rank, record.version));
         let mut rights = Self::new(mesh);
-        rights.know(&known_rotations);
+        rights.add_rotations(&known_rotations);
         rights.known_rotations = known_rotations;
         for (_, record) in ranked {
             if rights.check(record).is_ok() {

@@ -258,8 +258,8 @@ impl Timers {
                 && has_joined
                 && first(id, members.alive().filter(|node| runs_on(*node, &timer.component)))
                     == Some(me);
-            let is_cut_off = timer.needs_majority() && !members.has_majority();
-            timer.lead(now, is_first && !is_cut_off);
+            let lacks_majority = timer.needs_majority() && !members.has_majority();
+            timer.lead(now, is_first && !lacks_majority);
             let (latest, next) = timer.around(wall);
             if let Phase::Waiting { attempt, until, why } = timer.phase.clone()
                 && let Some(run) = runs.get_mut(&me)
@@ -293,7 +293,7 @@ impl Timers {
                         changed.insert(id.app.clone());
                     }
                     Due::Soon => wakes = wakes.min(now.plus(CERTAINTY_CHECK_INTERVAL)),
-                    Due::No if is_cut_off && timer.held_back.is_none() => {
+                    Due::No if lacks_majority && timer.held_back.is_none() => {
                         timer.held_back = Some(latest);
                         let (alive, members) = members.counts();
                         out.push(Output::HeldBack { timer: id.clone(), alive, members });

@@ -52,7 +52,7 @@ pub(super) struct Neighbour {
 #[derive(Debug, Default)]
 pub(super) struct CellMembers {
     /// Whether there is a summary of it.
-    pub(super) is_told: bool,
+    pub(super) has_summary: bool,
     /// Its nodes, in the order in which they become bridges.
     pub(super) ranked: Vec<NodeId>,
     /// The nodes that announced themselves as its members.
@@ -104,7 +104,7 @@ impl Default for PlanInputs {
 
 impl PlanInputs {
     /// Whether the last plan is still valid.
-    pub(super) fn stands(&self, now: Time, wall: UnixMillis) -> bool {
+    pub(super) fn is_valid(&self, now: Time, wall: UnixMillis) -> bool {
         let (over, young) = self.walls;
         !self.is_stale
             && now < self.until
@@ -133,13 +133,13 @@ impl Cells {
     }
 
     /// Stores the current inputs, and marks the plan as stale if they have changed.
-    pub(super) fn notice(
+    pub(super) fn update_inputs(
         &mut self,
         near: &[Near],
         linked: &BTreeSet<NodeId>,
         announced_cells: &BTreeMap<NodeId, CellName>,
     ) {
-        let others = self.notice_near(near);
+        let others = self.update_neighbours(near);
         if self.inputs.linked != *linked {
             self.inputs.linked.clone_from(linked);
             self.inputs.is_stale = true;
@@ -157,7 +157,7 @@ impl Cells {
     }
 
     /// Returns whether the set of live neighbours has changed.
-    fn notice_near(&mut self, near: &[Near]) -> bool {
+    fn update_neighbours(&mut self, near: &[Near]) -> bool {
         let Self { inputs, names, .. } = self;
         let known = |near: &Near| inputs.near.contains_key(&near.node);
         let others = inputs.near.len() != near.len() || !near.iter().all(known);
@@ -197,7 +197,7 @@ impl Cells {
         for (cell, known) in &self.known {
             let members = known.ranked.iter().copied().filter(|node| !live.contains_key(node));
             let members =
-                CellMembers { is_told: true, ranked: members.collect(), strangers: Vec::new() };
+                CellMembers { has_summary: true, ranked: members.collect(), strangers: Vec::new() };
             members_of.insert(cell.clone(), members);
         }
         for (node, cell) in &self.inputs.announced_cells {
@@ -206,7 +206,7 @@ impl Cells {
                 members_of.entry(cell.clone()).or_default().strangers.push(*node);
             }
         }
-        for (cell, members) in members_of.iter_mut().filter(|(_, members)| !members.is_told) {
+        for (cell, members) in members_of.iter_mut().filter(|(_, members)| !members.has_summary) {
             members.ranked = ranked(cell, members.strangers.iter().copied());
         }
         members_of

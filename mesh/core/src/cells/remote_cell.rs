@@ -84,7 +84,7 @@ impl Cells {
             }
         }
         // Keep a path that the other side has found.
-        if (place.is_some() || !members.is_told) && remote_peers.is_disjoint(linked) {
+        if (place.is_some() || !members.has_summary) && remote_peers.is_disjoint(linked) {
             remote_peers.extend(linked);
         }
         plan.remote_peers.extend(remote_peers);
@@ -106,7 +106,7 @@ impl Cells {
     }
 
     /// The nodes that are currently not to be dialled.
-    pub(super) fn plan_resting(&mut self, wanted: &BTreeSet<NodeId>) -> Arc<BTreeSet<NodeId>> {
+    pub(super) fn plan_not_dialled(&mut self, wanted: &BTreeSet<NodeId>) -> Arc<BTreeSet<NodeId>> {
         let made = &self.inputs.not_dialled;
         if made.nodes != self.inputs.nodes || made.from != *wanted {
             let far = self.inputs.members_of.values().flat_map(CellMembers::known);
@@ -117,7 +117,7 @@ impl Cells {
     }
 
     /// The relay for calls to each remote node, given the gates of the cells.
-    pub(super) fn plan_ways(
+    pub(super) fn plan_gateways(
         &mut self,
         wall: UnixMillis,
         gates: BTreeMap<CellName, NodeId>,

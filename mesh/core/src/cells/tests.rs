@@ -48,7 +48,7 @@ struct ReferencePlan {
 
 #[derive(Default)]
 struct RemoteCell {
-    is_told: bool,
+    has_summary: bool,
     ranked: Vec<NodeId>,
     known: BTreeSet<NodeId>,
     linked: BTreeSet<NodeId>,
@@ -121,7 +121,7 @@ impl ReferencePlan {
             let known = ranked.iter().copied().collect();
             remote_cells.insert(
                 cell.clone(),
-                RemoteCell { is_told: true, ranked, known, ..RemoteCell::default() },
+                RemoteCell { has_summary: true, ranked, known, ..RemoteCell::default() },
             );
         }
         for (node, cell) in &inputs.announced_cells {
@@ -132,7 +132,7 @@ impl ReferencePlan {
             }
         }
         for (cell, remote) in &mut remote_cells {
-            if !remote.is_told {
+            if !remote.has_summary {
                 remote.ranked = ranked(cell, remote.known.iter().copied());
             }
         }
@@ -177,7 +177,7 @@ impl ReferencePlan {
                 remote_peers.insert(sought);
             }
         }
-        if (place.is_some() || !remote.is_told) && remote_peers.is_disjoint(&remote.linked) {
+        if (place.is_some() || !remote.has_summary) && remote_peers.is_disjoint(&remote.linked) {
             remote_peers.extend(&remote.linked);
         }
         plan.remote_peers.extend(remote_peers);

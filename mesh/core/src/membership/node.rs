@@ -224,7 +224,7 @@ impl Node {
 
     /// Updates the status for `now`, and returns it.
     pub(super) fn settle(&mut self, now: Time, config: Config) -> NodeStatus {
-        let status = self.standing_at(now, config);
+        let status = self.status_at(now, config);
         if status != self.status {
             self.status = status;
             self.since = now;
@@ -232,7 +232,7 @@ impl Node {
         status
     }
 
-    fn standing_at(&self, now: Time, config: Config) -> NodeStatus {
+    fn status_at(&self, now: Time, config: Config) -> NodeStatus {
         let since_link = self.unlinked.map(|then| now.since(then));
         match (self.linked, self.gossip) {
             _ if self.left => NodeStatus::Left,

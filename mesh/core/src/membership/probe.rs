@@ -207,10 +207,10 @@ impl Prober {
         rng: &mut impl Rng,
         out: &mut Vec<Action>,
     ) {
-        self.take_over(now, members, out);
+        self.update_members(now, members, out);
         self.relayed.retain(|_, relayed| now < relayed.until);
         self.expire(now, out);
-        self.ask_others(now, rng, out);
+        self.probe_indirectly(now, rng, out);
         let silent_after = self.config.silent_after;
         let mut due: Vec<(Time, NodeId, bool)> = self
             .watched
@@ -235,7 +235,7 @@ impl Prober {
                 out.push(Action::Send(target, Probe::Ping { nonce }));
             }
         }
-        self.ask_others(now, rng, out);
+        self.probe_indirectly(now, rng, out);
     }
 
     /// The next time at which [`Prober::tick`] has work, unless the members change or something is
@@ -252,7 +252,7 @@ impl Prober {
         watched.chain(asked).chain(relayed).min().unwrap_or(Time::NEVER)
     }
 
-    fn take_over(&mut self, now: Time, members: &[Member], out: &mut Vec<Action>) {
+    fn update_members(&mut self, now: Time, members: &[Member], out: &mut Vec<Action>) {
         let again = self.config.again;
         let known: BTreeMap<NodeId, bool> =
             members.iter().map(|member| (member.node, member.linked)).collect();
@@ -294,7 +294,7 @@ impl Prober {
         }
     }
 
-    fn ask_others(&mut self, now: Time, rng: &mut impl Rng, out: &mut Vec<Action>) {
+    fn probe_indirectly(&mut self, now: Time, rng: &mut impl Rng, out: &mut Vec<Action>) {
         let Self { asked, watched, config, .. } = self;
         for (nonce, asked) in asked {
             if asked.indirect.is_none_or(|at| now < at) {

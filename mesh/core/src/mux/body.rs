@@ -68,7 +68,7 @@ impl Outflow {
     }
 
     /// The next chunk that may be sent of `part`, if any.
-    pub(super) fn cut(&mut self, part: &mut Bytes, last: bool) -> Option<Bytes> {
+    pub(super) fn next_chunk(&mut self, part: &mut Bytes, last: bool) -> Option<Bytes> {
         if self.state != State::Open || (part.is_empty() && !last) {
             return None;
         }
@@ -195,7 +195,7 @@ mod tests {
                 let mut part = Bytes::from(vec![0; *part]);
                 let mut ended = false;
                 while !ended && (last || !part.is_empty()) {
-                    while let Some(chunk) = sender.cut(&mut part, last) {
+                    while let Some(chunk) = sender.next_chunk(&mut part, last) {
                         ended = last && part.is_empty();
                         prop_assert!(chunk.len() <= CHUNK);
                         prop_assert_eq!(receiver.arrived(chunk.len(), ended), Ok(Arrived::Wanted));

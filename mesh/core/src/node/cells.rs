@@ -18,7 +18,7 @@ use crate::statement::Runs;
 use crate::time::Time;
 
 /// Interval at which the plan is checked when no event triggers it.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// This node's knowledge of other cells.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(super) struct RemoteCells {
     cells: Cells,
     author: Author,
     plan: Arc<Plan>,
-    looked: Time,
+    last_check: Time,
     /// The summary records, if they have changed since they were last read.
     news: Option<Vec<Arc<Record>>>,
     /// The summary of this node's own cell.
@@ -98,7 +98,7 @@ impl RemoteCells {
             own,
             author: Author::new(me, now),
             plan: Arc::default(),
-            looked: Time::ZERO,
+            last_check: Time::ZERO,
             news: None,
             summary: None,
             called: BTreeSet::new(),
@@ -135,7 +135,7 @@ impl RemoteCells {
         match () {
             () if self.news.is_some() || !self.called.is_empty() => Time::ZERO,
             () if self.is_alone => Time::NEVER,
-            () => self.looked.plus(LOOK_INTERVAL),
+            () => self.last_check.plus(CHECK_INTERVAL),
         }
     }
 
@@ -265,7 +265,7 @@ impl<C: Copy + Ord> Node<C> {
         if self.cells.is_alone {
             return;
         }
-        self.cells.looked = now;
+        self.cells.last_check = now;
         for node in &called {
             self.cells.cells.called(now, *node);
         }

@@ -166,7 +166,7 @@ impl<C: Copy + Ord> Connections<C> {
     }
 
     /// The closing connections whose peer has sent its last responses, or has timed out.
-    fn left_over(&self, now: Time, host: &impl Host<C>) -> Vec<C> {
+    fn finished_closing(&self, now: Time, host: &impl Host<C>) -> Vec<C> {
         if !self.has_closing {
             return Vec::new();
         }
@@ -238,7 +238,7 @@ impl<C: Copy + Ord> Node<C> {
         let was_connected = self.is_connected(peer);
         self.choose_connection(now, peer, host);
         if !was_connected && self.is_connected(peer) && is_near {
-            self.tell_of_all(peer);
+            self.send_all_hints(peer);
             self.out.push_back(Output::Greet(peer));
         }
     }
@@ -363,7 +363,7 @@ impl<C: Copy + Ord> Node<C> {
     /// connection to each peer that has several.
     pub(super) fn close_superfluous(&mut self, now: Time, host: &impl Host<C>) {
         let grace = self.config.settle_time;
-        let mut close = self.connections.left_over(now, host);
+        let mut close = self.connections.finished_closing(now, host);
         for peer in self.connections.peers_with_several() {
             self.choose_connection(now, peer, host);
             let candidates = self.connections.candidates(peer, host);

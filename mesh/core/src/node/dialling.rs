@@ -188,19 +188,19 @@ impl<C: Copy + Ord> Node<C> {
         let news = self.hints(self.dialling.redial.learned(round.since));
         for peer in peers {
             if Some(peer) == round.whole {
-                self.tell_of_all(peer)
+                self.send_all_hints(peer)
             } else {
-                self.tell_of(peer, news.clone())
+                self.send_hints(peer, news.clone())
             }
         }
     }
 
     /// Sends all other nodes to one peer.
-    pub(super) fn tell_of_all(&mut self, peer: NodeId) {
-        self.tell_of(peer, self.hints(self.dialling.redial.to_remember()));
+    pub(super) fn send_all_hints(&mut self, peer: NodeId) {
+        self.send_hints(peer, self.hints(self.dialling.redial.to_remember()));
     }
 
-    fn tell_of(&mut self, peer: NodeId, known: Vec<PeerHint>) {
+    fn send_hints(&mut self, peer: NodeId, known: Vec<PeerHint>) {
         let hints = hints_for(peer, known);
         if !hints.is_empty() {
             self.send(peer, Control::Peers(hints));

@@ -36,7 +36,7 @@ impl HolePunching {
     }
 
     /// Schedules a check, because the membership may have changed.
-    pub(super) fn look_again(&mut self) {
+    pub(super) fn schedule_check(&mut self) {
         self.due = Time::ZERO;
     }
 }
@@ -57,7 +57,7 @@ impl<C: Copy + Ord> Node<C> {
         let ways = |node| membership.ways(node);
         self.hole_punching.initiator.tick(now, away, ways, rng, &mut actions);
         self.hole_punching.due = self.hole_punching.initiator.wake_at();
-        self.approach(actions);
+        self.execute_hole_punch_actions(actions);
     }
 
     /// Handles a hole punching message from a peer.
@@ -76,35 +76,35 @@ impl<C: Copy + Ord> Node<C> {
                     Some(RendezvousAction::Tell { node, by }) => {
                         self.send(node, Control::HolePunch(HolePunch::Wanted { by }));
                     }
-                    Some(RendezvousAction::Both(one, other)) => self.bring_together(one, other),
+                    Some(RendezvousAction::Both(one, other)) => self.introduce(one, other),
                     None => {}
                 }
             }
             _ if !self.config.punches_holes => {}
             HolePunch::Wanted { by } => {
                 self.hole_punching.initiator.wanted(now, from, by, rng, &mut actions);
-                self.hole_punching.look_again();
+                self.hole_punching.schedule_check();
             }
             HolePunch::Meet { node, addresses } => {
                 self.hole_punching.initiator.meet(now, from, node, addresses, &mut actions);
             }
         }
-        self.approach(actions);
+        self.execute_hole_punch_actions(actions);
     }
 
     /// Handles a neighbour's report of this node's observed address.
     pub fn handle_seen_at(&mut self, now: Time, by: NodeId, address: String) {
         self.hole_punching.initiator.seen_at(now, by, address);
-        self.hole_punching.look_again();
+        self.hole_punching.schedule_check();
     }
 
     /// Handles a change of this node's addresses.
     pub fn handle_moved(&mut self, now: Time) {
         self.hole_punching.initiator.start_afresh(now);
-        self.hole_punching.look_again();
+        self.hole_punching.schedule_check();
     }
 
-    fn bring_together(&mut self, one: NodeId, other: NodeId) {
+    fn introduce(&mut self, one: NodeId, other: NodeId) {
         for (to, node) in [(one, other), (other, one)] {
             let mut addresses = self.seen_at(node);
             addresses.truncate(MAX_DIRECT_ADDRESSES);
@@ -112,7 +112,7 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    fn approach(&mut self, actions: Vec<Action>) {
+    fn execute_hole_punch_actions(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::Ask { neighbour, node } => {

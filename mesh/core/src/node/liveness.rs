@@ -114,7 +114,7 @@ impl<C: Copy + Ord> Node<C> {
     pub fn handle_probe(&mut self, now: Time, from: NodeId, probe: Probe, rng: &mut impl Rng) {
         let mut actions = Vec::new();
         self.liveness.prober.receive(now, from, probe, rng, &mut actions);
-        self.act_on(now, actions);
+        self.execute_probe_actions(now, actions);
         self.liveness.probes = self.liveness.probes.min(self.liveness.prober.wake_at());
     }
 
@@ -166,7 +166,7 @@ impl<C: Copy + Ord> Node<C> {
             self.liveness.settles = self.membership.wake_at();
             self.liveness.probes = Time::ZERO;
             self.liveness.has_moved = true;
-            self.hole_punching.look_again();
+            self.hole_punching.schedule_check();
         }
         self.note(changes);
     }
@@ -175,7 +175,7 @@ impl<C: Copy + Ord> Node<C> {
     pub(super) fn heard_from(&mut self, now: Time, peer: NodeId) {
         let mut actions = Vec::new();
         self.liveness.prober.heard(now, peer, &mut actions);
-        self.act_on(now, actions);
+        self.execute_probe_actions(now, actions);
     }
 
     pub(super) fn check_liveness(&mut self, now: Time, rng: &mut impl Rng) {
@@ -209,7 +209,7 @@ impl<C: Copy + Ord> Node<C> {
             here.map(|node| Member { node: node.id(), linked: node.is_linked() }).collect();
         let mut actions = Vec::new();
         self.liveness.prober.tick(now, &members, rng, &mut actions);
-        self.act_on(now, actions);
+        self.execute_probe_actions(now, actions);
         self.liveness.probes = self.liveness.prober.wake_at();
     }
 
@@ -229,7 +229,7 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    fn act_on(&mut self, now: Time, actions: Vec<Action>) {
+    fn execute_probe_actions(&mut self, now: Time, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::Send(to, probe) => self.send(to, Control::Probe(probe)),
@@ -246,7 +246,7 @@ impl<C: Copy + Ord> Node<C> {
     fn note(&mut self, changes: Vec<Change>) {
         for change in changes {
             (self.has_changed, self.liveness.has_moved) = (true, true);
-            self.hole_punching.look_again();
+            self.hole_punching.schedule_check();
             if let Change::SignedStatement { node, topic } = &change
                 && let Some(statement) =
                     self.membership.node(*node).and_then(|known| known.signed_statement(topic))

@@ -94,7 +94,7 @@ impl Records {
             return Err(Refusal::TooFarAhead { key, why });
         }
         let size = set::size(&record).map_err(RecordError::from)?;
-        let instead_of = self.one_too_many(&record)?;
+        let instead_of = self.report_to_evict(&record)?;
         if !self.has_room_for(&record, size) {
             let (records, bytes) = self.size();
             return Err(Refusal::Full { key: record.key, records, bytes });
@@ -209,7 +209,7 @@ impl Records {
     /// The record to evict for this one, if its writer has written too many records of a kind that
     /// any member may write. Every node keeps the latest ones. Fails if this record is older than
     /// those.
-    fn one_too_many(&self, record: &Record) -> Result<Option<RecordKey>, Refusal> {
+    fn report_to_evict(&self, record: &Record) -> Result<Option<RecordKey>, Refusal> {
         let Some(report) = Report::of(&record.key) else { return Ok(None) };
         let writer = record.version.writer;
         let others = self.set.reports_by(writer, report).filter(|(_, key)| *key != record.key);

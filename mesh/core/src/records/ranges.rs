@@ -52,14 +52,14 @@ pub(super) struct Ranges {
 #[derive(Debug)]
 enum Part {
     Whole { elements: BTreeMap<ElementId, Element>, hash: Option<[u8; 32]> },
-    Cut { parts: Vec<Part>, count: usize, hash: Option<[u8; 32]> },
+    Split { parts: Vec<Part>, count: usize, hash: Option<[u8; 32]> },
 }
 
 /// The range of all elements.
 pub(super) const ALL: ElementRange = ElementRange { digits: 0, path: 0 };
 
 /// Whether a range from a peer is well-formed.
-pub(super) fn is_sound(range: ElementRange) -> bool {
+pub(super) fn is_well_formed(range: ElementRange) -> bool {
     range.digits <= MAX_DIGITS && range.path & !mask(range.digits) == 0
 }
 
@@ -114,7 +114,7 @@ impl Ranges {
         loop {
             match part {
                 Part::Whole { elements, .. } => return elements.get(id),
-                Part::Cut { parts, .. } => part = parts.get(digit(start(id), depth))?,
+                Part::Split { parts, .. } => part = parts.get(digit(start(id), depth))?,
             }
             depth += 1;
         }
@@ -128,7 +128,7 @@ impl Ranges {
     /// Number of elements in a range.
     pub(super) fn count(&self, range: ElementRange) -> usize {
         match self.find(range) {
-            Part::Cut { count, .. } => *count,
+            Part::Split { count, .. } => *count,
             Part::Whole { elements, .. } => elements.keys().filter(|id| holds(range, id)).count(),
         }
     }
@@ -158,7 +158,7 @@ impl Ranges {
     /// The smallest part that has all of a range.
     fn find(&self, range: ElementRange) -> &Part {
         let (mut part, mut depth) = (&self.root, 0);
-        while let Part::Cut { parts, .. } = part
+        while let Part::Split { parts, .. } = part
             && depth < range.digits
             && let Some(next) = parts.get(digit(range.path, depth))
         {
@@ -177,7 +177,7 @@ impl Part {
     fn count(&self) -> usize {
         match self {
             Part::Whole { elements, .. } => elements.len(),
-            Part::Cut { count, .. } => *count,
+            Part::Split { count, .. } => *count,
         }
     }
 
@@ -188,11 +188,11 @@ impl Part {
                 let old = elements.insert(id, element);
                 if elements.len() > MAX_LEAF_ELEMENTS && depth < MAX_DIGITS {
                     let elements = std::mem::take(elements);
-                    *self = Part::cut(depth, elements);
+                    *self = Part::split(depth, elements);
                 }
                 old
             }
-            Part::Cut { parts, count, hash } => {
+            Part::Split { parts, count, hash } => {
                 *hash = None;
                 let part = parts.get_mut(digit(start(&id), depth))?;
                 let old = part.insert(depth + 1, id, element);
@@ -202,7 +202,7 @@ impl Part {
         }
     }
 
-    fn cut(depth: u8, elements: BTreeMap<ElementId, Element>) -> Self {
+    fn split(depth: u8, elements: BTreeMap<ElementId, Element>) -> Self {
         let count = elements.len();
         let mut parts: Vec<Part> = std::iter::repeat_with(Part::empty).take(16).collect();
         for (id, element) in elements {
@@ -210,7 +210,7 @@ impl Part {
                 part.insert(depth + 1, id, element);
             }
         }
-        Part::Cut { parts, count, hash: None }
+        Part::Split { parts, count, hash: None }
     }
 
     fn remove(&mut self, depth: u8, id: &ElementId) -> Option<Element> {
@@ -219,7 +219,7 @@ impl Part {
                 *hash = None;
                 elements.remove(id)
             }
-            Part::Cut { parts, count, hash } => {
+            Part::Split { parts, count, hash } => {
                 *hash = None;
                 let part = parts.get_mut(digit(start(id), depth))?;
                 let old = part.remove(depth + 1, id)?;
@@ -237,7 +237,7 @@ impl Part {
     fn drain(self, into: &mut BTreeMap<ElementId, Element>) {
         match self {
             Part::Whole { elements, .. } => into.extend(elements),
-            Part::Cut { parts, .. } => parts.into_iter().for_each(|part| part.drain(into)),
+            Part::Split { parts, .. } => parts.into_iter().for_each(|part| part.drain(into)),
         }
     }
 
@@ -247,14 +247,14 @@ impl Part {
                 let held = elements.iter().filter(|(id, _)| holds(range, id));
                 into.extend(held.map(|(id, element)| (*id, element)));
             }
-            Part::Cut { parts, .. } => parts.iter().for_each(|part| part.collect(range, into)),
+            Part::Split { parts, .. } => parts.iter().for_each(|part| part.collect(range, into)),
         }
     }
 
     /// The hash of a range within this part, which is `depth` digits down.
     fn hash_of(&mut self, depth: u8, range: ElementRange) -> [u8; 32] {
         match self {
-            Part::Cut { parts, .. } if depth < range.digits => parts
+            Part::Split { parts, .. } if depth < range.digits => parts
                 .get_mut(digit(range.path, depth))
                 .map_or([0; 32], |part| part.hash_of(depth + 1, range)),
             // The range is smaller than what is hashed as a whole here.
@@ -272,7 +272,7 @@ impl Part {
             Part::Whole { elements, hash } => {
                 *hash.get_or_insert_with(|| whole_hash(elements.values()))
             }
-            Part::Cut { parts, hash, .. } => *hash.get_or_insert_with(|| {
+            Part::Split { parts, hash, .. } => *hash.get_or_insert_with(|| {
                 let mut bytes = vec![1];
                 for part in parts {
                     let hash = if part.count() == 0 { [0; 32] } else { part.hash() };

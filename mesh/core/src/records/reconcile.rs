@@ -86,13 +86,13 @@ impl Records {
         if !is_busy && !is_theirs {
             self.comparing = Some((from, now));
             self.sync_soon(now);
-            self.ask_about(from, vec![ranges::ALL], rng, out);
+            self.describe_ranges(from, vec![ranges::ALL], rng, out);
         }
     }
 
     /// Describes this node's side of the differing ranges: tags for small ones, and the hashes of
     /// the parts for large ones.
-    fn ask_about(
+    fn describe_ranges(
         &mut self,
         from: NodeId,
         differ: Vec<ElementRange>,
@@ -101,9 +101,9 @@ impl Records {
     ) {
         let (mut short, mut long) = (Vec::new(), Vec::new());
         for range in differ {
-            let can_be_cut = ranges::parts(range).next().is_some();
+            let can_be_split = ranges::parts(range).next().is_some();
             match self.set.ranges.count(range) {
-                count if count > MAX_TAGGED_ELEMENTS && can_be_cut => long.push(range),
+                count if count > MAX_TAGGED_ELEMENTS && can_be_split => long.push(range),
                 _ => short.push(range),
             }
         }
@@ -136,7 +136,7 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
-        if !self.are_sound(from, theirs.iter().map(|hashes| hashes.range), out) {
+        if !self.are_well_formed(from, theirs.iter().map(|hashes| hashes.range), out) {
             return;
         }
         let (mut differ, mut lines) = (Vec::new(), Vec::new());
@@ -155,8 +155,8 @@ impl Records {
         if !differ.is_empty() || !lines.is_empty() {
             self.sync_soon(now);
         }
-        self.ask_about(from, differ, rng, out);
-        self.tell_lines(from, 0, lines, Vec::new(), out);
+        self.describe_ranges(from, differ, rng, out);
+        self.send_lines(from, 0, lines, Vec::new(), out);
     }
 
     fn lines(&self, range: ElementRange) -> Vec<(ElementId, Hlc)> {
@@ -164,7 +164,7 @@ impl Records {
         held.into_iter().map(|(id, element)| (id, element.record.version.at)).collect()
     }
 
-    fn tell_lines(
+    fn send_lines(
         &self,
         to: NodeId,
         salt: u64,
@@ -206,7 +206,7 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
-        if !self.are_sound(from, theirs.iter().map(|list| list.range), out) {
+        if !self.are_well_formed(from, theirs.iter().map(|list| list.range), out) {
             return;
         }
         let (mut too_long, mut lines, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
@@ -237,11 +237,11 @@ impl Records {
         if !(too_long.is_empty() && missing_there.is_empty() && unknown.is_empty()) {
             self.sync_soon(now);
         }
-        self.ask_about(from, too_long, rng, out);
+        self.describe_ranges(from, too_long, rng, out);
         let bytes = missing_there.iter().filter_map(|id| self.set.ranges.get(id));
         let bytes: usize = bytes.map(|element| self.cost(element)).sum();
         let mut answer = Vec::new();
-        self.tell_lines(from, salt, lines, unknown, &mut answer);
+        self.send_lines(from, salt, lines, unknown, &mut answer);
         let mut pushes = Vec::new();
         self.send(from, missing_there, &mut pushes);
         // A few records share one message with the request.
@@ -274,7 +274,7 @@ impl Records {
         unknown: Vec<RangeTags>,
         out: &mut Vec<Output>,
     ) {
-        if !self.are_sound(from, unknown.iter().map(|list| list.range), out) {
+        if !self.are_well_formed(from, unknown.iter().map(|list| list.range), out) {
             return;
         }
         let mut want = Vec::new();
@@ -343,7 +343,7 @@ impl Records {
 
     /// Whether the ranges from a peer are well-formed and disjoint. One message can then ask for no
     /// more than everything this node holds.
-    fn are_sound(
+    fn are_well_formed(
         &self,
         from: NodeId,
         named: impl Iterator<Item = ElementRange>,
@@ -355,7 +355,7 @@ impl Records {
             .iter()
             .zip(named.iter().skip(1))
             .all(|(one, next)| !ranges::contains(*one, *next));
-        if apart && named.iter().all(|range| ranges::is_sound(*range)) {
+        if apart && named.iter().all(|range| ranges::is_well_formed(*range)) {
             return true;
         }
         let reason = Refusal::Malformed("ranges that are none, or overlap");

@@ -54,7 +54,7 @@ impl Records {
             return sample(&self.fresh, None, 1, rng).pop();
         }
         let is_due =
-            self.next_remote_round <= now || (self.peers.is_empty() && self.rumours.are_told());
+            self.next_remote_round <= now || (self.peers.is_empty() && self.rumours.has_active());
         if is_due && !self.remote_peers.is_empty() {
             self.next_remote_round =
                 now.plus(REMOTE_CELL_ROUND.mul_f64(rng.random_range(0.9..1.1)));

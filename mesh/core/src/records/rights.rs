@@ -162,12 +162,12 @@ impl Records {
             }
             let current: Vec<RecordKey> =
                 self.set.iter().filter(void).map(|record| record.key.clone()).collect();
-            let mut is_made_of_it = false;
+            let mut affects_rights_again = false;
             for key in current {
-                is_made_of_it |= Rights::is_about_rights(&key);
+                affects_rights_again |= Rights::is_about_rights(&key);
                 self.drop_current(key, out);
             }
-            if !is_made_of_it {
+            if !affects_rights_again {
                 break;
             }
         }

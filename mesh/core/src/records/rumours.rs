@@ -53,7 +53,7 @@ impl Rumours {
     /// Adds rumours that are to be sent to `times` peers, the first after `wait`.
     pub(super) fn hear(&mut self, now: Time, ids: &[ElementId], times: u32, wait: Duration) {
         self.forget(now);
-        if !self.are_told() {
+        if !self.has_active() {
             self.not_before = now.plus(wait);
         }
         for id in ids {
@@ -128,7 +128,7 @@ impl Rumours {
     }
 
     /// Whether any rumour is active.
-    pub(super) fn are_told(&self) -> bool {
+    pub(super) fn has_active(&self) -> bool {
         self.told().next().is_some()
     }
 
@@ -136,7 +136,7 @@ impl Rumours {
     pub(super) fn next_at(&self) -> Time {
         let allowed =
             if self.credits > 0 { self.credited } else { self.credited.plus(self.every()) };
-        if self.are_told() { allowed.max(self.not_before) } else { Time::NEVER }
+        if self.has_active() { allowed.max(self.not_before) } else { Time::NEVER }
     }
 
     /// The recently received elements, active or not.
@@ -221,7 +221,7 @@ mod tests {
         rumours.is_known([id(1), id(3)]);
         rumours.is_known([id(1)]);
         assert_eq!(rumours.tell(now, 9), (2, vec![id(2)]));
-        assert!(!rumours.are_told());
+        assert!(!rumours.has_active());
     }
 
     #[test]
@@ -231,7 +231,7 @@ mod tests {
         rumours.hear(now, &[id(1), id(2)], 5, Duration::ZERO);
         assert_eq!(rumours.tell(now, 1), (1, vec![id(1), id(2)]));
         rumours.stop_rumours();
-        assert_eq!((rumours.next_at(), rumours.are_told()), (Time::NEVER, false));
+        assert_eq!((rumours.next_at(), rumours.has_active()), (Time::NEVER, false));
         assert_eq!(rumours.fresh(now).count(), 2);
         rumours.forget(now.plus(RUMOUR_FRESHNESS));
         assert_eq!(rumours.heard.len(), 0);

@@ -189,7 +189,7 @@ impl Entry {
     }
 
     /// The time at which it was lost, if it is a member and attempts have failed since.
-    pub(super) fn was_in_vain(&self) -> Option<Time> {
+    pub(super) fn lost_and_failing(&self) -> Option<Time> {
         (self.admitted && self.failures > 0).then_some(self.lost)
     }
 
@@ -239,7 +239,7 @@ impl Entry {
     }
 
     /// Whether it is trusted, rather than a hint that anybody could forge.
-    pub(super) fn is_sure(&self) -> bool {
+    pub(super) fn is_trusted(&self) -> bool {
         self.admitted || matches!(self.source, Source::Flag | Source::HostDirectory)
     }
 

@@ -51,7 +51,7 @@ impl Rights {
     }
 
     pub(super) fn rotate_key(&mut self, former: AuthorityKey, rotated: &KeyRotationRecord) {
-        self.know(&rotated.key_rotations);
+        self.add_rotations(&rotated.key_rotations);
         if let Some(known) = self.rotated.get_mut(&former) {
             if let Some(last) = rotated.key_rotations.last() {
                 known.until = last.body.until;
@@ -61,7 +61,7 @@ impl Rights {
     }
 
     /// Adds verified key rotations.
-    pub(super) fn know(&mut self, key_rotations: &KeyRotationChain) {
+    pub(super) fn add_rotations(&mut self, key_rotations: &KeyRotationChain) {
         for rotation in key_rotations.iter() {
             let (successor, until) = (rotation.body.successor, rotation.body.until);
             let rotated = RotatedKey { successor, until, retained: None };
@@ -82,7 +82,7 @@ impl Rights {
     }
 
     fn check_chain(&self, key_rotations: &KeyRotationChain) -> Result<(), Unauthorized> {
-        match self.another(key_rotations) {
+        match self.conflicting_rotation(key_rotations) {
             Some((former, successor)) => Err(Unauthorized::RotatedKey { former, successor }),
             None => Ok(()),
         }
@@ -91,7 +91,10 @@ impl Rights {
     /// Checks that a replacement certificate is based on the authority's current key. No clock is
     /// involved, so that all nodes hold the same certificate. During the transition period, the
     /// node keeps using the one that it has.
-    pub(super) fn check_given(&self, certificate: &NodeCertificate) -> Result<(), Unauthorized> {
+    pub(super) fn check_current_authority(
+        &self,
+        certificate: &NodeCertificate,
+    ) -> Result<(), Unauthorized> {
         for chain in certificate.chains() {
             self.check_chain(chain)?;
             let key = chain.leads_to(self.mesh);
@@ -104,11 +107,15 @@ impl Rights {
 
     /// Whether a certificate is based on the key rotations that are known here.
     pub(super) fn is_on_chain(&self, certificate: &NodeCertificate) -> bool {
-        self.rotated.is_empty() || certificate.chains().all(|chain| self.another(chain).is_none())
+        self.rotated.is_empty()
+            || certificate.chains().all(|chain| self.conflicting_rotation(chain).is_none())
     }
 
     /// The key and its known successor, if this chain names a different successor.
-    fn another(&self, key_rotations: &KeyRotationChain) -> Option<(AuthorityKey, AuthorityKey)> {
+    fn conflicting_rotation(
+        &self,
+        key_rotations: &KeyRotationChain,
+    ) -> Option<(AuthorityKey, AuthorityKey)> {
         key_rotations.iter().find_map(|rotation| {
             let former = rotation.body.former;
             let known = self.rotated.get(&former)?.successor;
@@ -174,7 +181,7 @@ impl Rights {
             return Ok(());
         }
         for chain in certificate.chains() {
-            if let Some((_, known)) = self.another(chain) {
+            if let Some((_, known)) = self.conflicting_rotation(chain) {
                 return Err(NotAMember::OtherAuthority(known));
             }
             if self.until(chain).is_some_and(|until| now > until) {

@@ -63,7 +63,7 @@ impl Rights {
         // A node's certificate is its own proof. Revoking a node does not affect the members whose
         // certificates it recorded, since their invitation may have expired since.
         if !matches!(record.body, RecordBody::Membership(_) | RecordBody::Renewed(_)) {
-            self.check_standing(record)?;
+            self.check_not_revoked(record)?;
         }
         // This lists the apps that the record affects, even if its format is unknown here.
         if let RecordBody::Open(open) = &record.body {
@@ -123,7 +123,7 @@ impl Rights {
     }
 
     /// Checks that the writer was not revoked, or that the revocation retains this record.
-    fn check_standing(&self, record: &Record) -> Result<(), Unauthorized> {
+    fn check_not_revoked(&self, record: &Record) -> Result<(), Unauthorized> {
         let writer = record.version.writer;
         let operator = OperatorKey::from_bytes(*writer.as_bytes());
         let (is_admin, is_operator) =
@@ -207,7 +207,7 @@ impl Rights {
 
     /// The position of this membership record in the order of admissions.
     pub(super) fn admission_order(&self, record: &Record) -> AdmissionOrder {
-        (self.check_standing(record).is_err(), record.version)
+        (self.check_not_revoked(record).is_err(), record.version)
     }
 
     /// Checks that `node` is among the first nodes that used its invitation. The certificate proves

@@ -27,7 +27,7 @@ impl Rights {
             if certificate.node() == node {
                 Some(certificate.clone())
             } else {
-                self.for_present(certificate, node)
+                self.for_current_key(certificate, node)
             }
         });
         let counts = |certificate: NodeCertificate| match self.check_renewal(&certificate) {
@@ -84,7 +84,7 @@ impl Rights {
         if self.revoked(&Revoked::Node(node)) {
             return Err(Unauthorized::Revoked(Revoked::Node(node)));
         }
-        self.check_given(certificate)?;
+        self.check_current_authority(certificate)?;
         self.check_renewal(certificate)
     }
 

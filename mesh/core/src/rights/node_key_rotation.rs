@@ -160,7 +160,7 @@ impl Rights {
 
     /// Converts a certificate that was issued for a former key of `node` into one for its current
     /// key.
-    pub(super) fn for_present(
+    pub(super) fn for_current_key(
         &self,
         certificate: &NodeCertificate,
         node: NodeId,

@@ -96,7 +96,7 @@ fn a_lost_connection_is_dialled_again_and_a_held_one_is_not() {
 
 /// Connects and loses these nodes, and fails attempts until the next one is far off. Returns the
 /// time then.
-fn cut_off(redial: &mut Redial, ids: &[u8], lost: u64, far: u64) -> u64 {
+fn partition(redial: &mut Redial, ids: &[u8], lost: u64, far: u64) -> u64 {
     for id in ids {
         redial.connected(at(0), node(*id), Some(format!("node-{id}")));
     }
@@ -147,7 +147,7 @@ fn a_node_that_is_late_begins_fewer_and_then_more_again() {
 fn when_one_is_back_those_that_were_lost_with_it_are_tried_soon_and_not_at_once() {
     let mut redial = Redial::new(node(50), Config { at_once: 100, ..Config::default() });
     let ids: Vec<u8> = (10..90).filter(|id| *id != 50).collect();
-    let now = cut_off(&mut redial, &ids, 1_000, 20_000);
+    let now = partition(&mut redial, &ids, 1_000, 20_000);
     redial.connected(at(now), node(10), None);
     assert_eq!(redial.wake_at(), Time::ZERO);
     let dialled = dialled(&mut redial, now, 4_200);
@@ -163,8 +163,8 @@ fn when_one_is_back_those_that_were_lost_with_it_are_tried_soon_and_not_at_once(
 fn who_was_lost_at_another_time_is_not_tried_for_it() {
     let slowest = Duration::from_secs(600);
     let mut redial = Redial::new(node(1), Config { at_once: 100, slowest, ..Config::default() });
-    let earlier = cut_off(&mut redial, &[10, 11, 12], 1_000, 200_000);
-    let now = cut_off(&mut redial, &[20, 21, 22], earlier, 20_000);
+    let earlier = partition(&mut redial, &[10, 11, 12], 1_000, 200_000);
+    let now = partition(&mut redial, &[20, 21, 22], earlier, 20_000);
     redial.connected(at(now), node(20), None);
     let dialled = dialled(&mut redial, now, 4_200);
     let with_it = [21, 22].map(|id| Target::Node(node(id)));

@@ -89,7 +89,7 @@ proptest! {
         renewers in 2u8..7,
         members in 1u8..12,
         first in prop::collection::vec(0.3f64..1.0, 20),
-        cuts in prop::collection::vec(any::<u64>(), 8),
+        partitions in prop::collection::vec(any::<u64>(), 8),
         down in any::<prop::sample::Index>(),
     ) {
         let count = renewers + members;
@@ -103,9 +103,9 @@ proptest! {
         let mut given = vec![0u32; usize::from(count)];
         let end = certificates * 4;
         for second in 0..end {
-            let cut = cuts[(second * 8 / end) as usize];
+            let partition = partitions[(second * 8 / end) as usize];
             // The first two renewers are on two sides, forever; one of the others is down.
-            let side = |n: u8| match n { 0 => 0, 1 => 1, _ => (cut >> n) & 1 };
+            let side = |n: u8| match n { 0 => 0, 1 => 1, _ => (partition >> n) & 1 };
             let is_down = |n: u8| n >= 2 && usize::from(n) == down.index(usize::from(renewers));
             for decider in (0..renewers).filter(|n| !is_down(*n)) {
                 let near: Vec<u8> = (0..count).filter(|n| side(*n) == side(decider)).collect();

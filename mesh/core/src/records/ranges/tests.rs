@@ -62,7 +62,7 @@ proptest! {
         prop_assert_eq!(one.root(), other.root());
         prop_assert_eq!(one.count(ALL), held.len());
         for range in all_ranges(&one) {
-            prop_assert!(is_sound(range));
+            prop_assert!(is_well_formed(range));
             let inside: Vec<u16> = held.iter().copied().filter(|n| holds(range, &id(*n))).collect();
             prop_assert_eq!(one.count(range), inside.len());
             prop_assert_eq!(one.elements(range).len(), inside.len());
@@ -106,7 +106,7 @@ fn a_change_costs_the_hashes_on_one_path() {
     fn stale(part: &Part) -> usize {
         match part {
             Part::Whole { elements, hash } => usize::from(hash.is_none() && !elements.is_empty()),
-            Part::Cut { parts, hash, .. } => {
+            Part::Split { parts, hash, .. } => {
                 usize::from(hash.is_none()) + parts.iter().map(stale).sum::<usize>()
             }
         }
@@ -117,9 +117,9 @@ fn a_change_costs_the_hashes_on_one_path() {
 
 #[test]
 fn what_is_no_range_is_told() {
-    assert!(is_sound(ALL));
-    assert!(!is_sound(ElementRange { digits: 16, path: 0 }));
-    assert!(!is_sound(ElementRange { digits: 1, path: 1 }));
-    assert!(is_sound(ElementRange { digits: 1, path: 0xF << 60 }));
+    assert!(is_well_formed(ALL));
+    assert!(!is_well_formed(ElementRange { digits: 16, path: 0 }));
+    assert!(!is_well_formed(ElementRange { digits: 1, path: 1 }));
+    assert!(is_well_formed(ElementRange { digits: 1, path: 0xF << 60 }));
     assert_eq!(parts(ElementRange { digits: 15, path: 0 }).count(), 0);
 }

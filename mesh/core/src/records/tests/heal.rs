@@ -56,7 +56,7 @@ fn however_much_comes_in_after_a_cut_a_node_says_little_by_itself() {
     let later = said_until(&mut records, at(1000));
     assert!(at_once + later <= 5, "{at_once} and {later}");
     // Every record is still forwarded to some peer.
-    assert!(later > 0 && !records.rumours.are_told() || said_until(&mut records, at(3000)) > 0);
+    assert!(later > 0 && !records.rumours.has_active() || said_until(&mut records, at(3000)) > 0);
 }
 
 #[test]

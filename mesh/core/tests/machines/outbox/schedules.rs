@@ -328,8 +328,8 @@ impl World {
         receiver.inbox.load(group(), PUBLISHER, *floor, handled.clone());
     }
 
-    fn cut(&mut self, node: NodeId, cut: bool) {
-        if cut {
+    fn partition(&mut self, node: NodeId, partition: bool) {
+        if partition {
             self.roads.connected.remove(&node)
         } else {
             self.roads.connected.insert(node)
@@ -355,8 +355,8 @@ fn schedule(seed: u64, receivers: usize) -> u64 {
     for end in (1..=9).map(|nth| nth * 10_000) {
         world.run(end);
         for node in RECEIVERS.into_iter().take(receivers) {
-            let cut = world.chance(3);
-            world.cut(node, cut);
+            let partition = world.chance(3);
+            world.partition(node, partition);
         }
         // The component runs on both, or it moves to one of them.
         if receivers > 1 && world.chance(3) {
