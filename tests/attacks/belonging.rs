@@ -258,9 +258,9 @@ async fn a_member_declares_what_its_role_allows_and_a_node_alone_nothing() {
     // What its own component would be given belongs to somebody else.
     let opens = ["link", "put", "echo/echo", "wattle:bench/echo", "other/echo", "--ahead"];
     let said = b.verb(opens).await.refused();
-    assert!(said.contains("a link to something of `other`"), "{said}");
+    assert!(said.contains("an operator of `other` may link"), "{said}");
     let said = b.verb(["revoke", a.id()]).await.refused();
-    assert!(said.contains("only an admin may say this"), "{said}");
+    assert!(said.contains("only an admin may write this record"), "{said}");
     let said = b.verb(["rm", "other"]).await.refused();
     assert!(said.contains("nothing else"), "{said}");
     // Somebody else with the same invitation comes too late, wherever the first is known.

@@ -69,7 +69,7 @@ pub enum HandshakeError {
         ours: u16,
     },
     /// The peer sent a message out of order.
-    #[error("what it said is not what comes next")]
+    #[error("it sent an unexpected handshake message")]
     UnexpectedMessage,
 }
 

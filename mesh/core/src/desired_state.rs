@@ -267,8 +267,8 @@ impl DesiredState {
         self.links.get(source, contract).or_else(others).ok_or_else(|| {
             let named = contract.unversioned();
             let message = format!(
-                "`{source}` imports `{contract}`, and no link says where that goes; add a [[link]] \
-                 with from = \"{}\" and contract = \"{named}\" to the app, or say: wattle link \
+                "`{source}` imports `{contract}`, and that import has no link; add a [[link]] \
+                 with from = \"{}\" and contract = \"{named}\" to the app, or run: wattle link \
                  put {source} {named} TARGET",
                 source.name,
             );

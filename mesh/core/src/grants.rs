@@ -90,7 +90,7 @@ impl Meters {
         if let Some(rate) = grant.calls_per_second {
             let over = |wait| {
                 let what = format!(
-                    "the link grants {rate} calls a second; the next may go in {}",
+                    "the link grants {rate} calls a second; the next call is allowed in {}",
                     shown(wait)
                 );
                 Denial::new(Rule::CallsPerSecond, what)
@@ -100,7 +100,7 @@ impl Meters {
         if let Some(rate) = grant.bytes_per_second {
             let over = |wait| {
                 let what = format!(
-                    "the link grants {rate} bytes a second; these may go in {}",
+                    "the link grants {rate} bytes a second; this call is allowed in {}",
                     shown(wait)
                 );
                 Denial::new(Rule::BytesPerSecond, what)

@@ -364,11 +364,11 @@ impl Membership {
         let refused = if statement.body.len() > MAX_STATEMENT_BYTES || topic.len() > 64 {
             Some("it is too large")
         } else if is_new_topic && topics >= MAX_TOPICS {
-            Some("that node speaks on too many topics")
+            Some("that node has statements on too many topics")
         } else if topic == reach::TOPIC
             && !statement.decode::<Report>().is_ok_and(|report| report.is_bounded())
         {
-            Some("it is no report of who is reached")
+            Some("it is not a valid reachability report")
         } else if !statement.is_genuine() {
             Some("the node that it names did not sign it")
         } else {

@@ -34,7 +34,7 @@ impl Default for Config {
 #[non_exhaustive]
 pub enum RateLimited {
     /// This address has too many pending connections.
-    #[error("too many connections of this address are not admitted yet")]
+    #[error("too many connections from this address are waiting for admission")]
     TooManyPending,
     /// This address connects too often.
     #[error("this address connects too often")]

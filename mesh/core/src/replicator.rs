@@ -190,7 +190,10 @@ impl<P, C> Replicator<P, C> {
                 self.refuse(put, unavailable());
             }
             count if count >= MAX_PUTS => {
-                self.refuse(put, PutError::Refused("too many changes wait".into()));
+                self.refuse(
+                    put,
+                    PutError::Refused("too many changes are waiting to be written".into()),
+                );
             }
             _ => self.waiting.push_back(Input::Put(put)),
         }
@@ -436,5 +439,5 @@ fn newest<'a>(known: u16, records: impl Iterator<Item = &'a Arc<Record>>) -> u16
 }
 
 fn unavailable() -> PutError {
-    StoreError("the disk has failed, and is asked again in a moment".into()).into()
+    StoreError("the disk has failed, and will be retried in a moment".into()).into()
 }

@@ -108,7 +108,7 @@ async fn a_viewer_looks_over_the_network_and_changes_nothing_anywhere() {
     let put = ["config", "put", "echo/echo", "x=1", "--operator-key"];
     let put = put.map(Into::into).into_iter().chain([viewer.file().into_os_string()]);
     let said = site.node.verb(put).await.refused();
-    assert!(said.contains("is a viewer, who declares nothing"), "{said}");
+    assert!(said.contains("is a viewer, and can't declare anything"), "{said}");
     // A token that only looks makes no more of an admin.
     let ops = site.operator("ops2", &["--app", "echo"]).await;
     let looking = ops.token(&site.node, &["--read-only"]).await;

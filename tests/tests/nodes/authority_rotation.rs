@@ -80,7 +80,7 @@ async fn a_mesh_goes_on_under_another_key_and_the_old_one_opens_nothing_any_more
 
     // Nor does it let anybody in, with the invitation that it signed or one of today.
     let late = mesh.node("late").invited(&invite.token).start().await;
-    late.has_logged("a key that the mesh's authority had before").await;
+    late.has_logged("a former key of the mesh's authority").await;
     let nodes = a.nodes().await;
     assert!(nodes.get(late.id()).is_none_or(|node| !node.connected), "{nodes:?}");
 

@@ -170,7 +170,7 @@ async fn a_session_follows_updates_rollbacks_secrets_and_removal() {
         apply(broker.manifest("yard.>", on_b, &broken).and("\n[update]\ndeadline = \"3s\"\n"))
             .await
             .refused();
-    assert!(why.contains("went back"), "{why}");
+    assert!(why.contains("rolled back"), "{why}");
     eventually("a message is handled again", PATIENCE, async || {
         broker.publish(DURABLE, &[("hall/heat", "3")]).await;
         let entries = a

@@ -51,7 +51,7 @@ async fn a_new_version_proves_itself_node_by_node_or_the_mesh_goes_back() {
 
     // The second version goes on wherever the third one fails.
     let why = b.apply(&bad).await.refused();
-    assert!(why.contains("went back") && why.contains("/peek was answered with 503"), "{why}");
+    assert!(why.contains("rolled back") && why.contains("/peek was answered with 503"), "{why}");
     for node in [&a, &b, &c] {
         eventually("every node has gone back", PATIENCE, async || {
             let state = state(node).await;
@@ -60,7 +60,7 @@ async fn a_new_version_proves_itself_node_by_node_or_the_mesh_goes_back() {
         .await;
         node.sees_running("counter/counter", &[&a, &b, &c]).await;
     }
-    assert!(c.verb(["apps"]).await.ok().contains("went back to the version before"));
+    assert!(c.verb(["apps"]).await.ok().contains("rolled back to the previous version"));
 
     let next = counter(4, "visits").write(&mesh, "4.toml").await;
     c.verb([OsStr::new("apply"), next.as_os_str(), OsStr::new("--pause")]).await.ok();

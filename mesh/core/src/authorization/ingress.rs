@@ -128,7 +128,7 @@ impl OperatorAccess {
             Encoding::Wave => {
                 return denial("this mesh has operators, and none of them has signed the call");
             }
-            _ => return denial("operators call by text"),
+            _ => return denial("an operator's call must be encoded as text"),
         }
         match desired.target(&route.target) {
             Ok(Target::Provider(_)) if !self.is_question => {
@@ -153,12 +153,12 @@ pub fn runs_caller<'v>(
 ) -> Result<bool, Denial> {
     let denial = |what: String| Denial::new(Rule::CallerIdentity, what);
     let Ok(Target::Component(spec)) = desired.target(caller) else {
-        return Err(denial(format!("`{caller}` is no component that is declared")));
+        return Err(denial(format!("`{caller}` is not a declared component")));
     };
     // A former member can't call for any component, whatever it ran before.
     let Some((labels, said)) = member else {
         let node = origin.short();
-        return Err(denial(format!("as far as is known here, no node of this mesh is {node}")));
+        return Err(denial(format!("node {node} is not known here as a member of this mesh")));
     };
     let says = said.is_some_and(|said| desired.accepts(caller, said));
     let belongs = || {
@@ -194,7 +194,8 @@ impl RecentCallers {
             return Ok(());
         }
         let what = format!(
-            "node {} does not run `{caller}` as it is declared, and it does not belong there",
+            "node {} does not run `{caller}` in its declared version, and the component is not \
+             placed there",
             origin.short()
         );
         Err(Denial::new(Rule::CallerIdentity, what))

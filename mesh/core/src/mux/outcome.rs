@@ -16,7 +16,7 @@ pub enum OpenError {
     #[error("the connection to that node is gone")]
     Closed,
     /// The arguments, or the name of the function, are too long for a frame.
-    #[error("the arguments have {size} bytes, where at most {limit} fit into a call")]
+    #[error("the arguments are too large for a call: {size} bytes, but the limit is {limit}")]
     TooLarge {
         /// Their size, in bytes.
         size: usize,
@@ -40,10 +40,10 @@ impl From<OpenError> for CallError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
     /// The call is over: cancelled, answered, or its stream is gone.
-    #[error("nobody waits for this answer any more")]
+    #[error("the caller is no longer waiting for this response")]
     Gone,
     /// The result is too long for a frame. The call is still open: fail it, or stream the result.
-    #[error("the result has {size} bytes, where at most {limit} fit into a reply")]
+    #[error("the result is too large for a reply: {size} bytes, but the limit is {limit}")]
     TooLarge {
         /// Its size, in bytes.
         size: usize,

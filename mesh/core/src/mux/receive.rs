@@ -38,7 +38,7 @@ impl<O, I> Mux<O, I> {
             | FrameHead::StopData { call, .. }
                 if !payload.is_empty() =>
             {
-                violation(call, "a payload where none belongs")
+                violation(call, "an unexpected payload")
             }
             FrameHead::Error { call, error } => match self.outgoing.remove(&call) {
                 Some(entry) => Ok(Event::Failed { call, handle: entry.handle, error }),
@@ -72,7 +72,7 @@ impl<O, I> Mux<O, I> {
         self.seen = call;
         let answers = self.queue.ends();
         if answers > UNREAD_ANSWERS * self.limits.calls {
-            return violation(call, "calls by a peer that reads no answers");
+            return violation(call, "calls from a peer that does not read its responses");
         }
         // Queued responses count, or a peer that calls and never reads would fill this node's
         // memory.
@@ -228,7 +228,7 @@ impl<O, I> Mux<O, I> {
         if call < self.next && call > 0 {
             self.late()
         } else {
-            violation(call, "an answer to a call that was never made")
+            violation(call, "a response to a call that was never made")
         }
     }
 

@@ -140,7 +140,7 @@ impl Handling {
         self.unwritten = self.unwritten.saturating_sub(1);
         if let Err(error) = result {
             // The inbox remembers it, so that a redelivery is not handled again.
-            let why = || format!("what was handled can't be stored: {error}");
+            let why = || format!("failed to record the handled messages: {error}");
             self.write_error.get_or_insert_with(why);
         }
     }
@@ -158,8 +158,9 @@ impl Handling {
     /// The reply with the delivery's progress. It acknowledges nothing while any handled message is
     /// not on disk.
     pub fn reply(&self) -> DeliveryReply {
-        let unwritten =
-            || (self.unwritten > 0).then(|| "what was handled is not stored yet".into());
+        let unwritten = || {
+            (self.unwritten > 0).then(|| "the handled messages are not recorded on disk yet".into())
+        };
         match self.write_error.clone().or_else(unwritten) {
             Some(why) => DeliveryReply { handled: 0, stopped: Some(DeliveryStop::Busy(why)) },
             None => DeliveryReply { handled: self.handled, stopped: self.stopped.clone() },

@@ -13,13 +13,13 @@ pub enum Refused {
     #[error("an earlier delivery is still being handled")]
     Running,
     /// The publisher is further ahead of its oldest message than it may be.
-    #[error("too much was handled ahead of an older message")]
+    #[error("too many messages were handled ahead of an older one")]
     TooFarAhead,
     /// The publisher's node is not in the mesh, or its certificate is still on its way.
     #[error("{0} is not known here yet")]
     UnknownPublisher(NodeId),
     /// The publisher's node claims a key rotation that is not known here.
-    #[error("that {publisher} was {first} is not known here yet")]
+    #[error("the key rotation from {first} to {publisher} is not known here yet")]
     UnknownKeyRotation {
         /// The publisher's node.
         publisher: NodeId,
@@ -43,7 +43,7 @@ pub enum Refused {
         subject: Subject,
     },
     /// The subscription was removed before the messages were sent.
-    #[error("nobody subscribes any more")]
+    #[error("the subscription no longer exists")]
     Unsubscribed,
 }
 

@@ -101,7 +101,7 @@ impl Records {
         }
         let id = set::current_id(&record.key).map_err(RecordError::from)?;
         if self.set.ranges.get(&id).is_some_and(|other| other.record.key != record.key) {
-            return Err(Refusal::Malformed("a key with the hash of another"));
+            return Err(Refusal::Malformed("a key whose hash collides with another key"));
         }
         if let Some(key) = instead_of {
             let previous = self.set.remove(&key);

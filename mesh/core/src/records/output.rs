@@ -109,8 +109,8 @@ pub enum Refusal {
     },
     /// A superseded write is too large for the history.
     #[error(
-        "a change of {key} lost against another made at the same time, and is too large to be \
-             kept in its history: {size} bytes"
+        "a change of {key} was superseded by a concurrent write, and is too large to be kept in \
+         its history: {size} bytes"
     )]
     LostTooLarge {
         /// The key of the record.
@@ -130,7 +130,8 @@ pub enum Refusal {
     },
     /// Its writer has since written too many other records of a kind that any member may write.
     #[error(
-        "the record of {key} is not kept: {writer} has written so many of its kind since that only those stay"
+        "the record of {key} is not kept: {writer} has written too many newer records of this \
+         kind"
     )]
     TooManyReports {
         /// The key of the record.
@@ -140,13 +141,13 @@ pub enum Refusal {
     },
     /// It is about a node that has no membership record here: either a certificate by invitation,
     /// or a key rotation when too many of unknown nodes are held already.
-    #[error("the record of {key} is not taken yet: how its node came is not known here")]
+    #[error("the record of {key} is not accepted yet: its node has no membership record here")]
     UnknownNode {
         /// The key of the record.
         key: RecordKey,
     },
     /// Its writer is not authorized, according to the rights known here.
-    #[error("the record of {key} does not count: {why}")]
+    #[error("the record of {key} is not authorized: {why}")]
     Unauthorized {
         /// The key of the record.
         key: RecordKey,
@@ -154,7 +155,7 @@ pub enum Refusal {
         why: Box<Unauthorized>,
     },
     /// A message that no honest peer sends.
-    #[error("a message about records that makes no sense: {0}")]
+    #[error("malformed message about records: {0}")]
     Malformed(&'static str),
 }
 

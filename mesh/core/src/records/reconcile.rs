@@ -358,7 +358,7 @@ impl Records {
         if apart && named.iter().all(|range| ranges::is_well_formed(*range)) {
             return true;
         }
-        let reason = Refusal::Malformed("ranges that are none, or overlap");
+        let reason = Refusal::Malformed("invalid or overlapping ranges");
         out.push(Output::Refused { from: Some(from), reason });
         false
     }

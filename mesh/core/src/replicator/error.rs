@@ -19,12 +19,13 @@ pub enum PutError {
     #[error("the record could not be written to disk, so nothing was changed: {0}")]
     Store(#[from] StoreError),
     /// The record set refused it.
-    #[error("the record was not taken: {0}")]
+    #[error("the record was refused: {0}")]
     Refused(String),
     /// Some members run a version that can't read it.
     #[error(
-        "this needs Wattle 0.2 on every node of the mesh, and of these it is not known: {}; update them, or revoke those that \
-         are gone for good (wattle revoke NODE)", listed(.0)
+        "this needs Wattle 0.2 on every node of the mesh, and these nodes are not known to have \
+         it: {}; update them, or revoke those that are gone for good (wattle revoke NODE)",
+        listed(.0)
     )]
     Behind(Vec<NodeId>),
     /// The node is shutting down.

@@ -180,12 +180,10 @@ impl Rights {
         };
         let body = &invitation.body;
         if version.writer.as_bytes() != body.key.as_bytes() {
-            return Err(Unauthorized::BeyondInvitation(
-                "another key than the invitation's signed it",
-            ));
+            return Err(Unauthorized::BeyondInvitation("it is not signed by the invitation's key"));
         }
         if body.invited != Invited::Operator(operator.apps.clone()) {
-            return Err(Unauthorized::BeyondInvitation("it is for something else"));
+            return Err(Unauthorized::BeyondInvitation("it grants different rights"));
         }
         if UnixMillis(version.at.millis) > body.expires.plus(NodeCertificate::CLOCK_TOLERANCE) {
             return Err(Unauthorized::BeyondInvitation("it had expired"));

@@ -36,7 +36,7 @@ pub enum Unauthorized {
     #[error(transparent)]
     BadNodeKeyRotation(#[from] NodeKeyRotationError),
     /// The authority's key was rotated, and the rotation does not retain this record.
-    #[error("the mesh's authority has another key now than {0}")]
+    #[error("the mesh's authority has another key now, and {0} is no longer valid")]
     FormerAuthority(AuthorityKey),
     /// The authority's key has a different successor than the record claims.
     #[error("as far as is known here, the mesh's authority replaced {former} by {successor}")]
@@ -50,16 +50,16 @@ pub enum Unauthorized {
     #[error(transparent)]
     BadKeyRotation(#[from] KeyRotationError),
     /// Only the authority may write this record.
-    #[error("only the mesh's authority may say this")]
+    #[error("only the mesh's authority may write this record")]
     OnlyAuthority,
     /// Only an admin may write this record.
-    #[error("only an admin may say this, and {writer} is none")]
+    #[error("only an admin may write this record, and {writer} is not an admin")]
     OnlyAdmin {
         /// The writer.
         writer: NodeId,
     },
     /// Only members may write this record, and no certificate of its writer is recorded.
-    #[error("only members may say this, and as far as is known here {writer} is none")]
+    #[error("only members may write this record, and {writer} is not known here as a member")]
     NotAMember {
         /// The writer.
         writer: NodeId,
@@ -74,8 +74,8 @@ pub enum Unauthorized {
     },
     /// It links to an app of which its writer is not an operator.
     #[error(
-        "a link to something of `{to}` is for an operator of that app, or an admin, to give; \
-         {operator} is an operator of {}",
+        "only an admin or an operator of `{to}` may link to that app; {operator} is an operator \
+         of {}",
         shown(apps)
     )]
     LinksElsewhere {
@@ -87,14 +87,14 @@ pub enum Unauthorized {
         to: AppName,
     },
     /// Its writer has read-only access.
-    #[error("{viewer} is a viewer, who declares nothing")]
+    #[error("{viewer} is a viewer, and can't declare anything")]
     ReadOnly {
         /// The viewer.
         viewer: OperatorKey,
     },
     /// A node may not declare anything in a mesh that has operators.
     #[error(
-        "this mesh has operators, and {writer} is none of them: say whose key is to sign it \
+        "this mesh has operators, and {writer} is not one of them: specify the key to sign with \
          (--operator-key, or operator.key in the data folder)"
     )]
     NoOperator {
@@ -108,10 +108,10 @@ pub enum Unauthorized {
     #[error(transparent)]
     NodeCertificate(#[from] NodeCertificateError),
     /// Its date differs from that of the certificate in it.
-    #[error("the record that brings a certificate has another date than the certificate")]
+    #[error("the record's date differs from the date of the certificate in it")]
     WrongDate,
     /// The named operator has not accepted the invitation.
-    #[error("{operator} has not signed that they come by this invitation, at this time")]
+    #[error("{operator} has not signed an acceptance of this invitation for this date")]
     NotAccepted {
         /// The operator.
         operator: OperatorKey,
@@ -139,26 +139,27 @@ pub enum NotAMember {
     #[error("the node has another key now, and is {0}")]
     KeyReplaced(NodeId),
     /// The node's old key has a different successor.
-    #[error("the node that it was has another key already, and is {0}: see wattle revoke")]
+    #[error("the node's former key was already rotated to {0}: see wattle revoke")]
     OtherKeyRotation(NodeId),
     /// Its certificate is based on a former key of the authority, whose transition period has
     /// ended.
     #[error(
-        "its certificate is by a key that the mesh's authority had before, and it has no other: the holder of \
-         the mesh's key gives one (wattle mesh renew, or wattle mesh admit)"
+        "its certificate is signed by a former key of the mesh's authority, and it has no other: \
+         the holder of the mesh's key can issue a new one (wattle mesh renew, or wattle mesh \
+         admit)"
     )]
     FormerAuthority,
     /// It is based on another rotation of the authority's key.
-    #[error("its certificate is by another key than {0}, which the mesh's authority has now")]
+    #[error("its certificate is not signed by {0}, the current key of the mesh's authority")]
     OtherAuthority(AuthorityKey),
     /// Its invitation was revoked before it was known to have joined.
-    #[error("the {} by which the node came was revoked", Reason::Invitation)]
+    #[error("the {} with which the node joined was revoked", Reason::Invitation)]
     InvitationRevoked,
     /// Its invitation has expired, and it is not known to have joined before that.
     #[error("the {} has expired; is the clock right?", Reason::Invitation)]
     InvitationExpired,
     /// Other nodes have used up its invitation.
-    #[error("the {} is used up: {uses} came by it before", Reason::Invitation)]
+    #[error("the {} is used up: {uses} already joined with it", Reason::Invitation)]
     InvitationUsedUp {
         /// Number of uses that the invitation allows.
         uses: u32,

@@ -90,26 +90,25 @@ impl Rights {
                        thief's, revoke it with --only-this-key --keep-nothing");
         }
         if self.revokes_successor(former, successor) {
-            return no("it was revoked before");
+            return no("the old key was already revoked");
         }
         // A holder of several keys can rotate them in a cycle, or all to one key. Every node keeps
         // the rotation with the lowest version.
         let other = self.predecessors.get(&successor).filter(|other| **other != former);
         let other = other.and_then(|other| self.replaced_keys.get(other));
         if other.is_some_and(|other| other.version < version) {
-            return no("it follows another one");
+            return no("the new key already follows another key");
         }
         let earlier = self.before(former).any(|(node, at)| node == successor && at < version);
         if earlier {
-            return no("it came before it");
+            return no("the new key is an earlier key of the same node");
         }
         // Keep the rotations that arrived first, not those with the lowest versions. Otherwise a
         // member could make the end of a chain evict its start, and begin a new chain, forever.
         if self.before(former).count() + self.after(successor).count() < MAX_CHAINED_ROTATIONS {
             Ok(())
         } else {
-            no("so many keys follow one another already that this one is refused: invite \
-                         the node again")
+            no("the node's key has been rotated too many times: invite the node again")
         }
     }
 

@@ -94,7 +94,7 @@ pub fn in_words(update: &Update, outcome: &Outcome, progress: Progress) -> Strin
         Outcome::UnderWay => format!("updating, {progress}"),
         Outcome::Done => "updated".into(),
         Outcome::WentBack(failure) => {
-            format!("went back to the version before: {}", failure.why)
+            format!("rolled back to the previous version: {}", failure.why)
         }
         Outcome::Stopped(failure) => format!("the update has stopped, {progress}: {}", failure.why),
     }

@@ -20,16 +20,16 @@ pub const MAX_RELAYED_CALLS: usize = 4096;
 #[non_exhaustive]
 pub enum Refusal {
     /// It has been here already.
-    #[error("the call goes round in circles")]
+    #[error("the call is in a relay loop")]
     GoesRound,
     /// Too many nodes have relayed it.
-    #[error("it has come through as many nodes as a call may")]
+    #[error("the call has reached the limit of relay hops")]
     TooFar,
     /// This node is relaying too many calls.
-    #[error("it passes on as many calls as it may")]
+    #[error("it is relaying too many calls")]
     Full,
     /// This node does not reach the target either.
-    #[error("it does not reach that node either (any more)")]
+    #[error("it can't reach that node either")]
     NoWay,
 }
 

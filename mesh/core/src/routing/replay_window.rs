@@ -39,7 +39,7 @@ const RUN_LIFETIME: Duration = Duration::from_secs(2 * MAX_AGE.as_secs());
 #[non_exhaustive]
 pub enum Refusal {
     /// It was received before, or might have been.
-    #[error("it has come already")]
+    #[error("it was already received")]
     Repeated,
     /// It was signed too long ago, or the clocks are apart.
     #[error("it was signed {0:?} ago by this node's clock; is a clock wrong?")]
@@ -49,12 +49,12 @@ pub enum Refusal {
     Ahead(Duration),
     /// It was signed before this node started.
     #[error(
-        "it was signed before this node started, and may have come before that: sign it again, and \
-         set the clocks right if that is refused, too"
+        "it was signed before this node started, and may have been received before: sign it \
+         again, and correct the clocks if that is refused too"
     )]
     BeforeStart,
     /// There is no room to remember more calls.
-    #[error("so many came that no more can be told apart for now")]
+    #[error("too many recent calls to check for replays; try again later")]
     TooMany,
 }
 

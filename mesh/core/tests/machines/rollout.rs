@@ -347,5 +347,5 @@ fn an_end_is_told_in_words() {
     assert_eq!(words(&Outcome::Done), "updated");
     let failure = UpdateFailure::new(UnixMillis(1), id(1), "web on node: no room");
     let back = words(&Outcome::WentBack(failure));
-    assert_eq!(back, "went back to the version before: web on node: no room");
+    assert_eq!(back, "rolled back to the previous version: web on node: no room");
 }

@@ -175,7 +175,7 @@ async fn nobody_calls_in_the_name_of_another() {
     bring(own.clone(), "a").await.unwrap();
     assert_eq!(service.path.lock().unwrap().as_slice(), [victim]);
     let error = bring(own, "a").await.unwrap_err();
-    assert!(error.message.contains("come already"), "{error}");
+    assert!(error.message.contains("already received"), "{error}");
     assert_eq!(two.metrics().calls_forged, 5);
     assert_eq!(service.calls.load(std::sync::atomic::Ordering::Relaxed), 1);
 }
