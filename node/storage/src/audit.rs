@@ -113,7 +113,7 @@ impl Audit {
 /// Writes down what is wrong with the log as it was found.
 fn begin(keep: &mut Keep, clock: WallClock, problems: &[String]) -> Result<()> {
     for why in problems {
-        tracing::error!(why, "the audit log is not as this node had left it");
+        tracing::error!(why, "the audit log has changed since this node last wrote it");
     }
     let damaged = problems.iter().map(|why| AuditEvent::Damaged { why: why.clone() });
     let damaged: Vec<AuditEvent> = damaged.collect();

@@ -55,13 +55,13 @@ pub fn rotate(root: &Path) -> Result<Rotated> {
         None => rotation(&certificate, &held, &old, &new)?,
     };
     let RecordBody::NodeKeyRotation(rotated) = &record.body else {
-        anyhow::bail!("the record of the key rotation is about something else");
+        anyhow::bail!("the key rotation record has an unexpected type");
     };
     let certificate = match certificate.node() == node {
         true => certificate,
         false => certificate
             .with_rotation(rotated.rotation.clone())
-            .context("can't go on with this node's certificate under another key")?,
+            .context("can't transfer this node's certificate to the new key")?,
     };
     if !by_new {
         RecordTable::new(database.clone(), &old).reseal(&new, &held)?;
@@ -83,7 +83,7 @@ fn read(database: &Database, old: &SigningKey, new: &SigningKey) -> Result<(Vec<
     let table = if is_new { by_new } else { RecordTable::new(database.clone(), old) };
     let loaded = table.load()?;
     for what in &loaded.damaged {
-        tracing::warn!(what, "a record on disk is damaged; it is left out");
+        tracing::warn!(what, "skipping a damaged record on disk");
     }
     let genuine = |stored: &Stored| stored.is_verified || stored.record.verify().is_ok();
     Ok((loaded.records.into_iter().filter(genuine).collect(), is_new))
@@ -105,8 +105,8 @@ fn rotation(
     let revoked = RecordKey::Revocation(Revoked::Node(former));
     if held.iter().any(|stored| stored.record.key == revoked) {
         anyhow::bail!(
-            "this node was revoked, and a new key does not change that: it comes back with another \
-             data folder and another invitation"
+            "this node was revoked, and a new key does not change that: rejoin with a new data \
+             folder and a new invitation"
         );
     }
     let retained = retained(held, former);
@@ -114,8 +114,8 @@ fn rotation(
     let body = RecordBody::NodeKeyRotation(Box::new(NodeKeyRotationRecord { rotation, retained }));
     let at = Hlc { millis: now.0, counter: 0 };
     Record::sign(new, RecordKey::NodeKeyRotation(former), at, body).context(
-        "can't store that this node has another key; a node that has declared more than fits is \
-         to be replaced by one that comes by an invitation",
+        "can't record the key rotation; if this node has declared more than fits in the record, \
+         replace it with a node that joins by invitation",
     )
 }
 

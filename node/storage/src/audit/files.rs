@@ -51,7 +51,7 @@ impl Folder {
 
     pub(super) fn make(&self) -> Result<()> {
         data_dir::make_private_folder(&self.path)
-            .with_context(|| format!("can't make the folder {}", self.path.display()))
+            .with_context(|| format!("can't create the folder {}", self.path.display()))
     }
 
     /// The files of the log, the oldest first.

@@ -118,7 +118,7 @@ impl Keep {
         let mut file = OpenOptions::new().write(true).open(path)?;
         let torn = bytes.len() - whole;
         if torn > 0 {
-            let why = format!("the last entry was not written to its end: {torn} bytes taken out");
+            let why = format!("the last entry was incomplete: {torn} bytes removed");
             opened.problems.push(why);
             file.set_len(whole as u64)?;
         }
@@ -158,7 +158,7 @@ impl Keep {
     /// Makes what was added outlive a failure of the machine, and signs how far it reaches.
     pub(super) fn sync(&mut self) -> Result<()> {
         self.file.sync_data()?;
-        let signed = SignedHead::new(&self.key, self.head()).context("it can't be signed")?;
+        let signed = SignedHead::new(&self.key, self.head()).context("the head can't be signed")?;
         self.folder.keep_signed(&signed)
     }
 
@@ -232,7 +232,7 @@ fn signed(folder: &Folder, is_new: bool, node: NodeId, problems: &mut Vec<String
         Ok(Some(signed)) => signed,
         Ok(None) if is_new => return None,
         Ok(None) => {
-            problems.push("what the node had signed of its log is missing".into());
+            problems.push("the node's signed head of the log is missing".into());
             return None;
         }
         Err(error) => {
@@ -242,7 +242,7 @@ fn signed(folder: &Folder, is_new: bool, node: NodeId, problems: &mut Vec<String
     };
     let said = signed.genuine().filter(|_| signed.node == node);
     if said.is_none() {
-        problems.push("what should be the node's signature of its log is none".into());
+        problems.push("the node's signature of the log is invalid".into());
     }
     said
 }
@@ -254,17 +254,17 @@ fn differs(said: Head, found: Option<Head>, end: Head) -> Option<String> {
     match found {
         Some(found) if found == said => None,
         Some(_) => Some(format!(
-            "this node had signed another entry {number} than there is now: entries were changed, and those \
-             after them made to fit"
+            "entry {number} differs from the one that this node signed: entries were changed, and \
+             later ones rewritten to match"
         )),
         None if end.number < number => Some(format!(
-            "it ends with entry {}, and this node had signed that it reached entry {number}: entries were \
-             taken out at its end",
+            "it ends with entry {}, but this node signed entry {number}: entries were removed \
+             from its end",
             end.number
         )),
         None => Some(format!(
-            "its last file begins behind entry {number}, which is the last that this node had signed: \
-             entries were taken out before it"
+            "its last file begins after entry {number}, the last that this node signed: entries \
+             were removed before it"
         )),
     }
 }

@@ -58,9 +58,9 @@ impl Report {
         match signed {
             Ok(Some(signed)) if signed.node == report.node => match signed.genuine() {
                 Some(said) => report.check_signed(said),
-                None => report.problem("what should be the node's signature of it is none".into()),
+                None => report.problem("the node's signature of the log is invalid".into()),
             },
-            Ok(_) => report.problem("the node's signature of how far it reaches is missing".into()),
+            Ok(_) => report.problem("the node's signed head of the log is missing".into()),
             Err(error) => report.problem(format!("{error:#}")),
         }
         Ok(report)
@@ -76,7 +76,7 @@ impl Report {
             read(path, &mut reading, &mut each)
                 .with_context(|| format!("can't read the audit log {}", path.display()))?;
         }
-        let (mut report, chain) = reading.context("there is nothing in it")?;
+        let (mut report, chain) = reading.context("the log is empty")?;
         report.last = chain.head();
         report.check_beginning();
         Ok(report)
@@ -99,11 +99,11 @@ impl Report {
         let (last, number) = (self.last.number, said.number);
         if number > last {
             self.problem(format!(
-                "it ends with entry {last}, and its node had signed that it reached entry {number}: \
-                 entries were taken out at its end"
+                "it ends with entry {last}, but its node signed entry {number}: entries were \
+                 removed from its end"
             ));
         } else if number >= self.first && self.hashes.get(&number) != Some(&said.hash) {
-            self.problem(format!("its node had signed another entry {number} than there is now"));
+            self.problem(format!("entry {number} differs from the one that its node signed"));
         }
     }
 
@@ -112,8 +112,8 @@ impl Report {
         if self.first > 1 && !self.is_accounted {
             let first = self.first - 1;
             self.problem(format!(
-                "entries 1 to {first} are not there, and no entry says that they were dropped (an \
-                 export of a part begins so, too)"
+                "entries 1 to {first} are missing, and no entry records that they were dropped \
+                 (this is expected in a partial export)"
             ));
         }
     }
@@ -196,19 +196,19 @@ fn begin(header: Header, name: &str, reading: &mut Option<(Report, Chain)>) {
             witnessed: Vec::new(),
         };
         if after.number == 0 && after != Chain::begin(node).head() {
-            report.problem(format!("{name}: its beginning is not that of a log of {node}"));
+            report.problem(format!("{name}: its header is not the start of a log of {node}"));
         }
         *reading = Some((report, Chain::after(after)));
         return;
     };
     if report.node != node {
-        report.problem(format!("{name}: it is of the log of another node, {node}"));
+        report.problem(format!("{name}: it belongs to the log of another node, {node}"));
     } else if chain.head() != after {
         let (ends, begins) = (chain.head().number, after.number + 1);
         let problem = match ends + 1 == begins {
-            true => format!("{name}: it does not follow from what is before it"),
+            true => format!("{name}: it does not continue the hash chain of the previous file"),
             false => {
-                format!("{name}: it begins with entry {begins}, where entry {} should be", ends + 1)
+                format!("{name}: it begins with entry {begins}, expected entry {}", ends + 1)
             }
         };
         report.problem(problem);
@@ -221,7 +221,7 @@ fn next_line(file: &mut impl BufRead, line: &mut String) -> Result<bool> {
     let limit = 2 * MAX_ENTRY_BYTES as u64;
     let mut bytes = Vec::new();
     file.by_ref().take(limit).read_until(b'\n', &mut bytes)?;
-    anyhow::ensure!((bytes.len() as u64) < limit, "a line of it is longer than any entry");
+    anyhow::ensure!((bytes.len() as u64) < limit, "a line exceeds the maximum length of an entry");
     let is_whole = bytes.last() == Some(&b'\n');
     if is_whole {
         bytes.pop();
@@ -246,9 +246,9 @@ pub fn cross_check(reports: &[Report]) -> Vec<String> {
             match of.hashes.get(number) {
                 Some(found) if found == hash => {}
                 Some(_) => problems
-                    .push(format!("{node}: its entry {number} is not the one that {by} has seen")),
+                    .push(format!("{node}: its entry {number} differs from the one witnessed by {by}")),
                 None => problems.push(format!(
-                    "{node}: its log ends with entry {}, and {by} has seen that it reached entry {number}",
+                    "{node}: its log ends with entry {}, but {by} witnessed entry {number}",
                     of.last.number
                 )),
             }

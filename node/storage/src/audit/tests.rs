@@ -101,13 +101,13 @@ fn a_log_that_was_rewritten_does_not_pass_for_what_the_node_had_signed() {
         Ok(())
     })
     .unwrap();
-    assert!(matches!(said.as_slice(), [why] if why.contains("another entry 6")), "{said:?}");
+    assert!(matches!(said.as_slice(), [why] if why.contains("entry 6 differs")), "{said:?}");
     // And with everything gone but what was signed.
     for file in Folder::new(folder.path().to_path_buf()).files().unwrap() {
         fs::remove_file(file).unwrap();
     }
     written(folder.path(), 1);
-    assert!(fs::read_to_string(only_file(folder.path())).unwrap().contains("were taken out"));
+    assert!(fs::read_to_string(only_file(folder.path())).unwrap().contains("were removed"));
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn a_log_that_was_cut_short_shows() {
     let lines: Vec<&str> = text.lines().collect();
     fs::write(&file, lines[..3].join("\n") + "\n").unwrap();
     let problems = report(folder.path()).problems;
-    assert!(problems[0].contains("taken out at its end"), "{problems:?}");
+    assert!(problems[0].contains("removed from its end"), "{problems:?}");
 }
 
 #[test]
@@ -196,11 +196,11 @@ fn what_one_log_has_seen_of_another_is_held_against_it() {
     fs::remove_dir_all(&theirs).unwrap();
     written(&theirs, 2);
     let problems = cross_check(&[report(&mine), report(&theirs)]);
-    assert!(problems[0].contains("has seen that it reached entry"), "{problems:?}");
+    assert!(problems[0].contains("witnessed entry"), "{problems:?}");
     fs::remove_dir_all(&theirs).unwrap();
     let audit = open(&theirs, u64::MAX);
     (0..4).for_each(|n| audit.note(stopped(&format!("another {n}"))));
     audit.close();
     let problems = cross_check(&[report(&mine), report(&theirs)]);
-    assert!(problems[0].contains("is not the one"), "{problems:?}");
+    assert!(problems[0].contains("differs from the one"), "{problems:?}");
 }

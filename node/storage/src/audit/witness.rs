@@ -40,13 +40,13 @@ pub async fn witness(audit: Arc<Audit>, mesh: Mesh, stop: CancellationToken) {
             match mesh.say_audit(&head) {
                 Ok(()) => said = Some(head),
                 Err(error) => {
-                    tracing::debug!(%error, "the audit log's head was not told this time")
+                    tracing::debug!(%error, "failed to announce the audit log's head")
                 }
             }
         }
         for event in heads.look(&mesh.view(), Instant::now()) {
             if let AuditEvent::WitnessFailed { node, why } = &event {
-                tracing::error!(%node, why, "a node's audit log is not what it was");
+                tracing::error!(%node, why, "a node's audit log was truncated or rewritten");
             }
             audit.note(event);
         }
@@ -98,10 +98,10 @@ impl Heads {
 fn contradiction(before: Head, now: Head) -> Option<String> {
     if now.number < before.number {
         let (now, before) = (now.number, before.number);
-        return Some(format!("it reaches entry {now}, and had reached entry {before}"));
+        return Some(format!("it ends with entry {now}, but previously reached entry {before}"));
     }
     (now.number == before.number && now.hash != before.hash)
-        .then(|| format!("its entry {} is another one than it was", now.number))
+        .then(|| format!("its entry {} has changed", now.number))
 }
 
 /// Whether `me` is one of the witnesses of `node`: those of the `others` that come first by a hash
@@ -142,7 +142,7 @@ mod tests {
     fn a_log_that_goes_back_or_is_another_one_is_noticed() {
         assert_eq!(contradiction(head(4, "a"), head(5, "b")), None);
         assert_eq!(contradiction(head(4, "a"), head(4, "a")), None);
-        assert!(contradiction(head(4, "a"), head(3, "c")).unwrap().contains("had reached entry 4"));
-        assert!(contradiction(head(4, "a"), head(4, "b")).unwrap().contains("another one"));
+        assert!(contradiction(head(4, "a"), head(3, "c")).unwrap().contains("previously reached entry 4"));
+        assert!(contradiction(head(4, "a"), head(4, "b")).unwrap().contains("has changed"));
     }
 }

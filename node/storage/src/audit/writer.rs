@@ -158,7 +158,7 @@ impl Writer {
         if self.complained.is_none_or(|at| at.elapsed() >= COMPLAINT_INTERVAL) {
             self.complained = Some(Instant::now());
             tracing::error!(
-                "the audit log can't be written, and what happens is only counted: {error:#}"
+                "the audit log can't be written, so events are only counted: {error:#}"
             );
         }
     }

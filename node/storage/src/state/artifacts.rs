@@ -36,7 +36,7 @@ pub enum StoreArtifactError {
     #[error(transparent)]
     Refused(#[from] ArtifactError),
     /// It is something else than what was asked for.
-    #[error("asked for {wanted}, got {found}")]
+    #[error("expected {wanted}, got {found}")]
     WrongDigest {
         /// The digest that was requested.
         wanted: Digest,
@@ -55,7 +55,7 @@ impl ArtifactStore {
     /// The store in `folder`.
     pub fn open(folder: PathBuf) -> Result<Self> {
         data_dir::make_private_folder(&folder)
-            .with_context(|| format!("can't make {}", folder.display()))?;
+            .with_context(|| format!("can't create {}", folder.display()))?;
         Ok(Self { folder, opened: Instant::now(), set_aside_at: Arc::default() })
     }
 
@@ -93,9 +93,9 @@ impl ArtifactStore {
         match check(wanted, &bytes, trusted) {
             Ok(publishers) => Ok(Some((bytes, publishers))),
             Err(StoreArtifactError::WrongDigest { .. }) => {
-                tracing::warn!(file = %path.display(), "a damaged artifact is thrown away; it will be fetched again");
+                tracing::warn!(file = %path.display(), "deleting a damaged artifact; it will be fetched again");
                 if let Err(error) = fs::remove_file(&path) {
-                    tracing::warn!(file = %path.display(), %error, "it can't be removed");
+                    tracing::warn!(file = %path.display(), %error, "can't delete the damaged artifact");
                 }
                 Ok(None)
             }
@@ -183,7 +183,7 @@ impl ArtifactStore {
         }
         self.set_aside_at().insert(digest, Instant::now());
         if let Err(error) = data_dir::replace_file(&self.note_path(digest), b"") {
-            tracing::warn!(%digest, error = format!("{error:#}"), "an artifact that no app needs stays");
+            tracing::warn!(%digest, error = format!("{error:#}"), "failed to mark an unused artifact for removal");
         }
     }
 
@@ -209,7 +209,7 @@ impl ArtifactStore {
             match removed {
                 Ok(()) => _ = self.set_aside_at().remove(&digest),
                 Err(error) => {
-                    tracing::warn!(%digest, %error, "an artifact that was set aside can't be removed");
+                    tracing::warn!(%digest, %error, "can't remove an unused artifact");
                 }
             }
         }

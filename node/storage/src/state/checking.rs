@@ -45,7 +45,7 @@ impl Checking {
             tracing::info!(
                 file = %self.path.display(),
                 mib = begun.size >> 20,
-                "the last run did not end in good order: the database is checked, {:.0}% done",
+                "the last shutdown was not clean: checking the database, {:.0}% done",
                 progress * 100.0
             );
         }
@@ -58,7 +58,7 @@ impl Checking {
         let reader = std::thread::Builder::new().name("wattle-db-ahead".into());
         // Without it, the check only takes longer.
         if let Err(error) = reader.spawn(move || read_ahead(&path, most, &ends)) {
-            tracing::debug!(%error, "the database is not read ahead");
+            tracing::debug!(%error, "can't read the database ahead");
         }
         Begun { at: Instant::now(), size, is_over }
     }
@@ -69,7 +69,7 @@ impl Drop for Checking {
         let Some(begun) = self.begun.get() else { return };
         begun.is_over.store(true, Ordering::Relaxed);
         if begun.size >= LARGE_FILE_BYTES {
-            tracing::info!(took = ?begun.at.elapsed(), "the database is checked");
+            tracing::info!(took = ?begun.at.elapsed(), "finished checking the database");
         }
     }
 }

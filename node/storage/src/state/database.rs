@@ -68,9 +68,9 @@ impl Database {
         let file = DatabaseFile::open(path).with_context(|| {
             format!(
                 "can't open the database {}; if it was copied while its node ran, copy again with \
-                 `wattle backup`, which may be done then; if the disk is damaged, restore a backup (`wattle \
-                 restore`), or move the file away and start again: records come back from other nodes, \
-                 key-value data does not",
+                 `wattle backup`, which is safe on a running node; if the disk is damaged, \
+                 restore a backup (`wattle restore`), or move the file away and start again: \
+                 records come back from other nodes, key-value data does not",
                 path.display()
             )
         })?;
@@ -188,7 +188,7 @@ impl Database {
         // A full queue means a disk that can't keep up: say so at once, rather than holding up
         // the thread that asks.
         jobs.try_send((haste, job))
-            .map_err(|_| anyhow::anyhow!("overloaded: {QUEUE} writes wait for the disk already"))
+            .map_err(|_| anyhow::anyhow!("overloaded: {QUEUE} writes are already waiting for the disk"))
     }
 }
 
@@ -252,10 +252,10 @@ fn give_room_back(file: &DatabaseFile, reserve: &Reserve) {
         Ok((before, after)) => {
             reserve.room_given();
             let (before, after) = (before >> 20, after >> 20);
-            tracing::info!(before, after, took = ?begun.elapsed(), "the disk was nearly full: the database takes less of it, in MiB");
+            tracing::info!(before, after, took = ?begun.elapsed(), "the disk was nearly full: compacted the database (sizes in MiB)");
         }
         // It is tried again after the next write.
-        Err(error) => tracing::debug!(%error, "what was deleted can't be given back to the disk"),
+        Err(error) => tracing::debug!(%error, "can't compact the database"),
     }
 }
 

@@ -218,7 +218,7 @@ impl KeyValueTables {
             let _place = place;
             Database::read_again(|| read(&tables))
         };
-        tokio::task::spawn_blocking(read).await.context("reading the store broke off")?
+        tokio::task::spawn_blocking(read).await.context("reading the store was aborted")?
     }
 
     async fn set(
@@ -302,11 +302,11 @@ fn increment(
         None => 0,
         Some(value) => match std::str::from_utf8(value.value()).ok().and_then(|t| t.parse().ok()) {
             Some(number) => number,
-            None => bail!("the value of `{key}` is not a number, it can't be incremented"),
+            None => bail!("the value of `{key}` is not a number, so it can't be incremented"),
         },
     };
     let Some(sum) = u64::checked_add(old, delta) else {
-        bail!("`{key}` would pass the largest number of 64 bits");
+        bail!("`{key}` would overflow a 64-bit integer");
     };
     spacer::insert(table, store, 1)?;
     table.insert((store, bucket, key), sum.to_string().as_bytes())?;

@@ -100,7 +100,7 @@ impl MessageTables {
                     Ok(head) => all.messages.push(stored(sequence.value(), head)),
                     Err(error) => tracing::error!(
                         sequence = sequence.value(), %error,
-                        "a message on disk can't be read; it is left out"
+                        "skipping an unreadable message on disk"
                     ),
                 }
             }
@@ -260,14 +260,14 @@ impl MessageStore for MessageTables {
         sequences: &'a [u64],
     ) -> BoxFuture<'a, Result<Vec<Option<Vec<u8>>>, StoreError>> {
         Box::pin(async move {
-            let closed = |_| StoreError("the messages on disk are closed".into());
+            let closed = |_| StoreError("the message store is closed".into());
             let place = Arc::clone(&self.readers).acquire_owned().await.map_err(closed)?;
             let (database, sequences) = (self.database.clone(), sequences.to_vec());
             let read = move || {
                 let _place = place;
                 Database::read_again(|| bodies(&database, &sequences)).map_err(failed)
             };
-            let broke_off = |error| Err(StoreError(format!("reading messages broke off: {error}")));
+            let broke_off = |error| Err(StoreError(format!("reading messages was aborted: {error}")));
             tokio::task::spawn_blocking(read).await.unwrap_or_else(broke_off)
         })
     }

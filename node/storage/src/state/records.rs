@@ -111,13 +111,13 @@ impl RecordTable {
             None => {
                 let why = match &in_use {
                     Ok(Some(in_use)) => {
-                        format!("tables number {} are not there", in_use.generation)
+                        format!("the tables of generation {} are missing", in_use.generation)
                     }
-                    Ok(None) => "their number is not there".to_string(),
-                    Err(error) => format!("their number can't be read: {error:#}"),
+                    Ok(None) => "their generation number is missing".to_string(),
+                    Err(error) => format!("their generation number can't be read: {error:#}"),
                 };
                 loaded.damaged.push(format!(
-                    "which tables hold the records is not sure ({why}); all that are there are read"
+                    "can't determine which tables hold the records ({why}); reading all of them"
                 ));
                 found.iter().filter_map(|name| generation_of(name)).collect()
             }
@@ -143,7 +143,7 @@ impl RecordTable {
         let is_short = should.is_some_and(|should| should != found as u64);
         if let Some(why) = &broken {
             loaded.damaged.push(format!(
-                "the table {name} is broken in the middle ({why}); {found} of its rows could be read"
+                "the table {name} is partly corrupt ({why}); {found} of its rows could be read"
             ));
         } else if let Some(should) = should.filter(|_| is_short) {
             loaded
@@ -171,9 +171,9 @@ impl RecordTable {
             Ok(names.filter(|name| generation_of(name).is_some()).collect())
         });
         match catch_unwind(list) {
-            Ok(listed) => listed.context("can't read which tables of records the database has"),
+            Ok(listed) => listed.context("can't list the record tables of the database"),
             Err(_) => {
-                anyhow::bail!("the database panicked when asked for the tables of the records")
+                anyhow::bail!("the database panicked while listing the record tables")
             }
         }
     }
@@ -194,7 +194,7 @@ impl RecordTable {
         let Some(value) = value else { return Ok(None) };
         let (seal, bytes) =
             value.split_at_checked(SEAL_BYTES).context("it is shorter than its seal")?;
-        anyhow::ensure!(self.seal.holds(IN_USE_NAME, bytes, seal), "it is not what was written");
+        anyhow::ensure!(self.seal.holds(IN_USE_NAME, bytes, seal), "it does not match its seal");
         Ok(Some(wire::decode(bytes)?))
     }
 

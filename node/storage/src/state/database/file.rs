@@ -79,7 +79,7 @@ impl DatabaseFile {
     /// Begins a transaction. The caller holds [`Self::lock_writes`].
     pub(super) fn begin_write(&self) -> Result<WriteTransaction> {
         let database = self.ensure_open()?;
-        let mut transaction = database.begin_write().context("no transaction can be begun")?;
+        let mut transaction = database.begin_write().context("can't begin a transaction")?;
         transaction.set_quick_repair(self.size().is_ok_and(|size| size >= LARGE_FILE_BYTES));
         Ok(transaction)
     }
@@ -130,9 +130,9 @@ impl DatabaseFile {
             return Ok(Arc::clone(database));
         }
         let database =
-            open_file(&self.path, &self.losses).context("can't open the database again")?;
+            open_file(&self.path, &self.losses).context("can't reopen the database")?;
         let database = Arc::new(database);
-        tracing::info!(file = %self.path.display(), "the database is open again");
+        tracing::info!(file = %self.path.display(), "reopened the database");
         *open = Some(Arc::clone(&database));
         Ok(database)
     }
@@ -145,7 +145,7 @@ impl DatabaseFile {
     pub(super) fn compact(&self) -> Result<(u64, u64)> {
         let _writing = self.lock_writes();
         let before = self.size()?;
-        ensure!(before <= MAX_COMPACTED_BYTES, "it is too large to do without for so long");
+        ensure!(before <= MAX_COMPACTED_BYTES, "it is too large to compact while the node runs");
         let mut open = self.open.write().unwrap_or_else(PoisonError::into_inner);
         let database = open.take().context("it is closed")?;
         let mut database = match Arc::try_unwrap(database) {
@@ -190,7 +190,7 @@ fn close<T>(database: T) {
         Ok(())
     });
     if let Err(error) = closed {
-        tracing::error!(%error, "can't close the database in good order");
+        tracing::error!(%error, "can't close the database cleanly");
     }
 }
 

@@ -130,7 +130,7 @@ impl Guard {
         keys: impl IntoIterator<Item = &'k String>,
     ) -> Result<()> {
         let mut state = self.state.lock();
-        let handoffs = state.handoffs.as_ref().context("the moves of stores were not read yet")?;
+        let handoffs = state.handoffs.as_ref().context("the state of store moves is not loaded yet")?;
         if let Access::Refuse(away) = Handoff::access(handoffs.get(store)) {
             return Err(away.into());
         }
@@ -172,7 +172,7 @@ impl Guard {
         let Some(changes) = state.leaving.get_mut(store) else { return Ok(BTreeSet::new()) };
         ensure!(
             changes.bytes < MAX_CHANGED,
-            "more is written to it than can be copied meanwhile; try again at a quieter time"
+            "it is written to faster than it can be copied; try again when the load is lower"
         );
         changes.is_held = hold;
         changes.bytes = 0;

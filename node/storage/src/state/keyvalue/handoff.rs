@@ -70,8 +70,8 @@ pub enum StoreAway {
     Moving,
     /// Two changes of the app were made at the same time, and the one that won names the former home.
     #[error(
-        "its data was moved to node {0}, and a change of the app that was made at the same time names this node as its \
-         home again; make that node its home: wattle store mv APP/STORE --to {0}"
+        "its data was moved to node {0}, but a concurrent change of the app names this node as \
+         its home again; make that node its home: wattle store mv APP/STORE --to {0}"
     )]
     Moved(NodeId),
     /// Another provider answers in its place.
@@ -79,7 +79,8 @@ pub enum StoreAway {
     Switched(ComponentId),
     /// No move ends like this: the record is another one's.
     #[error(
-        "only a part of its data has come here from node {0}; make that node its home: wattle store mv APP/STORE --to {0}"
+        "only part of its data has arrived from node {0}; make that node its home: wattle store \
+         mv APP/STORE --to {0}"
     )]
     Unfinished(NodeId),
 }
@@ -90,11 +91,11 @@ pub enum HandoffError {
     #[error("it is the store's home already")]
     IsHome,
     #[error(
-        "it has other data of this store, perhaps from an earlier time; if nobody needs that, delete it first: wattle \
-         store rm APP/STORE --copies"
+        "it has other data of this store, perhaps from an earlier time; if that is not needed, \
+         delete it first: wattle store rm APP/STORE --copies"
     )]
     HasData,
-    #[error("no such copy of this store is on its way")]
+    #[error("no such transfer of this store is in progress")]
     NotReceiving,
     #[error("it has served the store already")]
     Adopted,

@@ -89,7 +89,7 @@ impl KeyValueTables {
                 walked += 1;
                 read += value.value().len();
                 if walked >= MAX_WALK || read >= MAX_PAGE_BYTES {
-                    bail!("the cursor {given} is not known (any more): begin the listing again");
+                    bail!("the cursor {given} is unknown or has expired: restart the listing");
                 }
                 continue;
             }
