@@ -78,7 +78,7 @@ async fn what_runs_stops_when_its_publisher_or_a_rule_goes() {
     a.verb(["publisher", "rm", publisher.public()]).await.ok();
     refused(&a, "store/echo", &b, &[publisher.public(), "not trusted"]).await;
     let said = a.verb(["publisher", "rm", publisher.public()]).await.refused_in_one_line();
-    assert!(said.contains("no publisher"), "{said}");
+    assert!(said.contains("not a declared publisher"), "{said}");
 }
 
 #[tokio::test]

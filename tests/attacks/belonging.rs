@@ -307,7 +307,7 @@ async fn a_mesh_for_development_is_one_node_on_loopback_whose_owner_is_its_admin
     );
     // Its owner is told what it is.
     dev.has_logged("a mesh for development: this node alone, on loopback").await;
-    dev.has_logged("Its authority's key was thrown away").await;
+    dev.has_logged("Its authority's key was discarded").await;
     let ls = dev.verb(["operator", "ls"]).await.ok();
     assert!(ls.contains("admin"), "{ls}");
     // The node itself can't declare: only the key of its owner can.
@@ -326,7 +326,7 @@ async fn a_mesh_for_development_is_one_node_on_loopback_whose_owner_is_its_admin
     let up = [OsStr::new("up"), "--dev".as_ref(), "--data".as_ref(), real.data().as_os_str()];
     let answer = command::wattle(up).await;
     assert_eq!(answer.code, Some(1), "{answer:?}");
-    assert!(answer.stderr.contains("which is none for development"), "{answer:?}");
+    assert!(answer.stderr.contains("which is not a development mesh"), "{answer:?}");
 }
 
 #[tokio::test]

@@ -73,7 +73,7 @@ impl Gateway {
         // A socket belongs to the threads that it was made on.
         let listen = async |address, what, flag| {
             work.spawn(TcpListener::bind(address)).await?.with_context(|| {
-                format!("can't serve {what} on {address}; name another address with {flag}")
+                format!("can't serve {what} on {address}; choose another address with {flag}")
             })
         };
         let https = match &options.https {
@@ -171,7 +171,7 @@ impl Entrance {
             let server = Arc::clone(&self.server);
             self.open.spawn(async move {
                 if let Err(error) = server.serve(stream, address, handshake).await {
-                    tracing::debug!(%address, %error, "an HTTP connection broke off");
+                    tracing::debug!(%address, %error, "an HTTP connection failed");
                 }
                 drop(client);
             });

@@ -108,7 +108,7 @@ impl InboundDispatcher {
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         if header.hops > CallHeader::MAX_HOPS {
-            let message = format!("the call has passed {} nodes: it goes round", header.hops);
+            let message = format!("the call has passed through {} nodes: it is in a loop", header.hops);
             return Err(CallError::new(ErrorKind::NotAllowed, message));
         }
         // What is not a call of a component has boxes of its own: each call's future would else have room for all of it,

@@ -395,7 +395,7 @@ fn compiler(time: Duration, memory: Option<u64>) -> Result<CompilerProcess> {
     let running = PathBuf::from("/proc/self/exe");
     let program = match running.exists() {
         true => running,
-        false => std::env::current_exe().context("can't find this program, to compile with")?,
+        false => std::env::current_exe().context("can't find this executable, which is needed to compile components")?,
     };
     let seconds = time.as_secs().saturating_mul(4).to_string();
     let args = ["compile".into(), "--seconds".into(), seconds.into(), "--memory".into()].to_vec();

@@ -66,11 +66,11 @@ pub(crate) async fn run(prefetcher: Prefetcher, mesh: Mesh, stop: CancellationTo
                 fetched = fetched => fetched,
             };
             match fetched {
-                Ok(()) => tracing::debug!(%id, %digest, "holds a copy of its file"),
+                Ok(()) => tracing::debug!(%id, %digest, "prefetched a file"),
                 Err(why) => {
                     if logged.insert(digest) {
                         let why = why.to_string();
-                        tracing::info!(%id, why, "can't fetch a copy of its file; trying again");
+                        tracing::info!(%id, why, "can't prefetch a file; trying again");
                     }
                     pause = RETRY_DELAY;
                 }

@@ -119,7 +119,7 @@ impl QuestionService {
         let arguments = match route.encoding {
             Encoding::Signed => self.authorizer.authorize_operator_call(route, payload)?,
             _ => std::str::from_utf8(payload)
-                .map_err(|_| CallError::new(ErrorKind::Internal, "the arguments are no text"))?,
+                .map_err(|_| CallError::new(ErrorKind::Internal, "the arguments are not valid UTF-8"))?,
         };
         let question = Question {
             target: route.target.clone(),
@@ -127,7 +127,7 @@ impl QuestionService {
             arguments: arguments.into(),
         };
         let place = ANSWERS.try_acquire().map_err(|_| {
-            let message = format!("this node answers {MAX_ANSWERS} questions already, its limit");
+            let message = format!("this node is already answering {MAX_ANSWERS} queries, its limit");
             CallError::new(ErrorKind::Overloaded, message)
         })?;
         let answer = self.answer(&question).await?;
@@ -173,7 +173,7 @@ impl QuestionService {
         }
         let reply = reply.map_err(|error| match error.kind {
             ErrorKind::Deadline => {
-                let message = format!("it has not answered within {ANSWER_TIMEOUT:?}");
+                let message = format!("it did not respond within {ANSWER_TIMEOUT:?}");
                 CallError::new(error.kind, message)
             }
             _ => error,
@@ -210,5 +210,5 @@ impl QuestionService {
 }
 
 /// Why another node is not asked.
-const UNSIGNED: &str = "in a mesh with operators, other nodes answer only what one of them has signed: say whose key \
-                        (--operator-key, or operator.key in the data folder)";
+const UNSIGNED: &str = "in a mesh with operators, requests to other nodes must be signed: provide an operator's key \
+     (--operator-key, or operator.key in the data folder)";

@@ -176,7 +176,7 @@ impl StateRefresher {
         match may_sign(&self.policy, desired, provider, backend, digest, publisher) {
             Ok(()) => true,
             Err(why) => {
-                tracing::warn!(%provider, why = why.to_string(), "its process is ended");
+                tracing::warn!(%provider, why = why.to_string(), "stopping the provider's process");
                 false
             }
         }

@@ -202,12 +202,12 @@ impl SecretService {
         let holders = view.nodes.values().filter(|node| !node.is_self && node.is_reachable());
         let holders: Vec<NodeId> =
             holders.map(|node| node.id).filter(|node| secret.is_for(*node)).collect();
-        let mut why = "it is not sealed to this node, and no node that could re-seal it is reached"
+        let mut why = "it is not sealed to this node, and no node that could re-seal it is reachable"
             .to_string();
         for holder in holders.into_iter().take(MAX_HOLDERS_ASKED) {
             let asked = timeout(SECRET_REQUEST_TIMEOUT, self.ask_for(holder, about, version)).await;
             let asked = asked
-                .unwrap_or_else(|_| Err(format!("no answer within {SECRET_REQUEST_TIMEOUT:?}")));
+                .unwrap_or_else(|_| Err(format!("no response within {SECRET_REQUEST_TIMEOUT:?}")));
             let opened = asked.and_then(|resealed| Ok((open(&resealed)?, resealed)));
             match opened {
                 Ok((opened, resealed)) => {
@@ -218,7 +218,7 @@ impl SecretService {
                     why = format!(
                         "it is not sealed to this node, and {holder} did not re-seal it: {error}"
                     );
-                    tracing::warn!(%about, %holder, %error, "a secret was not re-sealed");
+                    tracing::warn!(%about, %holder, %error, "failed to re-seal a secret");
                 }
             }
         }
@@ -254,18 +254,18 @@ impl SecretService {
             wire::decode(payload).map_err(|error| refused(error.to_string()))?;
         let about = asks.about;
         if about.component != header.route.target {
-            return Err(refused("it asks for the secret of another component".into()));
+            return Err(refused("the request is for the secret of another component".into()));
         }
         let records = self.state.mesh_started()?.records();
         let (secret, version) = secret_in(&records, &about)
-            .ok_or_else(|| refused(format!("there is no secret `{about}`, as far as is known")))?;
+            .ok_or_else(|| refused(format!("there is no secret `{about}`, as far as this node knows")))?;
         if version != asks.version {
-            return Err(refused(format!("of `{about}` another version is known here")));
+            return Err(refused(format!("this node has a different version of `{about}`")));
         }
         if !self.may_have(&self.state.desired(), &about.component)?.contains(&from) {
             let message = format!(
-                "node {from} may not have `{about}`: it does not carry the labels that \
-                 `{}` is placed by",
+                "node {from} may not have `{about}`: it does not carry the labels that `{}` \
+                 requires",
                 about.component
             );
             return Err(refused(message));

@@ -166,7 +166,7 @@ impl Driver {
     async fn ended(&mut self, ended: Result<(Id, Result<(), CallError>), JoinError>) {
         let (id, result) = match ended {
             Ok((id, result)) => (id, result.map_err(|error| error.to_string())),
-            Err(error) => (error.id(), Err(format!("this node has a fault: {error}"))),
+            Err(error) => (error.id(), Err(format!("internal error on this node: {error}"))),
         };
         let Some(firing) = self.firings.remove(&id) else { return };
         let mut out = Vec::new();
@@ -187,7 +187,7 @@ impl Driver {
                     let (key, body) = report.to_record(self.host.state.id());
                     if let Err(error) = self.mesh.put_record(key, body).await {
                         let app = &report.app;
-                        tracing::warn!(%app, %error, "can't store what timers have run; trying again");
+                        tracing::warn!(%app, %error, "failed to record timer runs; trying again");
                     }
                 }
                 // A node that stops begins nothing. What it has noted as begun, another one takes over.

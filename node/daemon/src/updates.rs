@@ -61,10 +61,10 @@ async fn step(driver: &UpdateDriver, mesh: &Mesh) -> Time {
             Output::Write(report) => {
                 let (key, body) = report.to_record(driver.state.id());
                 if let Err(error) = mesh.put_record(key, body).await {
-                    tracing::warn!(%error, "can't store how updates of apps are doing; trying again");
+                    tracing::warn!(%error, "failed to record the progress of app updates; trying again");
                 }
             }
-            Output::Changed(app) => tracing::debug!(%app, "goes by another version"),
+            Output::Changed(app) => tracing::debug!(%app, "switched to another version"),
             Output::Ended { app, outcome } => log(&app, &outcome),
         }
     }
@@ -102,7 +102,7 @@ fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time,
 fn log(app: &AppName, outcome: &Outcome) {
     match outcome {
         Outcome::WentBack(failure) => {
-            tracing::warn!(%app, why = failure.why, "went back to the version before");
+            tracing::warn!(%app, why = failure.why, "rolled back to the previous version");
         }
         Outcome::Stopped(failure) => {
             tracing::warn!(%app, why = failure.why, "the update has stopped");

@@ -114,7 +114,7 @@ async fn a_viewer_looks_over_the_network_and_changes_nothing_anywhere() {
     let looking = ops.token(&site.node, &["--read-only"]).await;
     ops.verb(&site.url(), &looking, &["nodes"]).await.ok();
     let said = ops.verb(&site.url(), &looking, &["rm", "echo"]).await.refused();
-    assert!(said.contains("this token is one of a viewer"), "{said}");
+    assert!(said.contains("the token's role is viewer"), "{said}");
 
     let refused =
         site.node.written("api-refused", |entry| entry["request"] == "POST /v1/leave").await;
@@ -209,7 +209,7 @@ async fn without_a_good_token_nobody_is_told_anything() {
     let (status, said) = ask(site.at, look, &[("host", &host)]).await;
     assert_eq!(status, 401, "{said}");
     assert!(
-        said.contains("no token was shown") && said.contains("www-authenticate: Bearer"),
+        said.contains("no token was provided") && said.contains("www-authenticate: Bearer"),
         "{said}"
     );
     assert!(!said.contains(site.node.id()) && !said.contains("mesh:"), "{said}");
@@ -230,7 +230,7 @@ async fn without_a_good_token_nobody_is_told_anything() {
             "belongs to another mesh",
         ),
         (site.token(&key, |body| body.node = Some(node)), "valid only for node"),
-        (site.token(&stranger, |_| {}), "is no operator of this mesh"),
+        (site.token(&stranger, |_| {}), "is not an operator of this mesh"),
     ] {
         let (status, said) = ask_with(site.at, look, &token).await;
         assert_eq!(status, 401, "{token}: {said}");
@@ -258,7 +258,7 @@ async fn without_a_good_token_nobody_is_told_anything() {
         holds(status == 429, status).map(|()| said)
     })
     .await;
-    assert!(again.contains("none is looked at"), "{again}");
+    assert!(again.contains("too many invalid tokens"), "{again}");
 }
 
 #[tokio::test]

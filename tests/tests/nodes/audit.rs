@@ -80,11 +80,11 @@ async fn what_is_let_in_declared_run_and_refused_is_written_down_and_a_change_of
     fs::write(&path, cut).unwrap();
     let answer = verify(node.data()).await;
     assert_eq!(answer.code, Some(1), "{answer:?}");
-    assert!(answer.stdout.contains("taken out at its end"), "{answer:?}");
+    assert!(answer.stdout.contains("removed from its end"), "{answer:?}");
     // The node says so itself, and goes on.
     node.restart_without_flags().await;
     let damaged = entries_of_damaged(&node).await;
-    assert!(damaged.contains("taken out at its end"), "{damaged}");
+    assert!(damaged.contains("removed from its end"), "{damaged}");
 }
 
 /// What a node that was started on a log that is not whole has written into it.
@@ -135,7 +135,7 @@ async fn a_log_that_was_cut_short_with_its_signature_is_noticed_by_the_others() 
     let answer =
         wattle(["audit".as_ref(), "verify".as_ref(), export.as_os_str(), alone.as_os_str()]).await;
     assert_eq!(answer.code, Some(1), "{answer:?}");
-    assert!(answer.stdout.contains("has seen that it reached entry"), "{answer:?}");
+    assert!(answer.stdout.contains("witnessed entry"), "{answer:?}");
 
     a.restart_without_flags().await;
     eventually("the other notices", WITNESSED, async || {

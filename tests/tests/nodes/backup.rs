@@ -63,7 +63,7 @@ async fn a_node_goes_on_from_a_backup_that_was_made_while_it_worked() {
     let said = command::failing_up(up).await.refused_in_one_line();
     assert!(said.contains("is a backup") && said.contains("wattle restore"), "{said}");
     assert!(restore(&folder, a.data()).await.refused_in_one_line().contains("is not empty"));
-    assert!(restore(mesh.folder(), &folder).await.refused_in_one_line().contains("no backup"));
+    assert!(restore(mesh.folder(), &folder).await.refused_in_one_line().contains("not a backup"));
 
     let data = mesh.folder().join("restored");
     assert_eq!(restore(&folder, &data).await.ok().trim(), a.id());

@@ -94,7 +94,7 @@ async fn nobody_works_for_a_client_that_has_gone_and_one_that_is_there_is_served
     client.write_all(head.as_bytes()).await.unwrap();
     busy(&node, 1).await;
     node.process().terminate();
-    node.has_logged("finishing the calls under way").await;
+    node.has_logged("draining calls in flight").await;
     client.write_all(b"again").await.unwrap();
     let mut answer = String::new();
     within("the answer", PATIENCE, client.read_to_string(&mut answer)).await.unwrap();

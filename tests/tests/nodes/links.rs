@@ -157,7 +157,7 @@ async fn the_next_call_goes_along_the_new_link_and_the_apps_own_comes_back() {
         a.verb(["link", "put", "market/basket", PRICING, "second"]).await.ok();
         assert_eq!(asked(&a).await, "market/second");
         let said = a.verb(["link", "rm", "market/basket", PRICING]).await.ok();
-        assert!(said.contains("counts again: to `market/pricing`"), "{said}");
+        assert!(said.contains("applies again: to `market/pricing`"), "{said}");
         assert_eq!(asked(&a).await, "market/pricing");
     }
 
@@ -404,7 +404,7 @@ async fn what_can_not_be_linked_or_configured_is_refused_with_what_there_is() {
         ),
         (
             &["link", "put", "market/basket", "wasi:config", "pricing"],
-            &["`wasi:config`", "the node"],
+            &["`wasi:config`", "its node"],
         ),
         (
             &["link", "put", "market/basket", PRICING, "pricing", "--weight", "1000001"],
@@ -415,10 +415,10 @@ async fn what_can_not_be_linked_or_configured_is_refused_with_what_there_is() {
             &["`zone`", "1 to 128 bytes"],
         ),
         (&["link", "rm", "market/basket", PRICING], &["the app's own", "manifest"]),
-        (&["link", "rm", "market/basket", PRICING, "--name", "x"], &["no link `x`", "it has none"]),
+        (&["link", "rm", "market/basket", PRICING, "--name", "x"], &["no link override `x`", "it has none"]),
         (&["config", "put", "market/none", "a=b"], &["`none`", "`market/basket`"]),
         (&["config", "put", "market/basket", &big], &["70000 bytes", "65536"]),
-        (&["config", "rm", "market/basket", "currency"], &["no value `currency`", "it has none"]),
+        (&["config", "rm", "market/basket", "currency"], &["no override of `currency`", "it has none"]),
     ] {
         let said = a.verb(args).await.refused_in_one_line();
         for part in parts {

@@ -190,7 +190,7 @@ async fn what_can_not_be_put_is_refused_with_the_reason() {
     let manifest = mesh.write("app.toml", APP);
     node.verb(["apply".as_ref(), "--wait".as_ref(), "0".as_ref(), manifest.as_os_str()]).await;
     let said = put("vault/keeper").await;
-    assert!(said.contains("nobody to seal a secret to"), "{said}");
+    assert!(said.contains("a secret can't be sealed to any node"), "{said}");
 }
 
 #[tokio::test]

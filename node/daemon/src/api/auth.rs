@@ -88,8 +88,7 @@ impl AuthMiddleware {
             .check(request.uri(), headers)
             .map_err(|error| Refusal::new(status_of(&error), error))?;
         if slot.is_limited() {
-            let why = "so many tokens from this address were invalid that none is looked at for a \
-                       while";
+            let why = "too many invalid tokens from this address; try again later";
             return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, why));
         }
         let (key, role) = self.identify(headers).inspect_err(|refusal| {
@@ -114,9 +113,9 @@ impl AuthMiddleware {
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
         };
         let token = bearer(headers).ok_or_else(|| {
-            refuse("no token was shown: make one (wattle token), and give it with --token".into())
+            refuse("no token was provided: create one (wattle token) and pass it with --token".into())
         })?;
-        let not_taken = |why: String| refuse(format!("this token is not taken: {why}"));
+        let not_taken = |why: String| refuse(format!("invalid token: {why}"));
         let token = AccessToken::from_text(token).map_err(|error| not_taken(error.to_string()))?;
         token
             .verify(mesh.mesh_id(), self.state.id(), WallClock::default().now())
@@ -125,12 +124,12 @@ impl AuthMiddleware {
         let proven = |why: String| Refusal { operator: Some(key), ..not_taken(why) };
         let role = rights
             .role(&key)
-            .ok_or_else(|| proven(format!("{key} is no operator of this mesh (any more)")))?;
+            .ok_or_else(|| proven(format!("{key} is not an operator of this mesh (any more)")))?;
         // What a member says counts there, and so nobody has said who may look.
         if !rights.has_operators() && role != Role::Authority {
             return Err(proven(
-                "this mesh has no admin yet, so only tokens of its own key are taken; make one \
-                 (wattle operator add --admin)"
+                "this mesh has no admin yet, so only tokens signed by the mesh key are accepted; \
+                 add an admin (wattle operator add --admin)"
                     .into(),
             ));
         }
@@ -240,10 +239,10 @@ async fn pass(
             tokio::select! {
                 response = upload => response,
                 () = tokio::time::sleep(uploads::UPLOAD_TIMEOUT) => {
-                    turn_away(StatusCode::REQUEST_TIMEOUT, "the artifact took too long to arrive")
+                    turn_away(StatusCode::REQUEST_TIMEOUT, "the artifact upload timed out")
                 }
                 () = auth.gone(caller.clone(), token.clone()) => {
-                    turn_away(StatusCode::UNAUTHORIZED, "this token is not good any more")
+                    turn_away(StatusCode::UNAUTHORIZED, "this token is no longer valid")
                 }
             }
         }

@@ -74,13 +74,13 @@ pub(super) enum Needs<'a> {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Forbidden {
     #[error(
-        "only root may ask that of this machine's service: sudo wattle … --data {}",
+        "only root may send this request to this machine's service: sudo wattle … --data {}",
         SERVICE_DATA
     )]
     NotRoot,
-    #[error("it is not for the network: ask the node through its own socket")]
+    #[error("this request is not available over the network: use the node's own socket")]
     LocalOnly,
-    #[error("it needs {wanted}, and this token is one of a {role}")]
+    #[error("this request needs {wanted}, but the token's role is {role}")]
     Role { wanted: String, role: Role },
 }
 

@@ -235,7 +235,7 @@ async fn apply(
                 notes.extend(providers.silent_backends(&app).await);
             }
             let clock_off = state.mesh().and_then(|mesh| mesh.wrong_clock());
-            notes.extend(clock_off.map(|off| format!("{off}: set it right")));
+            notes.extend(clock_off.map(|off| format!("{off}: correct the clock")));
             Json(ApplyReply { app: app.name, notes }).into_response()
         }
         Err(error) => apply_failure(&error),
@@ -262,7 +262,7 @@ async fn changes(
     match key.parse::<RecordKey>() {
         // Sealed as it is, it is for nobody who only looks.
         Ok(RecordKey::Secret(about)) if !caller.covers(&about.component.app) => {
-            let why = format!("this token is not one of a deployer of `{}`", about.component.app);
+            let why = format!("this token does not belong to a deployer of `{}`", about.component.app);
             failure(StatusCode::FORBIDDEN, why)
         }
         Ok(key) => {
@@ -330,12 +330,12 @@ fn check_call(
     target: &ComponentId,
 ) -> Result<(), Box<Response>> {
     if !caller.covers(&target.app) {
-        let why = format!("this token is not one of a deployer of `{}`", target.app);
+        let why = format!("this token does not belong to a deployer of `{}`", target.app);
         return Err(Box::new(failure(StatusCode::FORBIDDEN, why)));
     }
     if caller.signs() && router.refuses_remote_operators(target) {
         let why =
-            "this node accepts operators' calls through its own socket alone (rule: operator)";
+            "this node accepts operators' calls only through its own socket (rule: operator)";
         return Err(Box::new(call_failure(CallError::new(ErrorKind::NotAllowed, why))));
     }
     Ok(())

@@ -25,7 +25,7 @@ pub struct HostName {
 
 /// A text that is not a [`HostName`].
 #[derive(Debug, thiserror::Error)]
-#[error("`{0}` is no host: expected NAME, or NAME:PORT ([ADDRESS]:PORT for IPv6)")]
+#[error("`{0}` is not a valid host: expected NAME, or NAME:PORT ([ADDRESS]:PORT for IPv6)")]
 pub struct InvalidHostName(String);
 
 impl FromStr for HostName {
@@ -56,16 +56,16 @@ impl FromStr for HostName {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Misdirected {
     /// It says nothing, or several things.
-    #[error("a request has one Host header")]
+    #[error("a request must have exactly one Host header")]
     NoHost,
     /// It is for another server.
     #[error(
-        "this API is not `{0}`: it is reached by the address that it listens on, and by the names \
-         that wattle up --api-host was told"
+        "this API is not `{0}`: use the address that it listens on, or a name given to wattle up \
+         --api-host"
     )]
     OtherHost(String),
     /// A page of another site made a browser send it.
-    #[error("a page of `{0}` may not use this API")]
+    #[error("a web page from `{0}` may not use this API")]
     OtherOrigin(String),
 }
 

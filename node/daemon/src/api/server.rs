@@ -76,7 +76,7 @@ impl Socket {
         }
         let listener = UnixListener::bind(path).with_context(|| {
             format!(
-                "can't make the API's socket {} (a path of a socket has at most 107 bytes; take a \
+                "can't create the API's socket {} (a socket path has at most 107 bytes; use a \
                  shorter --data)",
                 path.display()
             )
@@ -84,7 +84,7 @@ impl Socket {
         let file = SocketFile(path.to_path_buf());
         let mode = if is_for_group { 0o660 } else { 0o600 };
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
-            .with_context(|| format!("can't say who may use {}", path.display()))?;
+            .with_context(|| format!("can't set the permissions of {}", path.display()))?;
         Ok(Self { listener, is_for_group, _file: file })
     }
 
@@ -99,7 +99,7 @@ impl Socket {
         let served =
             axum::serve(self.listener, app).with_graceful_shutdown(stop.cancelled_owned()).await;
         if let Err(error) = served {
-            tracing::error!(%error, "the API's server ended");
+            tracing::error!(%error, "the API server failed");
         }
     }
 }

@@ -57,7 +57,7 @@ impl Remote {
     ) -> Result<Self> {
         // A socket belongs to the threads that it was made on.
         let listener = work.spawn(TcpListener::bind(address)).await?.with_context(|| {
-            format!("can't serve the API on {address}; name another address with --api")
+            format!("can't serve the API on {address}; choose another address with --api")
         })?;
         let hosts = Hosts::new(listener.local_addr()?, named);
         let acceptor = TlsAcceptor::from(Arc::new(tls::server(key)?));
@@ -94,20 +94,20 @@ impl Remote {
             let slot = match limiter.check(from) {
                 Ok(slot) => slot,
                 Err(why) => {
-                    tracing::debug!(%from, %why, "turned away a connection to the API");
+                    tracing::debug!(%from, %why, "rejected a connection to the API");
                     continue;
                 }
             };
             let (acceptor, app, watcher) = (acceptor.clone(), app.clone(), graceful.watcher());
             tokio::spawn(async move {
                 if let Err(error) = converse(stream, slot, acceptor, app, watcher).await {
-                    tracing::debug!(%from, error, "a connection to the API broke off");
+                    tracing::debug!(%from, error, "a connection to the API failed");
                 }
             });
         }
         drop(listener);
         if timeout(SHUTDOWN_TIMEOUT, graceful.shutdown()).await.is_err() {
-            tracing::debug!("some answers of the API were cut off");
+            tracing::debug!("some API responses were aborted");
         }
     }
 }

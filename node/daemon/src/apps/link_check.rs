@@ -14,19 +14,21 @@ const CLIENT: &str = "wasi:http/client";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkMismatch {
     /// The source does not import the contract.
-    #[error("`{from}` does not import `{contract}`; what it imports by links is {all}")]
+    #[error("`{from}` does not import `{contract}`; its linkable imports are {all}")]
     NotImported { from: String, contract: String, all: String },
     /// The target lacks interfaces that the source imports.
     #[error("`{to}` does not export {missing}, which `{from}` imports; it exports {all}")]
     NotExported { from: String, to: String, missing: String, all: String },
     /// An idempotent function is not imported.
     #[error(
-        "`idempotent` names `{name}`, and `{contract}` has no such function, as far as `{from}` imports it; it has {all}"
+        "`idempotent` names `{name}`, but `{from}` imports no such function from `{contract}`; it \
+         has {all}"
     )]
     UnknownIdempotent { from: String, contract: String, name: String, all: String },
     /// A granted function is not exported.
     #[error(
-        "its link of `{contract}` grants the function `{name}`, and `{to}` exports no such one; it has {all}"
+        "its link of `{contract}` grants the function `{name}`, but `{to}` exports no such \
+         function; it has {all}"
     )]
     UnknownGranted { to: String, contract: String, name: String, all: String },
 }

@@ -183,8 +183,8 @@ impl ValueSources {
             }
             (None, Some(file)) => format!("add a line {variable}=VALUE to {}", file.display()),
             (None, None) => format!(
-                "start it with --values-dir FOLDER, where the file `{name}` has it, or with {VARIABLE}{variable} in its \
-                 environment"
+                "start it with --values-dir FOLDER, where the file `{name}` contains the value, \
+                 or with {VARIABLE}{variable} in its environment"
             ),
         };
         NodeValueError::Missing { name: name.clone(), how }
@@ -263,7 +263,7 @@ mod tests {
         }
         fs::remove_file(&file).unwrap();
         fs::create_dir(&file).unwrap();
-        assert!(error("ALL").contains("it is no file"), "{}", error("ALL"));
+        assert!(error("ALL").contains("it is not a file"), "{}", error("ALL"));
         let none =
             ValueSources { readers: vec!["ALL".parse().unwrap()], ..ValueSources::default() };
         let error = NodeValues::new(none).config(&shop(), &component()).unwrap_err().to_string();

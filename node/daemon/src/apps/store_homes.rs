@@ -59,7 +59,7 @@ impl StoreHomes {
             *known = declared;
         }
         if let Err(error) = write_pairs(&self.path, known.iter()) {
-            tracing::warn!(%error, "where stores have their home is not remembered");
+            tracing::warn!(%error, "failed to save the homes of stores");
         }
     }
 

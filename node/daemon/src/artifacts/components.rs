@@ -31,7 +31,7 @@ pub(crate) async fn obtain(
             Err(NotLoaded::Missing(digest)) if fetched.insert(digest) => {
                 let artifact = spec.artifacts().find(|(known, _)| *known == digest);
                 let (_, publisher) =
-                    artifact.ok_or_else(|| format!("{digest} is none of its files"))?;
+                    artifact.ok_or_else(|| format!("{digest} is not one of its files"))?;
                 wait_for_holder(mesh, id, digest).await;
                 fetch(&loader.artifacts, mesh, failed_sources, id, digest, &[publisher]).await?;
             }
@@ -180,8 +180,8 @@ impl Loading<'_> {
                 Some(publisher) => signed.push(self.signed(digest, &[publisher])?),
                 None => built_in.push(Adapter::built_in(&digest).ok_or_else(|| {
                     format!(
-                        "it was declared with the adapter {digest}, which a later version of Wattle has built in: update \
-                         this node"
+                        "it was declared with the adapter {digest}, which is built into a later \
+                         version of Wattle: update this node"
                     )
                 })?),
             }

@@ -24,7 +24,7 @@ const HOLDER_WAIT: Duration = Duration::from_secs(3);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ArtifactFetchError {
     /// No reachable node holds the artifact.
-    #[error("no node that can be reached holds {0}")]
+    #[error("no reachable node holds {0}")]
     NoHolder(Digest),
     /// The holder refused the request, or it could not be sent.
     #[error(transparent)]
@@ -110,7 +110,7 @@ pub(crate) async fn fetch(
             Err(error) => {
                 failed_sources.note(holder, |node| mesh.view().node(node).is_some());
                 if is_guess {
-                    tracing::debug!(%holder, error = error.to_string(), "no artifact from another cell");
+                    tracing::debug!(%holder, error = error.to_string(), "failed to fetch the artifact from another cell");
                 } else {
                     why = error;
                 }
@@ -151,7 +151,7 @@ async fn fetch_from(
         timeout(FIRST_BYTE_TIMEOUT, mesh.fetch_artifact(holder, digest, MAX_ARTIFACT as u64));
     let failed = |why| ArtifactFetchError::Transfer { digest, holder, why };
     let source =
-        source.await.map_err(|_| failed(format!("no answer in {FIRST_BYTE_TIMEOUT:?}")))??;
+        source.await.map_err(|_| failed(format!("no response within {FIRST_BYTE_TIMEOUT:?}")))??;
     let bytes = read_in_time(source).await.map_err(failed)?;
     let (artifacts, publishers) = (artifacts.clone(), publishers.to_vec());
     let keep = move || artifacts.put(digest, &bytes, &publishers).map(drop);
@@ -175,7 +175,7 @@ async fn read_in_time(mut source: impl AsyncRead + Unpin) -> Result<Vec<u8>, Str
             Ok(Err(error)) => return Err(error.to_string()),
             Err(_) => {
                 let (count, elapsed) = (bytes.len(), begun.elapsed());
-                return Err(format!("only {count} bytes came in {elapsed:.0?}"));
+                return Err(format!("only {count} bytes arrived in {elapsed:.0?}"));
             }
         }
     }
@@ -205,7 +205,7 @@ mod tests {
     async fn who_sends_a_byte_at_a_time_is_given_up_and_a_slow_line_is_not() {
         let begun = Instant::now();
         let why = read_slowly(1, 100_000).await.unwrap_err();
-        assert!(why.contains("bytes came in"), "{why}");
+        assert!(why.contains("bytes arrived in"), "{why}");
         assert!(
             begun.elapsed() < FIRST_BYTE_TIMEOUT + Duration::from_secs(2),
             "{:?}",

@@ -18,7 +18,7 @@ use crate::state::NodeState;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunRefusal {
     /// Its publisher was revoked.
-    #[error("`{0}` may not run: {1}, who signed it, was revoked")]
+    #[error("`{0}` may not run: its publisher {1} was revoked")]
     Revoked(ComponentId, PublisherKey),
     /// Its publisher is not trusted.
     #[error(transparent)]
@@ -109,7 +109,7 @@ impl PublisherPolicy {
         if !self.running.refuse(id, why) {
             return;
         }
-        tracing::warn!(component = %id, why, "it may not run on this node");
+        tracing::warn!(component = %id, why, "the component may not run on this node");
         self.audit.note(AuditEvent::ComponentForbidden {
             component: id.clone(),
             digest: spec.digest,

@@ -25,34 +25,34 @@ pub(crate) enum ProviderFileError {
     #[error(transparent)]
     Refused(#[from] RunRefusal),
     /// The backend is not a process.
-    #[error("it is no process")]
+    #[error("it is not a process")]
     NotAProcess,
     /// This node allows no processes.
     #[error(
-        "this node runs no providers that are processes: wattle up --allow-processes PUBLISHER-KEY lets it; or name \
-         other nodes with `on`"
+        "this node does not allow process providers: enable them with wattle up --allow-processes \
+         PUBLISHER-KEY, or select other nodes with `on`"
     )]
     ProcessesNotAllowed,
     /// The declaration has the path of the program instead of a digest.
-    #[error("its program `{0}` was not sent along: apply it with this version of wattle")]
+    #[error("its program `{0}` was not uploaded: apply it with this version of wattle")]
     ProgramNotSigned(String),
     /// The program was not uploaded.
-    #[error("its program {0} was not sent along")]
+    #[error("its program {0} was not uploaded")]
     ProgramNotSent(Digest),
     /// The program was removed after it was fetched.
-    #[error("its program {0} is gone again")]
+    #[error("its program {0} was removed after it was fetched")]
     ProgramRemoved(Digest),
     /// The file is not a program.
-    #[error("its file is a component, and no program")]
+    #[error("its file is a component, not a program")]
     NotAProgram,
     /// The model was not uploaded.
-    #[error("its model {0} was not sent along")]
+    #[error("its model {0} was not uploaded")]
     ModelNotSent(Digest),
     /// The model of this provider has not been fetched yet.
-    #[error("the model of `{0}` is still on its way to this node")]
+    #[error("this node is still fetching the model of `{0}`")]
     ModelNotFetched(ComponentId),
     /// The file is not a model.
-    #[error("its file {0} is no model")]
+    #[error("its file {0} is not a model")]
     NotAModel(Digest),
 }
 

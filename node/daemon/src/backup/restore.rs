@@ -59,7 +59,7 @@ pub fn restore(
 ) -> Result<Restored> {
     let shown = backup.display();
     let marker = Marker::read(backup)?;
-    ensure!(marker.is_some(), "{shown} is no backup: wattle backup makes one");
+    ensure!(marker.is_some(), "{shown} is not a backup: create one with wattle backup");
     let folder = Folder::for_reading(backup)?;
     let entries = entries(&folder, on_damage)?;
 
@@ -76,7 +76,7 @@ pub fn restore(
     }
     if let Some(found) = files::first_in(root)? {
         bail!(
-            "{} is not empty (it has {}): name a new folder with --data, or move what is there away",
+            "{} is not empty (it has {}): name a new folder with --data, or move its contents away",
             to.display(),
             found.display()
         );
@@ -126,7 +126,7 @@ fn entries(folder: &Folder, on_damage: OnDamage) -> Result<Vec<Entry>> {
             let found = files::list(root, &is_side_file)?;
             found.into_iter().map(|file| (file, None)).collect()
         }
-        Some(Marker::Restoring(_)) => bail!("{shown} is no backup, but an unfinished restore"),
+        Some(Marker::Restoring(_)) => bail!("{shown} is an unfinished restore, not a backup"),
         Some(Marker::Incomplete) | None => {
             bail!("the backup {shown} was never completed: run wattle backup to it again")
         }

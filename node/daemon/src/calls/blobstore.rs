@@ -99,7 +99,7 @@ impl CallRouter {
         header.time_left = CallHeader::MAX_TIME_LEFT;
         let sent = self.forward(to, link, header, (payload, Some(body)));
         deadline.limit(sent).await.unwrap_or_else(|_| {
-            let message = format!("nothing of the object has moved for {MAX_IDLE:?}");
+            let message = format!("the transfer of the object stalled for {MAX_IDLE:?}");
             Err(CallError::new(ErrorKind::Deadline, message))
         })
     }
@@ -116,7 +116,7 @@ impl CallRouter {
             let (object, ObjectId { container: target, object: name }, is_move) = match operation {
                 Op::CopyObject { object, to } => (object, to, false),
                 Op::MoveObject { object, to } => (object, to, true),
-                _ => return Err(CallError::new(ErrorKind::Internal, "this copies nothing")),
+                _ => return Err(CallError::new(ErrorKind::Internal, "the operation is not a copy or a move")),
             };
             let read = Op::GetData { object: object.clone(), start: 0, end: u64::MAX };
             let read = BlobRequest { container: container.clone(), operation: read };
@@ -152,7 +152,7 @@ impl CallRouter {
             Ok(()) => {
                 // The links were looked up for what the route names: another one may grant more.
                 if route.contract.to_string() != request.interface() {
-                    let what = format!("it asks for `{}`", request.interface());
+                    let what = format!("the request is for `{}`", request.interface());
                     return Err(self
                         .authorizer
                         .deny_unserved(route, &Denial::new(Rule::Contract, what)));

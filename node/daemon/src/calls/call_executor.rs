@@ -93,7 +93,7 @@ impl CallExecutor {
 /// What a task for a call of `target` gives. It ends when this is dropped.
 async fn joined<T>(target: &ComponentId, task: JoinHandle<T>) -> Result<T, CallError> {
     AbortOnDropHandle::new(task).await.map_err(|error| {
-        CallError::new(ErrorKind::Internal, format!("the call of `{target}` broke off: {error}"))
+        CallError::new(ErrorKind::Internal, format!("the call of `{target}` was aborted: {error}"))
     })
 }
 

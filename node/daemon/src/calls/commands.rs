@@ -73,7 +73,7 @@ impl CallRouter {
         let stdin = Some(stdin).filter(|stdin| !stdin.is_empty()).map(BodyStream::from_bytes);
         let reply = self.peers.send_to(to, header, payload.into(), stdin).await?;
         reply.body.ok_or_else(|| {
-            let message = format!("{} did not say what `{target}` does", to.short());
+            let message = format!("{} sent no output for `{target}`", to.short());
             CallError::new(ErrorKind::Internal, message)
         })
     }
@@ -99,7 +99,7 @@ pub(super) async fn command_here(
     stdin: Option<BodyStream>,
 ) -> Result<BodyStream, CallError> {
     let start: CommandStart = serde_json::from_str(start).map_err(|error| {
-        let message = format!("how {} is to be run can't be read: {error}", actor.id());
+        let message = format!("can't read the command request for {}: {error}", actor.id());
         CallError::new(ErrorKind::Internal, message)
     })?;
     let stdin = match stdin {
@@ -107,7 +107,7 @@ pub(super) async fn command_here(
         None => Bytes::new(),
     };
     if Digest::of(&stdin) != start.stdin {
-        let message = "the standard input is another one than the command was started with";
+        let message = "the standard input differs from the one that the command was started with";
         return Err(CallError::new(ErrorKind::NotAllowed, message));
     }
     Ok(lines(actor.run_command(context, command(start, stdin))?))

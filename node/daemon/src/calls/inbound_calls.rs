@@ -84,7 +84,7 @@ impl CallRouter {
                         self.authorizer.authorize_operator_call(&header.route, &payload)?
                     }
                     _ => std::str::from_utf8(&payload).map_err(|_| {
-                        CallError::new(ErrorKind::Internal, "the arguments are no text")
+                        CallError::new(ErrorKind::Internal, "the arguments are not valid UTF-8")
                     })?,
                 };
                 let (contract, function) = (&header.route.contract, &header.route.function);

@@ -74,7 +74,8 @@ impl Remote for LinkedModels {
             let (size, most) = (arguments.len(), MAX_PAYLOAD);
             if size > most {
                 let why = format!(
-                    "the texts have {size} bytes together, where {most} are allowed: pass fewer at a time"
+                    "the texts total {size} bytes, but at most {most} are allowed: pass fewer at \
+                     a time"
                 );
                 return Ok(InferenceReply::write(&Err(InferenceError::TooLarge(why))));
             }

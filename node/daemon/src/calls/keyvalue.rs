@@ -188,7 +188,8 @@ impl CallRouter {
             && !self.streams_values(home)
         {
             let message = format!(
-                "{size} bytes are too much for the store on {}, which runs version 0.1: it takes {most} at once",
+                "{size} bytes are too much for the store on {}, which runs version 0.1: its limit \
+                 is {most} per request",
                 home.short()
             );
             return Err(CallError::new(ErrorKind::Overloaded, message));

@@ -109,8 +109,8 @@ impl CallRouter {
         let away = self.providers.brokers().away().into_iter().find(|(other, _)| other == provider);
         let why = away.map_or("no node is connected".into(), |(_, why)| why);
         format!(
-            "the message did not go to the broker of `{provider}`: {why}. A durable one waits \
-             until it can"
+            "the message was not sent to the broker of `{provider}`: {why}. A durable message \
+             would wait for the broker"
         )
     }
 }

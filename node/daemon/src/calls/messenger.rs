@@ -20,7 +20,7 @@ pub(crate) fn start(
 ) -> Result<Messenger> {
     let handlers = Arc::new(LocalHandlers { router: Arc::downgrade(router) });
     let messenger = Messenger::new(mesh.clone(), Arc::new(tables), handlers, config)
-        .map_err(|error| anyhow::anyhow!("can't take up the messages on disk: {error}"))?;
+        .map_err(|error| anyhow::anyhow!("can't load the messages on disk: {error}"))?;
     router.state.attach_messenger(messenger.clone());
     Ok(messenger)
 }

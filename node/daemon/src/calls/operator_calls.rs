@@ -94,7 +94,7 @@ impl CallRouter {
             }
         };
         String::from_utf8(reply.payload.into())
-            .map_err(|_| CallError::new(ErrorKind::Internal, "the result is not text"))
+            .map_err(|_| CallError::new(ErrorKind::Internal, "the result is not valid UTF-8"))
     }
 
     /// Refuses a call to another node that nobody has signed, where there are operators.
@@ -123,16 +123,15 @@ impl CallRouter {
 pub(super) const WAIT_TO_SIGN: Duration = Duration::from_secs(10);
 
 /// What is missing where nobody has signed a call to another node.
-const UNSIGNED: &str = "it runs on another node, and in a mesh with operators one of them signs what \
-                        goes there: say whose key (--operator-key, or operator.key in the data \
-                        folder)";
+const UNSIGNED: &str = "it runs on another node, and in a mesh with operators such a call must be signed: provide an \
+     operator's key (--operator-key, or operator.key in the data folder)";
 
 /// Providers are for components only.
 pub(super) fn check_callable(found: &Target<'_>, target: &ComponentId) -> Result<(), CallError> {
     match found {
         Target::Component(_) => Ok(()),
         Target::Provider(_) => {
-            let message = format!("`{target}` is a provider; only components can be called so");
+            let message = format!("`{target}` is a provider; only components can be called directly");
             Err(CallError::new(ErrorKind::NotAllowed, message))
         }
     }
@@ -160,7 +159,7 @@ pub(super) async fn wave_here(
         several => {
             let names: Vec<String> =
                 several.iter().map(|contract| format!("{contract}#{function}")).collect();
-            let message = format!("several are called so: {}; name one", names.join(", "));
+            let message = format!("several functions have this name: {}; choose one", names.join(", "));
             Err(CallError::new(ErrorKind::NotLinked, message))
         }
     }

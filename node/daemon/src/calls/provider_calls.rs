@@ -122,7 +122,7 @@ impl CallRouter {
                 (ProviderCall::to(spec), Some(&**backend), None)
             }
             Target::Provider(_) => {
-                let message = format!("`{provider}` is no {expected}");
+                let message = format!("`{provider}` is not a {expected}");
                 return Err(CallError::new(ErrorKind::NotLinked, message));
             }
             Target::Component(_) => (ProviderCall::default(), None, self.running.actor(provider)),
@@ -183,7 +183,7 @@ impl CallRouter {
 
     /// Refuses a call that names another contract than the `served` one, which could match a wider link.
     pub(super) fn deny_contract(&self, route: &CallRoute, served: &dyn Display) -> CallError {
-        let what = format!("`{}` serves `{served}`, and is called by that name", route.target);
+        let what = format!("`{}` serves `{served}`, and must be called by that name", route.target);
         self.authorizer.deny_unserved(route, &Denial::new(Rule::Contract, what))
     }
 
@@ -196,7 +196,7 @@ impl CallRouter {
         if route.function == requested {
             return Ok(());
         }
-        let what = format!("it asks for `{requested}`");
+        let what = format!("the request is for `{requested}`");
         Err(self.authorizer.deny_unserved(route, &Denial::new(Rule::Function, what)))
     }
 
@@ -285,7 +285,8 @@ pub(super) fn wire_error(provider: &ComponentId, error: &WireError) -> CallError
 /// The error for a request to `provider` that this node can't decode.
 pub(super) fn unreadable_request(provider: &ComponentId, error: &WireError) -> CallError {
     let message = format!(
-        "this node can't read what `{provider}` is asked; a later version may have sent it: {error}"
+        "this node can't decode the request to `{provider}`; a later version may have sent it: \
+         {error}"
     );
     CallError::new(ErrorKind::Internal, message)
 }

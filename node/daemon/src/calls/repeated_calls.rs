@@ -37,8 +37,8 @@ impl Repeats {
     /// How many calls were made again, each with its name and what it counts.
     pub(crate) fn counts(&self) -> [(&'static str, &'static str, u64); 2] {
         [
-            ("calls_retried", "Calls made again because no answer came", &self.retried),
-            ("calls_hedged", "Calls made again because the answer came late", &self.hedged),
+            ("calls_retried", "Calls retried because no response arrived", &self.retried),
+            ("calls_hedged", "Calls hedged because the response was late", &self.hedged),
         ]
         .map(|(name, help, count)| (name, help, count.load(Ordering::Relaxed)))
     }

@@ -39,8 +39,8 @@ pub(crate) enum ApplyError {
     Provider { file: String, line: usize, column: usize, provider: LocalName, why: String },
     /// No node can be the home of a provider.
     #[error(
-        "provider `{provider}` needs a home, and no node that is alive carries {labels}; the nodes \
-         are: {nodes}"
+        "provider `{provider}` needs a home, but no live node carries {labels}; the nodes are: \
+         {nodes}"
     )]
     NoHome { provider: LocalName, labels: String, nodes: String },
     /// Another app answers these requests.
@@ -53,7 +53,8 @@ pub(crate) enum ApplyError {
     Store(#[from] StoreError),
     /// It is at another version than its operator has seen.
     #[error(
-        "`{app}` is not at version {expected}, so nothing was changed: {now}. What that has changed: wattle history {app}"
+        "`{app}` is not at version {expected}, so nothing was changed: {now}. To see the changes: \
+         wattle history {app}"
     )]
     Changed {
         app: AppName,
@@ -64,8 +65,8 @@ pub(crate) enum ApplyError {
     },
     /// There are no versions to compare.
     #[error(
-        "versions of apps are not counted yet, so nothing was changed: these nodes can't read them: {}; update them, or \
-         revoke those that are gone for good", listed(.0)
+        "app versions are not tracked yet, so nothing was changed: these nodes can't read them: \
+         {}; update them, or revoke those that are gone for good", listed(.0)
     )]
     NotCounted(Vec<NodeId>),
     /// The operator asked for a guard that the change can't have.
@@ -104,7 +105,7 @@ impl Deployer {
         for (name, declared) in &manifest.components {
             let fail = |why: String| failed(request, name, declared, why);
             let digest = request.files.artifacts.get(name).copied().ok_or_else(|| {
-                fail(format!("its file {} was not sent along", declared.wasm.display()))
+                fail(format!("its file {} was not uploaded", declared.wasm.display()))
             })?;
             let id = ComponentId::new(manifest.app.clone(), name.clone());
             let publishers = self.policy.publishers();
@@ -293,7 +294,7 @@ impl Deployer {
                 }
             }
         }
-        let spec = app.components.get(name).ok_or_else(|| "it vanished".to_string())?;
+        let spec = app.components.get(name).ok_or_else(|| "it is missing from the app".to_string())?;
         for link in app.links.iter().filter(|link| link.from == *name) {
             let covered = link_check::covered(&spec.imports, &link.contract);
             link_check::check_functions(&id, &link.contract, &covered, &link.options)
@@ -302,7 +303,7 @@ impl Deployer {
         for route in app.http.iter().filter(|route| route.component == *name) {
             if !component.answers_http() {
                 return Err(format!(
-                    "it is to answer HTTP at `{}`, and does not export `wasi:http/incoming-handler`",
+                    "it has the HTTP route `{}`, but does not export `wasi:http/incoming-handler`",
                     route.path
                 ));
             }
@@ -314,7 +315,7 @@ impl Deployer {
             if !component.exports().iter().any(handles) {
                 let first = subscription.subjects.first().map(ToString::to_string);
                 return Err(format!(
-                    "it is subscribed to `{}`, and does not export \
+                    "it is subscribed to `{}`, but does not export \
                      `wattle:messaging/incoming-handler`",
                     first.unwrap_or_default()
                 ));
@@ -326,7 +327,7 @@ impl Deployer {
             };
             if !component.exports().iter().any(handles) {
                 return Err(format!(
-                    "it is to handle timer `{}`, and does not export `wattle:timers/handler`",
+                    "it has the timer `{}`, but does not export `wattle:timers/handler`",
                     timer.name
                 ));
             }

@@ -29,7 +29,7 @@ impl Deployer {
         let contract = &key.contract;
         if is_built_in(contract) {
             let why = format!(
-                "every component has `{contract}` from the node that it runs on: it can't be linked"
+                "`{contract}` is provided to every component by its node: it can't be linked"
             );
             return Err(ChangeError::Invalid(why));
         }
@@ -57,7 +57,7 @@ impl Deployer {
             .collect();
         if !others.is_empty() {
             notes.push(format!(
-                "`{}` has more exact links, which keep their calls: {}",
+                "`{}` has more specific links, which keep their calls: {}",
                 key.from,
                 others.join(", ")
             ));
@@ -76,13 +76,13 @@ impl Deployer {
         });
         let notes = match found.map(|(_, _, target)| target) {
             Some(target) if target.origin == Origin::Record => match &target.instead_of {
-                Some(to) => vec![format!("the app's own link counts again: to `{to}`")],
+                Some(to) => vec![format!("the app's own link applies again: to `{to}`")],
                 None => Vec::new(),
             },
             Some(_) => {
                 return Err(ChangeError::NotThere(format!(
                     "the link `{name}` of `{contract}` from `{from}` is the app's own: change its \
-                     manifest and apply it, or put another link in its place (wattle link put)"
+                     manifest and apply it, or override the link (wattle link put)"
                 )));
             }
             None => {
@@ -93,7 +93,7 @@ impl Deployer {
                 let all =
                     all.map(|(_, contract, target)| format!("`{contract}` ({})", target.name));
                 return Err(ChangeError::NotThere(format!(
-                    "`{from}` has no link `{name}` of `{contract}` of its own; it has {}",
+                    "`{from}` has no link override `{name}` of `{contract}`; it has {}",
                     or_none(all)
                 )));
             }
@@ -179,9 +179,10 @@ fn expected(problems: Vec<String>, ahead: bool) -> Result<Notes, ChangeError> {
     }
     let problems = problems.join("; ");
     match ahead {
-        true => Ok(vec![format!("put ahead of what it needs: {problems}")]),
+        true => Ok(vec![format!("accepted despite unknown references: {problems}")]),
         false => Err(ChangeError::Unknown(format!(
-            "{problems} (is that to come, for instance from the far side of a cut? then say --allow-unknown)"
+            "{problems} (if that is declared later, or on the other side of a partition, pass \
+             --allow-unknown)"
         ))),
     }
 }
@@ -194,7 +195,7 @@ fn check_component(desired: &DesiredState, id: &ComponentId) -> Result<(), Strin
     }
     let components = or_none(app.components.keys().map(|name| format!("`{}/{name}`", app.name)));
     match app.providers.contains_key(&id.name) {
-        true => Err(format!("`{id}` is a provider, which imports nothing; there is {components}")),
+        true => Err(format!("`{id}` is a provider, which imports nothing; the app has {components}")),
         false => {
             Err(format!("app `{}` has no component `{}`; it has {components}", id.app, id.name))
         }
@@ -253,7 +254,7 @@ fn app_of<'t>(desired: &'t DesiredState, id: &ComponentId) -> Result<&'t App, St
     desired.app(&id.app).ok_or_else(|| {
         let apps = or_none(desired.apps().map(|app| format!("`{}`", app.name)));
         format!(
-            "no app `{}` is declared in this mesh, as far as is known here; there is {apps}",
+            "no app `{}` is declared in this mesh, as far as this node knows; known apps: {apps}",
             id.app
         )
     })
@@ -270,13 +271,13 @@ fn no_such_value(
     };
     if of_app {
         return ChangeError::NotThere(format!(
-            "`{name}` of `{component}` is the app's own: change its manifest and apply it, or put \
-             another value in its place (wattle config put)"
+            "`{name}` of `{component}` is the app's own: change its manifest and apply it, or \
+             override the value (wattle config put)"
         ));
     }
     let all = desired.settings().iter().filter(|(id, _, _)| *id == component);
     let all = or_none(all.map(|(_, name, _)| format!("`{name}`")));
-    ChangeError::NotThere(format!("`{component}` has no value `{name}` of its own; it has {all}"))
+    ChangeError::NotThere(format!("`{component}` has no override of `{name}`; it has {all}"))
 }
 
 fn or_none(all: impl Iterator<Item = String>) -> String {

@@ -21,7 +21,7 @@ impl Deployer {
             known.name == publisher.name && **other != key
         };
         if let Some((other, ..)) = desired.publishers().iter().find(same) {
-            let why = format!("the publisher {other} is called `{}` already", publisher.name);
+            let why = format!("the publisher {other} is already named `{}`", publisher.name);
             return Err(ChangeError::Invalid(why));
         }
         let body = RecordBody::Publisher(Box::new(publisher));
@@ -36,10 +36,10 @@ impl Deployer {
     ) -> Result<Vec<String>, ChangeError> {
         if !self.state.desired().publishers().iter().any(|(known, ..)| *known == key) {
             let own = match self.policy.trusted().contains(&key) {
-                true => "; this node trusts it by itself (wattle up --trust)",
+                true => "; this node trusts it locally (wattle up --trust)",
                 false => "",
             };
-            let why = format!("{key} is no publisher that a record of this mesh names{own}");
+            let why = format!("{key} is not a declared publisher of this mesh{own}");
             return Err(ChangeError::NotThere(why));
         }
         self.change(RecordKey::Publisher(key), RecordBody::Tombstone).await?;

@@ -20,8 +20,8 @@ impl Deployer {
         let nodes = nodes.map_err(|error| ChangeError::Unknown(error.message))?;
         match nodes.is_empty() {
             true => Err(ChangeError::Unknown(format!(
-                "no known node may run `{component}`: none carries the labels that it asks for, so \
-                 there is nobody to seal a secret to"
+                "no known node may run `{component}`: none carries its required labels, so a \
+                 secret can't be sealed to any node"
             ))),
             false => Ok(nodes),
         }

@@ -22,7 +22,7 @@ impl Deployer {
         let desired = self.refresher.fresh_desired_state();
         let spec = match desired.target(store) {
             Ok(Target::Provider(spec)) if spec.kind.is_stateful() => spec,
-            Ok(_) => return Err(unknown(format!("`{store}` is no store"))),
+            Ok(_) => return Err(unknown(format!("`{store}` is not a store"))),
             Err(error) => return Err(unknown(error.message)),
         };
         if spec.node.is_some_and(|home| self.state.is_gone(home)) {

@@ -27,7 +27,7 @@ pub(crate) enum Unguarded {
         listed(.0)
     )]
     OnlyWiring(Vec<NodeId>),
-    #[error("the command line is that of Wattle 0.1")]
+    #[error("the command line is from Wattle 0.1")]
     OldClient,
     #[error("both versions together take more than {} KiB", MAX_UPDATE_BYTES / 1024)]
     TooLarge,

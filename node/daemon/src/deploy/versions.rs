@@ -37,7 +37,7 @@ impl Deployer {
         // One after the other: the ring overwrites a version only after it is pinned.
         for (key, body) in pinned.into_iter().chain([current.to_record(app)]) {
             if let Err(error) = self.put(key, body).await {
-                tracing::warn!(%app, version = current.number, %error, "a version is not kept");
+                tracing::warn!(%app, version = current.number, %error, "failed to keep a version in the history");
                 return;
             }
         }

@@ -219,7 +219,7 @@ fn waiting(groups: &[GroupStatus]) -> [Family; 4] {
         ("outbox_messages", "Durable messages of this node that wait for a group", |group| {
             Value::Whole(group.waiting as u64)
         }),
-        ("outbox_bytes", "How much the messages take that wait for a group", |group| {
+        ("outbox_bytes", "Size of the messages that wait for a group", |group| {
             Value::Whole(group.bytes)
         }),
         (
@@ -242,10 +242,10 @@ fn waiting(groups: &[GroupStatus]) -> [Family; 4] {
 }
 
 fn exported(signals: &[(&'static str, (u64, u64))]) -> [Family; 2] {
-    let sent = counter("otlp_sent", "Spans, log lines and metrics that a collector has taken");
+    let sent = counter("otlp_sent", "Spans, log lines and metrics that a collector has accepted");
     let lost = counter(
         "otlp_lost",
-        "Spans, log lines and metrics for which there was no room or no collector",
+        "Spans, log lines and metrics dropped because the queue was full or the export failed",
     );
     signals.iter().fold([sent, lost], |[sent, lost], (signal, counts)| {
         let signal = || vec![("signal", (*signal).to_owned())];
@@ -256,21 +256,21 @@ fn exported(signals: &[(&'static str, (u64, u64))]) -> [Family; 2] {
 fn measured(components: &[Component]) -> [Family; 6] {
     type Read = fn(&Component) -> Value;
     let all: [(Family, Read); 5] = [
-        (counter("component_calls", "Calls of a component of this node that were begun"), |one| {
+        (counter("component_calls", "Calls started in a component of this node"), |one| {
             Value::Whole(one.measures.calls)
         }),
         (
             Family {
                 kind: Kind::Histogram,
-                ..gauge("component_call_seconds", "How long the calls of a component took")
+                ..gauge("component_call_seconds", "Duration of the calls of a component")
             },
             |one| Value::Latency(one.measures.latency.clone()),
         ),
-        (gauge("component_calls_running", "Calls that run in a component now"), |one| {
+        (gauge("component_calls_running", "Calls in flight in a component"), |one| {
             Value::Whole(one.running as u64)
         }),
         (
-            counter("component_instances", "Instances of a component that were made for its calls"),
+            counter("component_instances", "Instances created for the calls of a component"),
             |one| Value::Whole(one.measures.instances),
         ),
         (gauge("component_memory_bytes", "Linear memory of a component's instances now"), |one| {
@@ -291,7 +291,8 @@ fn measured(components: &[Component]) -> [Family; 6] {
 fn errors(components: &[Component]) -> Family {
     let family = counter(
         "component_errors",
-        "Calls of a component that failed, by the kind of error; HTTP answers with a status of 500 and more as `http-5xx`",
+        "Failed calls of a component, by kind of error; HTTP responses with a status of 500 or \
+         above count as `http-5xx`",
     );
     let samples = components.iter().flat_map(|one| {
         let kinds = one.measures.errors.iter().map(|(kind, count)| (kind.name(), *count));

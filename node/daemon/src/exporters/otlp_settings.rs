@@ -71,11 +71,13 @@ pub struct OtlpUrl(pub(super) Uri);
 #[derive(Debug, thiserror::Error)]
 pub enum UrlError {
     #[error(
-        "expected the address of a collector that takes OTLP by HTTP, such as http://localhost:4318"
+        "expected the address of a collector that accepts OTLP over HTTP, such as \
+         http://localhost:4318"
     )]
     Invalid,
     #[error(
-        "an address can't have a password: put a header into a file, and name it with --otlp-headers"
+        "the address must not contain a password: put a header into a file, and pass it with \
+         --otlp-headers"
     )]
     HasPassword,
 }
@@ -170,9 +172,9 @@ fn headers(pairs: impl Iterator<Item = String>) -> Result<HeaderMap> {
             .split_once('=')
             .with_context(|| format!("header {number} is not written as NAME=VALUE"))?;
         let name = HeaderName::try_from(name.trim())
-            .with_context(|| format!("the name of header {number} can't be one"))?;
+            .with_context(|| format!("the name of header {number} is invalid"))?;
         let mut value = HeaderValue::try_from(value.trim())
-            .with_context(|| format!("the value of `{name}` can't be one"))?;
+            .with_context(|| format!("the value of `{name}` is invalid"))?;
         value.set_sensitive(true);
         headers.insert(name, value);
     }

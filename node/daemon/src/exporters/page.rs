@@ -41,9 +41,9 @@ impl MetricsPage {
     pub(crate) async fn bind(work: &Handle, address: SocketAddr) -> Result<Self> {
         // A socket belongs to the threads that it was made on.
         let listener = work.spawn(TcpListener::bind(address)).await?.with_context(|| {
-            format!("can't serve metrics on {address}; name another address with --metrics")
+            format!("can't serve metrics on {address}; choose another address with --metrics")
         })?;
-        let address = listener.local_addr().context("can't read the address of the metrics")?;
+        let address = listener.local_addr().context("can't read the address of the metrics endpoint")?;
         Ok(Self { listener, address })
     }
 
@@ -69,7 +69,7 @@ impl MetricsPage {
                 Some((place, Ok((stream, _)))) => (place, stream),
                 Some((_, Err(error))) => {
                     // Out of file handles, usually: wait until some are free again.
-                    tracing::warn!(%error, "can't accept a connection to the metrics");
+                    tracing::warn!(%error, "can't accept a connection to the metrics endpoint");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                     continue;
                 }
@@ -98,7 +98,7 @@ async fn converse(stream: TcpStream, sources: &MetricSources, is_local: bool) {
         .serve_connection(TokioIo::new(stream), answer)
         .await;
     if let Err(error) = served {
-        tracing::debug!(%error, "a connection to the metrics broke off");
+        tracing::debug!(%error, "a connection to the metrics endpoint failed");
     }
 }
 
@@ -111,12 +111,12 @@ fn answer<B>(
         // A page in a browser could else read it under a name that it lets point here (DNS rebinding).
         (
             StatusCode::MISDIRECTED_REQUEST,
-            "these metrics are for this machine: ask localhost\n".into(),
+            "these metrics are only served to this machine: use localhost\n".into(),
         )
     } else if request.uri().path() != "/metrics" {
         (StatusCode::NOT_FOUND, "the metrics are at /metrics\n".into())
     } else if ![Method::GET, Method::HEAD].contains(request.method()) {
-        (StatusCode::METHOD_NOT_ALLOWED, "metrics can only be read: GET\n".into())
+        (StatusCode::METHOD_NOT_ALLOWED, "metrics are read-only: use GET\n".into())
     } else {
         (StatusCode::OK, page())
     };

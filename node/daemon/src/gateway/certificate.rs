@@ -105,11 +105,11 @@ impl Certificate {
     /// What clients refuse it for at `now`, or will soon.
     pub(super) fn complaint(&self, now: SystemTime) -> Option<String> {
         let Ok(lifetime) = self.ends.duration_since(self.begins) else {
-            return Some("its end is before its beginning".into());
+            return Some("its validity ends before it begins".into());
         };
         let [begins, ends] = [self.begins, self.ends].map(date);
         match self.ends.duration_since(now) {
-            Err(_) => Some(format!("it has expired on {ends}")),
+            Err(_) => Some(format!("it expired on {ends}")),
             Ok(_) if now < self.begins => Some(format!("it is not valid before {begins}")),
             Ok(left) if left < EXPIRES_SOON.min(lifetime / 5) => {
                 Some(format!("it expires on {ends}"))
@@ -138,7 +138,7 @@ fn validity(certificate: &CertificateDer<'_>) -> Result<(SystemTime, SystemTime)
         |seconds: i64| UNIX_EPOCH.checked_add(Duration::from_secs(seconds.try_into().unwrap_or(0)));
     let begins = moment(validity.not_before.timestamp());
     let ends = moment(validity.not_after.timestamp());
-    begins.zip(ends).context("the certificate's dates are beyond all clocks")
+    begins.zip(ends).context("the certificate's dates are out of range")
 }
 
 fn date(moment: SystemTime) -> String {

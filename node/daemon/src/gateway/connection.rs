@@ -106,7 +106,7 @@ impl Server {
             stream = timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(socket)) => {
                 Ok(stream.map_err(|_| format!("no TLS handshake within {TLS_HANDSHAKE_TIMEOUT:?}"))??)
             }
-            () = self.stop.cancelled() => Err("the node stops".into()),
+            () = self.stop.cancelled() => Err("the node is stopping".into()),
         }
     }
 
@@ -131,7 +131,7 @@ impl Server {
         let mut connection = pin!(http.serve_connection(TokioIo::new(stream), answer));
         let ended = async {
             tokio::select! {
-                () = silent(&requests) => End::AtOnce("it asked for nothing".into()),
+                () = silent(&requests) => End::AtOnce("the client sent no request".into()),
                 () = idle(&requests, self.idle) => End::AfterRequests,
                 () = self.stop.cancelled() => End::AfterRequests,
             }

@@ -12,9 +12,9 @@ pub(super) struct Answer {
     pub(super) text: &'static str,
 }
 
-const NO_WEBSOCKET: &str = "WebSocket is not supported here: components take requests by wasi:http 0.2, which has no \
-                            upgrades. Use server-sent events (EventSource) or a streamed response for what the server \
-                            says, and requests for what the client says.";
+const NO_WEBSOCKET: &str = "WebSocket is not supported here: components receive requests through wasi:http 0.2, which \
+     has no upgrades. Use server-sent events (EventSource) or a streamed response to send to the \
+     client, and requests to send to the server.";
 
 /// The answer to a request that no component could be given.
 pub(super) fn answer<B>(request: &Request<B>) -> Option<Answer> {
@@ -31,7 +31,7 @@ pub(super) fn answer<B>(request: &Request<B>) -> Option<Answer> {
         Some(protocol) if protocol.as_str() == "websocket" => no(NO_WEBSOCKET),
         Some(_) => no("extended CONNECT is not supported here"),
         None if *request.method() == Method::CONNECT => {
-            no("CONNECT is not supported here: this is no proxy")
+            no("CONNECT is not supported here: this is not a proxy")
         }
         None if wants_websocket(request.headers()) => no(NO_WEBSOCKET),
         // It asks about the server, and not about anything on it (RFC 9110, section 9.3.7).
@@ -66,7 +66,7 @@ fn check_host<B>(request: &Request<B>) -> Result<(), &'static str> {
         (Some(host), None) if !is_host(host) => Err("the request's Host header is malformed"),
         (None, _) if request.version() == Version::HTTP_11 => Err("the request has no Host header"),
         _ if request.uri().authority().is_some_and(has_user) => {
-            Err("the request's target names a user")
+            Err("the request's target contains a user name")
         }
         _ => Ok(()),
     }

@@ -87,7 +87,8 @@ impl Renewal {
                 let certificate = self.files.certificate.display();
                 tracing::warn!(
                     %certificate,
-                    "the new HTTPS certificate can't be used, and the former one is still served: {warning}"
+                    "the new HTTPS certificate can't be used, and the previous one is still \
+                     served: {warning}"
                 );
             }
         }

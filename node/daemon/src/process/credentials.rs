@@ -35,8 +35,8 @@ pub fn admit(options: &mut UpOptions) -> Result<NodeCertificate> {
     let belonging = load_credentials(&data_dir, options, &data_dir.node_key()?)?;
     if data_dir.is_dev(belonging.certificate.body.mesh) {
         bail!(
-            "the data folder {} is that of a node for development (wattle up --dev), whose mesh no other node can \
-             join: delete it, or name another one with --data",
+            "the data folder {} belongs to a development node (wattle up --dev), whose mesh no \
+             other node can join: delete it, or choose another one with --data",
             data_dir.root().display()
         );
     }
@@ -85,8 +85,8 @@ pub(super) fn load_credentials(
     } else if let Some(certificate) = data_dir.certificate()? {
         if options.dev && !data_dir.is_dev(certificate.body.mesh) {
             bail!(
-                "the data folder {} belongs to a node of the mesh {}, which is none for development; name \
-                 another folder with --data, or leave --dev away",
+                "the data folder {} belongs to a node of the mesh {}, which is not a development \
+                 mesh; choose another folder with --data, or omit --dev",
                 data_dir.root().display(),
                 certificate.body.mesh
             );
@@ -101,15 +101,13 @@ pub(super) fn load_credentials(
         NodeCredentials { certificate, throw_away: Some(authority) }
     } else {
         bail!(
-            "this node has no certificate, so no mesh would admit it. Either\n  \
-             - use an invitation: wattle up --invite TOKEN (the holder of the mesh's key makes \
-             one: wattle invite)\n  \
-             - or make a mesh: wattle up -d\n  \
-             - or make it with a key where you want it: wattle mesh init --out mesh.key, then: wattle up \
-             --mesh-key mesh.key\n  \
-             - or let the holder of the mesh's key admit this node: wattle mesh admit {id} --key \
-             mesh.key --out node.paper, then: wattle up --paper node.paper\n  \
-             - or try it alone on this machine: wattle up --dev"
+            "this node has no certificate, so no mesh would admit it. Either\n  - use an \
+             invitation: wattle up --invite TOKEN (the holder of the mesh's key creates one: \
+             wattle invite)\n  - or create a mesh: wattle up -d\n  - or create a mesh with its \
+             key in a file of your choice: wattle mesh init --out mesh.key, then: wattle up \
+             --mesh-key mesh.key\n  - or let the holder of the mesh's key admit this node: wattle \
+             mesh admit {id} --key mesh.key --out node.paper, then: wattle up --paper \
+             node.paper\n  - or try it alone on this machine: wattle up --dev"
         );
     };
     bind(&belonging.certificate, &mut options.labels)?;
@@ -162,7 +160,7 @@ fn unusable(invitation: &InvitationBody, now: UnixMillis) -> String {
             at(*expires)
         ),
         InvitationBody { issued, .. } if *issued > now => {
-            format!("the invitation is valid from {} on; {here}", at(*issued))
+            format!("the invitation is not valid until {}; {here}", at(*issued))
         }
         _ => "this invitation can't be used; ask for another one (wattle invite)".into(),
     }
@@ -175,7 +173,7 @@ fn keep(data_dir: &DataDir, certificate: &NodeCertificate, what: &str) -> Result
         && old.body.mesh != certificate.body.mesh
     {
         bail!(
-            "the data folder {} belongs to {}, and {what} {}; a node belongs to one mesh: take \
+            "the data folder {} belongs to {}, and {what} {}; a node belongs to one mesh: choose \
              another folder with --data, or move this one away to leave its mesh for good",
             data_dir.root().display(),
             old.body.mesh,
@@ -245,7 +243,7 @@ pub(super) async fn keep_renewed(data_dir: DataDir, mesh: Mesh, stop: Cancellati
                     tracing::info!(until, "this node has a new certificate");
                 }
                 Err(error) => {
-                    tracing::error!(error = format!("{error:#}"), "can't keep the new certificate")
+                    tracing::error!(error = format!("{error:#}"), "can't save the new certificate")
                 }
             }
             kept = Some(newest);
@@ -262,7 +260,7 @@ pub(super) fn announce_dev(data_dir: &DataDir, key: &Arc<SigningKey>) {
     tracing::warn!(
         node = %data_dir::node_id(key),
         operator = %data_dir.operator_key_path().display(),
-        "a mesh for development: this node alone, on loopback. Its authority's key was thrown away, \
+        "a mesh for development: this node alone, on loopback. Its authority's key was discarded, \
          so no other node can be admitted; the owner of the data folder is its admin"
     );
 }

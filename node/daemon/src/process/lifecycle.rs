@@ -230,7 +230,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
         () = hung_up => "SIGHUP",
         () = node.leave.notified() => "wattle leave",
     };
-    tracing::info!(signal, "stopping: finishing the calls under way");
+    tracing::info!(signal, "stopping: draining calls in flight");
     systemd::stopping(options.drain);
     audit.note(AuditEvent::Stopped { by: signal.into() });
     node.state.stopping().cancel();
@@ -239,7 +239,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
     let requests = async {
         gateway_stop.cancel();
         if let Err(error) = gateway.await {
-            tracing::warn!(%error, "the HTTP server ended badly");
+            tracing::warn!(%error, "the HTTP server failed");
         }
     };
     let finish = async { tokio::join!(requests, messenger.stopped(), timers) };
@@ -250,7 +250,8 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
         done = tokio::time::timeout(drain, finish) => {
             if done.is_err() {
                 tracing::warn!(
-                    "requests, messages or timers were still being handled after {drain:?}; they are cut off"
+                    "requests, messages or timers were still being handled after {drain:?}; \
+                     aborting them"
                 );
             }
         }
@@ -394,6 +395,6 @@ fn raise_file_limit() {
         return;
     }
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::warn!(%error, ?current, "this node may open no more files than that at once");
+        tracing::warn!(%error, ?current, "failed to raise the limit of open files");
     }
 }

@@ -61,7 +61,7 @@ impl Drop for NetworkThread {
     fn drop(&mut self) {
         self.stop.cancel();
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the thread of the mesh panicked");
+            tracing::error!("the mesh thread panicked");
         }
     }
 }

@@ -180,7 +180,7 @@ impl ProviderHost {
         for (provider, of) in self.backends.made_of_values() {
             let now = self.values_for(&provider, &of.backend, &of.secrets).await;
             if now.is_ok_and(|now| Some(values_digest(&now)) != of.values) {
-                tracing::info!(%provider, "its secrets on this node were replaced: connecting again");
+                tracing::info!(%provider, "its secrets on this node were replaced: reconnecting");
                 self.backends.retain(|other| *other != provider);
             }
         }

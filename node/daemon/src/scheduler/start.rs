@@ -43,7 +43,7 @@ pub(super) enum StartError {
     #[error(transparent)]
     Probe(#[from] ProbeError),
     /// The task of the start has panicked.
-    #[error("this node has a fault: {0}")]
+    #[error("internal error on this node: {0}")]
     Panic(String),
 }
 

@@ -27,7 +27,7 @@ impl Scheduler {
         match self.mesh.say_runs(&runs) {
             Ok(()) => self.reconciler.handle_announced(runs),
             Err(error) => {
-                tracing::warn!(%error, "can't tell the others what runs here; trying again");
+                tracing::warn!(%error, "failed to announce this node's components; trying again");
                 self.reconciler.handle_announcement_failed(self.state.now());
             }
         }
@@ -56,7 +56,7 @@ impl Scheduler {
         let Some(load) = self.load.announce(now, snapshot) else { return };
         match self.mesh.say_load(&load) {
             Ok(()) => self.load.handle_announced(now, load),
-            Err(error) => tracing::debug!(%error, "the load was not told this time"),
+            Err(error) => tracing::debug!(%error, "failed to announce this node's load"),
         }
     }
 }

@@ -36,7 +36,7 @@ pub(crate) async fn check_stores(stores: Arc<StoreAdmin>, stop: CancellationToke
             sleep(START_DELAY).await;
             match stores.check_stores(None).await {
                 Ok(found) if found.damaged.is_empty() && found.unchecked.is_empty() => {
-                    tracing::debug!(stores = found.checked.len(), "all stores are sound");
+                    tracing::debug!(stores = found.checked.len(), "all stores are intact");
                     _ = timeout(CHECK_INTERVAL, damage_seen()).await;
                     continue;
                 }
@@ -100,7 +100,7 @@ impl StoreAdmin {
             let _turn = turn;
             work(&stores, &is_cancelled)
         };
-        tokio::task::spawn_blocking(work).await.context("the check broke off")?
+        tokio::task::spawn_blocking(work).await.context("the check was aborted")?
     }
 
     fn check_now(&self, app: Option<&AppName>, is_cancelled: &IsCancelled) -> Result<Findings> {
@@ -118,7 +118,7 @@ impl StoreAdmin {
             if let Err(error) = self.database.narrow_losses(&known) {
                 tracing::warn!(
                     error = format!("{error:#}"),
-                    "new stores may be taken for damaged ones"
+                    "new stores may be reported as damaged"
                 );
             }
         }

@@ -61,7 +61,7 @@ pub(crate) async fn look_after_stores(stores: Arc<StoreAdmin>, stop: Cancellatio
                 Ok(true) => settled.extend(key),
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::debug!(%store, "what is left of a move waits: {error:#}");
+                    tracing::debug!(%store, "postponed the cleanup of a move: {error:#}");
                 }
             }
         }
@@ -75,7 +75,7 @@ async fn forget_if_unused(stores: &StoreAdmin, store: &ComponentId) {
         && desired.is_called_until(store, stores.state.now()).is_none()
         && let Err(error) = stores.keyvalue.forget(&Outside::name(store)).await
     {
-        tracing::debug!(%store, "what is left of a switch waits: {error:#}");
+        tracing::debug!(%store, "postponed the cleanup of a switch: {error:#}");
     }
 }
 
@@ -140,7 +140,7 @@ async fn look_after(
             match ask_node(&stores.state, present(&stores.state, sender)?, store, &sends).await? {
                 Answer::Is(true) => Ok(false),
                 Answer::Is(false) => tables.discard(&name, from).await.map(|()| false),
-                other => bail!("it answers something else: {other:?}"),
+                other => bail!("unexpected response: {other:?}"),
             }
         }
         Handoff::Discarding { from } => tables.discard(&name, from).await.map(|()| false),

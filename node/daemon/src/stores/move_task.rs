@@ -90,7 +90,7 @@ impl Move {
             let outcome = tokio::select! {
                 outcome = self.perform(step) => outcome,
                 () = status.closed(), if can_be_called_off => {
-                    Err(anyhow::anyhow!("the operator who asked for the move has gone"))
+                    Err(anyhow::anyhow!("the operator who requested the move has disconnected"))
                 }
             };
             let event = outcome.unwrap_or_else(|error| {
@@ -111,14 +111,14 @@ impl Move {
             }
             End::Unpublished => MoveStatus::Failed {
                 why: format!(
-                    "`{store}` is on node {to} now, but that is not published yet, so nobody serves it: {why}; its \
-                     former home tries again until it is"
+                    "`{store}` is on node {to} now, but that is not published yet, so no node \
+                     serves it: {why}; its previous home keeps retrying"
                 ),
             },
             End::Disputed => MoveStatus::Failed {
                 why: format!(
-                    "`{store}` is on node {to} now, but another change of the app, made at the same time, has won: \
-                     ask again for the same move ({why})"
+                    "`{store}` is on node {to} now, but a concurrent change of the app superseded \
+                     the move: repeat the same move ({why})"
                 ),
             },
         };
@@ -171,7 +171,7 @@ impl Move {
             Step::Leave => {
                 let records = self.stores.state.mesh_started()?.records();
                 let now = records.get(&self.record.key).map(|record| record.version);
-                ensure!(now == self.base, "its app was changed meanwhile; ask again");
+                ensure!(now == self.base, "its app was changed meanwhile; try again");
                 let Base64Wire(record) = Base64Wire::of(&self.record)?;
                 self.departure()?.leave(self.to, attempt, record).await?;
             }
@@ -245,7 +245,7 @@ impl Move {
     async fn ask(&self, what: &Transfer) -> Result<()> {
         match self.stores.ask_node_again(self.to, &self.store, what).await? {
             Answer::Done => Ok(()),
-            other => bail!("node {} answers something else: {other:?}", self.to.short()),
+            other => bail!("unexpected response from node {}: {other:?}", self.to.short()),
         }
     }
 }
@@ -267,5 +267,6 @@ fn messages(rows: Vec<Row>) -> Vec<Vec<Row>> {
 }
 
 pub(super) fn too_slow() -> String {
-    format!("the last of it was not copied within {MAX_HOLD:?}, for which writes can wait")
+    format!("the last changes were not copied within {MAX_HOLD:?}, the longest that writes may be \
+         paused")
 }

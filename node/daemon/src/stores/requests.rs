@@ -49,7 +49,7 @@ impl StoreAdmin {
                 (Mover::resumed(false), attempt)
             }
             Some(Handoff::Moved { to: there, record: None, .. }) => {
-                bail!("the data of `{store}` is on node {there}: move it to there first")
+                bail!("the data of `{store}` is on node {there}: move the store there first")
             }
             Some(Handoff::Switched { to }) => {
                 bail!(
@@ -93,7 +93,7 @@ impl StoreAdmin {
                 && record.version > now.version
                 && with_home(now, store, to).as_ref() == Some(&record.body)
         });
-        ensure!(is_new, "the app `{}` was changed meanwhile; ask again", store.app);
+        ensure!(is_new, "the app `{}` was changed meanwhile; try again", store.app);
         Ok(())
     }
 
@@ -107,7 +107,8 @@ impl StoreAdmin {
         match home_in(&self.refresher.fresh_desired_state(), store) {
             None => {}
             Some(home) if home == self.state.id() || !request.copies => bail!(
-                "the app `{}` declares `{store}`: take that out of the app first, or remove the app (wattle rm {})",
+                "the app `{}` declares `{store}`: remove the store from the app first, or remove \
+                 the app (wattle rm {})",
                 store.app,
                 store.app
             ),
@@ -115,7 +116,8 @@ impl StoreAdmin {
                 let answer = ask_node(&self.state, home, store, &Transfer::Serves).await;
                 ensure!(
                     answer.as_ref().is_ok_and(|answer| *answer == Answer::Is(true)),
-                    "the home of `{store}`, node {}, does not say that it serves it, so this copy may be needed",
+                    "the home of `{store}`, node {}, has not confirmed that it serves the store, \
+                     so this copy may be needed",
                     home.short()
                 );
             }

@@ -179,7 +179,7 @@ impl StoreAdmin {
         from: NodeId,
     ) -> anyhow::Result<()> {
         let allows = self.store_sessions.allows(session, store, from);
-        anyhow::ensure!(allows, "no copy into `{store}` is under way (any more)");
+        anyhow::ensure!(allows, "no copy into `{store}` is in progress");
         Ok(())
     }
 
@@ -195,7 +195,7 @@ impl StoreAdmin {
         let mesh = self.state.mesh_started()?;
         anyhow::ensure!(
             home == Some(from),
-            "as far as it knows, the sender is not the store's home"
+            "the sender is not the store's home, as far as the receiver knows"
         );
         record.verify()?;
         mesh.rights().prove(record)?;

@@ -46,7 +46,7 @@ impl Logs {
         let kept = Arc::new(Mutex::new(buffer));
         let file = LogFile::open(folder, Arc::clone(&kept))
             .inspect_err(
-                |error| tracing::warn!(%error, "what components log is gone after a restart"),
+                |error| tracing::warn!(%error, "can't store component logs on disk: they will be lost at a restart"),
             )
             .ok();
         Self { file, kept, last, outlet: OnceLock::new() }

@@ -157,7 +157,7 @@ impl ActiveSpan {
 impl Drop for ActiveSpan {
     fn drop(&mut self) {
         if self.0.span.is_some() {
-            self.fail("cancelled", &"its caller has gone away, or something else was faster");
+            self.fail("cancelled", &"the caller disconnected, or another attempt finished first");
             self.hand_over();
         }
     }

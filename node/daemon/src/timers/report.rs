@@ -48,20 +48,20 @@ pub(super) fn log(output: &Output) {
         }
         Output::RanTwice { timer, here, node, there } => tracing::warn!(
             %timer, here = row(here), %node, there = row(there),
-            "a timer ran here and on another node for the same times, as they did not see each other"
+            "a timer ran both here and on another node for the same scheduled times, because the \
+             nodes could not reach each other"
         ),
         Output::HeldBack { timer, alive, members } => tracing::warn!(
             %timer,
             "a timer is not run here: this node sees {alive} of {members} members, and its app \
-             wants most of them to be there; if some will not come back, revoke them with: \
-             wattle revoke NODE"
+             requires a majority; if some will not come back, revoke them with: wattle revoke NODE"
         ),
         Output::RanElsewhere { timer, node, there } => tracing::info!(
             %timer, %node, there = row(there),
             "a timer ran on another node while it was held back here"
         ),
         Output::Unknown { timer, why } => {
-            tracing::warn!(%timer, why, "a timer is not run by this node; update it");
+            tracing::warn!(%timer, why, "this node can't run a timer; update the node");
         }
         Output::Write(_) | Output::Fire(_) => {}
     }

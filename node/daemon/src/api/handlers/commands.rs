@@ -38,7 +38,7 @@ pub(super) async fn run(
         Ok(stdin) => {
             let (size, most) = (stdin.len(), MAX_STDIN >> 20);
             let why = format!(
-                "{size} bytes of standard input are more than the {most} MiB that a command takes"
+                "{size} bytes of standard input exceed the limit of {most} MiB for a command"
             );
             return failure(StatusCode::PAYLOAD_TOO_LARGE, why);
         }

@@ -70,7 +70,7 @@ fn check(caller: &Caller, request: &QuestionRequest) -> Result<(), String> {
     let app = &request.target.app;
     match caller.covers(app) {
         true => Ok(()),
-        false => Err(format!("this token is not one of a deployer of `{app}`")),
+        false => Err(format!("this token does not belong to a deployer of `{app}`")),
     }
 }
 
@@ -92,7 +92,7 @@ fn lines_of(
     let from = request.node;
     let text = move |line, failed| json_line(&AnswerLine { node: from, line, failed });
     let broken = |why: String| {
-        CallError::new(ErrorKind::Internal, format!("its answer can't be read: {why}"))
+        CallError::new(ErrorKind::Internal, format!("its response can't be read: {why}"))
     };
     let values = once(async move { answer(&questions, request).await }).flat_map(move |answer| {
         // Read, and written again: what another node has sent must not pass for the answer of a third.

@@ -155,7 +155,7 @@ fn dependence(need: &Need, there: &str) -> String {
 /// What is wrong where no machine has what is needed.
 fn missing(need: &Need) -> String {
     match need {
-        Need::Store(id) => format!("the machine with {}'s store {} is away", id.app, id.name),
+        Need::Store(id) => format!("the machine with {}'s store {} is unreachable", id.app, id.name),
         Need::Component(id) => format!("no machine carries the labels of {id}"),
         Need::Files(id) => format!("no machine has the files of {id}"),
         Need::Provider(id) => format!("no machine carries the labels of {id}"),

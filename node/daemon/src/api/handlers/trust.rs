@@ -119,7 +119,7 @@ async fn take_batch(
     };
     // An app is declared under a lock, and with its earlier version kept.
     if let Some(other) = records.iter().find(|record| !matches!(record.key, RecordKey::Config(_))) {
-        let why = format!("{} is no configuration value: send it to /v1/records", other.key);
+        let why = format!("{} is not a configuration value: send it to /v1/records", other.key);
         return failure(StatusCode::BAD_REQUEST, why);
     }
     let taken: Vec<_> =

@@ -61,7 +61,7 @@ pub(in crate::api) enum NoSlot {
     #[error("too many connections to the API at once")]
     Full,
     /// This operator has enough of them.
-    #[error("{OF_ONE_OPERATOR} connections to the API show tokens of this operator already")]
+    #[error("this operator already has {OF_ONE_OPERATOR} connections to the API")]
     Operator,
 }
 

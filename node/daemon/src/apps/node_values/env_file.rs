@@ -66,7 +66,7 @@ fn find(text: &str, wanted: &NodeValueName) -> Result<Option<Zeroizing<String>>,
             unquoted(quoted, quote).ok_or_else(|| wrong("a quote is not closed"))?;
         let (end, after) = behind.split_once('\n').unwrap_or((behind, ""));
         if !end.trim().is_empty() && !end.trim_start().starts_with('#') {
-            return Err(wrong("something stands behind the value in quotes"));
+            return Err(wrong("unexpected text after the closing quote"));
         }
         number += value_lines(quoted, behind);
         found = if is_wanted { Some(value) } else { found };

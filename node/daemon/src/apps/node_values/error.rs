@@ -10,8 +10,8 @@ use wattle_contracts::id::{AppName, ConfigName, NodeValueName};
 pub(crate) enum NodeValueError {
     /// The app is not listed as a reader of the value.
     #[error(
-        "this node does not let app `{app}` read its value `{name}`; to let it, name it beside the others: wattle up \
-         --values-for {app}"
+        "this node does not let app `{app}` read its value `{name}`; to allow it, add the flag: \
+         wattle up --values-for {app}"
     )]
     NotAllowed { app: AppName, name: NodeValueName },
     /// No source has the value; `how` explains how to set it.
@@ -47,5 +47,5 @@ pub(crate) enum FileError {
 
 /// Bytes that are not text in a known encoding.
 #[derive(Debug, thiserror::Error)]
-#[error("it is no text in UTF-8; save it as UTF-8")]
+#[error("it is not valid UTF-8; save it as UTF-8")]
 pub(crate) struct NotText;

@@ -35,7 +35,7 @@ pub(super) fn whole(path: &Path, most: usize) -> io::Result<Zeroizing<Vec<u8>>> 
     let about = fs::metadata(path)?;
     // To open a pipe would wait for who writes to it.
     if !about.is_file() {
-        return Err(io::Error::other("it is no file"));
+        return Err(io::Error::other("it is not a file"));
     }
     // Room for all of it at once: growing would leave copies behind.
     let size = usize::try_from(about.len()).unwrap_or(most).min(most);

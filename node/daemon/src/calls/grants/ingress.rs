@@ -155,10 +155,10 @@ impl CallAuthorizer {
                 Arc::default()
             }
             // A node delivers messages by its messenger, and calls nothing else so.
-            Source::Messages => return Err(Denial::new(Rule::Contract, "messages call nothing")),
+            Source::Messages => return Err(Denial::new(Rule::Contract, "a message delivery can't make this call")),
             // Answered before it is looked for links.
             Source::Secrets => {
-                return Err(Denial::new(Rule::Contract, "no secret is re-sealed"));
+                return Err(Denial::new(Rule::Contract, "a re-seal request can't make this call"));
             }
         };
         let decision = Decision {

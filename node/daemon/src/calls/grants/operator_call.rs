@@ -43,15 +43,15 @@ impl CallAuthorizer {
         }
         match mesh.rights().role(&key) {
             Some(role) if role.covers(&route.target.app) => {}
-            Some(role) => return Err(format!("{key} is no more than {role}")),
-            None => return Err(format!("{key} is no operator of this mesh (any more)")),
+            Some(role) => return Err(format!("{key} only has the role {role}")),
+            None => return Err(format!("{key} is not an operator of this mesh (any more)")),
         }
         let mut once = self.operator_calls.lock().unwrap_or_else(PoisonError::into_inner);
         let now = WallClock::default().now();
         let uptime = u64::try_from(self.state.uptime().as_millis()).unwrap_or(u64::MAX);
         once.set_start(UnixMillis(now.0.saturating_sub(uptime)));
         once.take(now, key, proof.at, proof.nonce)
-            .map_err(|refusal| format!("the call that {key} has signed is not taken: {refusal}"))?;
+            .map_err(|refusal| format!("the call signed by {key} was rejected: {refusal}"))?;
         Ok(arguments)
     }
 }

@@ -89,12 +89,12 @@ impl Collector {
             };
             let answer = tokio::select! {
                 answer = self.post(body.clone(), encoding.clone()) => answer,
-                () = late => Err(Refusal::later("it does not answer in time".into())),
+                () = late => Err(Refusal::later("the request timed out".into())),
             };
             let refusal = match answer {
                 Ok(rejected) => {
                     if is_refused.swap(false, Ordering::Relaxed) {
-                        tracing::info!(to = %self.to.url, signal = name, "the collector takes telemetry again");
+                        tracing::info!(to = %self.to.url, signal = name, "the collector accepts telemetry again");
                     }
                     counts.add_sent(count.saturating_sub(rejected));
                     counts.add_lost(rejected.min(count));
@@ -104,7 +104,8 @@ impl Collector {
             };
             if !is_refused.swap(true, Ordering::Relaxed) {
                 let (to, why) = (&self.to.url, refusal.why);
-                tracing::warn!(%to, signal = name, why, "the collector does not take telemetry: what there is no room for is lost until it does");
+                tracing::warn!(%to, signal = name, why, "the collector does not accept telemetry: data that exceeds the queue is \
+                     dropped until it does");
             }
             match refusal.again {
                 Some(after) if attempt < MAX_ATTEMPTS && !stop.is_cancelled() => {
@@ -149,7 +150,7 @@ impl Collector {
                 | StatusCode::SERVICE_UNAVAILABLE
                 | StatusCode::GATEWAY_TIMEOUT
         );
-        Err(Refusal { why: format!("it answers with {status}"), again: is_busy.then_some(after) })
+        Err(Refusal { why: format!("it responded with {status}"), again: is_busy.then_some(after) })
     }
 }
 

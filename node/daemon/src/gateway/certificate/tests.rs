@@ -70,7 +70,7 @@ fn a_certificate_is_to_be_replaced_before_clients_refuse_it() {
         (90, 101, None),
         (90, 175, None),
         (90, 177, Some("it expires on 1970-07-10T00:00:00Z")),
-        (90, 191, Some("it has expired on 1970-07-10T00:00:00Z")),
+        (90, 191, Some("it expired on 1970-07-10T00:00:00Z")),
         // One for a few days is renewed every few days, and one for years not years before its end.
         (6, 104, None),
         (6, 105, Some("it expires on 1970-04-17T00:00:00Z")),

@@ -98,7 +98,7 @@ impl Batches {
     async fn only_in_second(&self, (bucket, key): KeyOf) -> Result<Option<KeyOf>> {
         match self.from.ask(&bucket, Op::Exists(key.clone())).await? {
             KeyValueReply::Exists(is_there) => Ok((!is_there).then_some((bucket, key))),
-            other => bail!("a store answers something else: {other:?}"),
+            other => bail!("unexpected response from a store: {other:?}"),
         }
     }
 
@@ -120,7 +120,7 @@ impl Batches {
                     Ok(KeyValueReply::Values(values)) => {
                         self.write(&bucket, part, values, deletes).await?;
                     }
-                    Ok(other) => bail!("a store answers something else: {other:?}"),
+                    Ok(other) => bail!("unexpected response from a store: {other:?}"),
                     // Their values may be too much together.
                     Err(_) if part.len() > 1 => {
                         most = (part.len() / SMALLER_BY).max(1);

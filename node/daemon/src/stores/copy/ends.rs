@@ -43,7 +43,7 @@ impl StoreEnd for ProviderStore {
                 Some((node, session)) => {
                     match self.ask_node(node, &Transfer::Operate { session, request }).await? {
                         Answer::Reply(reply) => reply,
-                        other => bail!("node {} answers something else: {other:?}", node.short()),
+                        other => bail!("unexpected response from node {}: {other:?}", node.short()),
                     }
                 }
             };
@@ -61,7 +61,7 @@ impl StoreEnd for ProviderStore {
             };
             match self.ask_node(node, &Transfer::Keys { session, from }).await? {
                 Answer::Keys(page) => Ok(page),
-                other => bail!("node {} answers something else: {other:?}", node.short()),
+                other => bail!("unexpected response from node {}: {other:?}", node.short()),
             }
         })
     }

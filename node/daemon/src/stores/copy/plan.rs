@@ -51,7 +51,7 @@ impl<'a> Store<'a> {
         let unknown = |why: String| Err(ChangeError::Unknown(why));
         let spec = match desired.target(id) {
             Ok(Target::Provider(spec)) if spec.kind.is_key_value() => spec,
-            Ok(_) => return unknown(format!("`{id}` is no key-value store")),
+            Ok(_) => return unknown(format!("`{id}` is not a key-value store")),
             Err(error) => return unknown(error.message),
         };
         let all = view.nodes.values().filter(|node| provides(spec, node.id, &node.about.labels));
@@ -70,7 +70,7 @@ impl<'a> Store<'a> {
         if problems.is_empty() {
             problems.push(match spec.node {
                 Some(home) => format!("its home, node {}, is not known here", home.short()),
-                None => "no node that is known carries its labels".into(),
+                None => "no known node carries its labels".into(),
             });
         }
         unknown(format!("`{id}` can't be reached: {}", problems.join("; ")))
@@ -90,11 +90,11 @@ fn only_server(view: &View, servers: &[NodeId], problems: &[String]) -> Result<N
     match (servers, problems, view.nodes.values().find(is_cut_off)) {
         ([only], [], None) => Ok(*only),
         ([_], [], Some(node)) => Err(format!(
-            "node {} can't be reached, and may write to it: ask again when it is back",
+            "node {} can't be reached, and may write to it: try again when it is back",
             node.id.short()
         )),
         _ => Err(
-            "several nodes serve it: give it an `on` that one node alone carries, and apply that"
+            "several nodes serve it: give it an `on` that matches only one node, and apply that"
                 .into(),
         ),
     }
@@ -123,14 +123,16 @@ fn plan(
 /// Whether the apps can go on in `to` without losing a write; if not, why, and what to do.
 fn check_switch(from: &Store<'_>, to: &Store<'_>) -> Result<(), String> {
     let home = from.only.clone().map_err(|why| {
-        format!("one node has to hold back the writes to `{}` while the last of it is copied, and {why}", from.id)
+        format!("a single node has to pause the writes to `{}` while the last changes are copied, but \
+             {why}", from.id)
     })?;
     if to.nodes.contains(&home) {
         return Ok(());
     }
     if from.home.is_none() {
         return Err(format!(
-            "node {}, which serves `{}`, does not serve `{}`, to which it would pass calls on; give both the same `on`",
+            "node {}, which serves `{}`, does not serve `{}`, to which it would forward calls; \
+             give both the same `on`",
             home.short(),
             from.id,
             to.id
@@ -138,8 +140,8 @@ fn check_switch(from: &Store<'_>, to: &Store<'_>) -> Result<(), String> {
     }
     let at = to.nodes.first().map(NodeId::short).unwrap_or_default();
     Err(format!(
-        "node {}, the home of `{from}`, does not serve `{}`, to which it would pass calls on; move `{from}` to a node that does \
-         first: wattle store mv {from} --to {at}",
+        "node {}, the home of `{from}`, does not serve `{}`, to which it would forward calls; \
+         first move `{from}` to a node that does: wattle store mv {from} --to {at}",
         home.short(),
         to.id,
         from = from.id,
@@ -183,7 +185,7 @@ mod tests {
         let wanted = format!("wattle store mv shop/carts --to {}", node(1).short());
         assert!(why.ends_with(&wanted), "{why}");
         let why = planned(3, &anywhere, &embedded, true).unwrap_err();
-        assert!(why.contains("hold back the writes") && why.contains("several nodes"), "{why}");
+        assert!(why.contains("pause the writes") && why.contains("several nodes"), "{why}");
         assert_eq!(planned(3, &store(&cache, None, &[2]), &embedded, true), both(2, 2));
         let why = planned(3, &store(&cache, None, &[1]), &embedded, true).unwrap_err();
         assert!(why.ends_with("give both the same `on`"), "{why}");

@@ -24,7 +24,7 @@ impl StoreAdmin {
         let desired = self.refresher.fresh_desired_state();
         ensure!(
             self.providers.served_stores().serves(&desired, store),
-            "`{store}` is not served by this node; ask again"
+            "`{store}` is not served by this node; try again"
         );
         ensure!(
             !self.keyvalue.is_leaving(&self.providers.served_stores().handoff_name(store)),
@@ -34,8 +34,9 @@ impl StoreAdmin {
             let links = desired.links_to(store);
             ensure!(
                 links == 0,
-                "`{store}` was switched to `{other}`, and passes on to it the calls of {links} links that still lead to \
-                 `{store}` (wattle link ls): have them lead to `{other}` first"
+                "`{store}` was switched to `{other}`, and forwards to it the calls of {links} \
+                 links that still lead to `{store}` (wattle link ls): point them to `{other}` \
+                 first"
             );
             if let Some(until) = desired.is_called_until(store, self.state.now()) {
                 tokio::time::sleep_until(self.state.started() + until.elapsed()).await;
@@ -45,7 +46,7 @@ impl StoreAdmin {
         }
         match self.store_sessions.open(store.clone(), request.by) {
             Some(session) => Ok(session),
-            None => bail!("too many stores are copied to at the moment; ask again later"),
+            None => bail!("too many copies to this node are in progress; try again later"),
         }
     }
 
@@ -59,9 +60,9 @@ impl StoreAdmin {
         let desired = self.refresher.fresh_desired_state();
         ensure!(
             self.providers.served_stores().serves(&desired, from),
-            "`{from}` is not served by this node; ask again"
+            "`{from}` is not served by this node; try again"
         );
-        ensure!(!self.store_sessions.is_used(from), "something is copied into `{from}` just now");
+        ensure!(!self.store_sessions.is_used(from), "a copy into `{from}` is in progress");
         let elsewhere = match server == self.state.id() {
             true => self.check_session(session, &to, server).map(|()| None)?,
             false => Some((server, session)),
@@ -81,7 +82,7 @@ impl StoreAdmin {
         }
         ensure!(
             !switch || (self.alone_serves(&desired, from) && elsewhere.is_none()),
-            "this node can't pass on to `{to}` what is asked of `{from}`; ask again"
+            "this node can't forward requests to `{to}` on behalf of `{from}`; try again"
         );
         let end = |store: &ComponentId, elsewhere| -> Box<dyn StoreEnd> {
             Box::new(ProviderStore { stores: Arc::clone(self), store: store.clone(), elsewhere })

@@ -57,7 +57,7 @@ impl Copy {
             let outcome = tokio::select! {
                 outcome = self.perform(step) => outcome,
                 () = status.closed(), if can_be_called_off => {
-                    Err(anyhow::anyhow!("the operator who asked for the copy has gone"))
+                    Err(anyhow::anyhow!("the operator who requested the copy has disconnected"))
                 }
             };
             copier.handle(outcome.map_or_else(
@@ -153,8 +153,8 @@ impl Copy {
         let kept = self.batches.count().kept;
         ensure!(
             !switches || kept == 0,
-            "`{to}` has {kept} keys that `{from}` has not, perhaps from an earlier copy, and apps would find them there; to \
-             have them deleted, say --delete"
+            "`{to}` has {kept} keys that `{from}` lacks, perhaps from an earlier copy, and apps \
+             would see them; to delete them, pass --delete"
         );
         Ok(())
     }
@@ -173,11 +173,11 @@ impl Copy {
         ensure!(
             stores.alone_serves(&desired, from)
                 && stores.providers.served_stores().serves(&desired, to),
-            "its app, or the nodes that serve it, have changed meanwhile; ask again"
+            "its app, or the nodes that serve it, have changed meanwhile; try again"
         );
         ensure!(
             stores.providers.served_stores().switched_to(to).is_none(),
-            "`{to}` was switched itself; ask again"
+            "`{to}` was itself switched; try again"
         );
         ensure!(self.held_until.is_some_and(|until| Instant::now() < until), too_slow());
         self.departure()?.switch(to.clone()).await
