@@ -1,7 +1,7 @@
-//! This node's audit log: what was admitted, refused, changed and run, in a chain of hashes.
+//! This node's audit log: a hash chain of admissions, refusals, changes and runs.
 //!
-//! One thread writes; the tasks that report events never wait for it. Other nodes witness how
-//! far the log reaches, so that one that was cut short shows (`witness`).
+//! One thread writes; the tasks that report events never wait for it. Other nodes witness the log's head, so that
+//! truncation is detected (`witness`).
 
 mod files;
 mod keep;
@@ -31,25 +31,25 @@ use wattle_mesh_net::WallClock;
 use keep::Keep;
 use writer::Writer;
 
-/// What waits to be written, in entries. More than this at once is counted as lost.
+/// Capacity of the write queue, in entries. Any excess is counted as lost.
 const QUEUE: usize = 4096;
 
-/// The way to this node's audit log.
+/// A handle on this node's audit log.
 #[derive(Debug)]
 pub struct Audit {
     queue: SyncSender<Told>,
     lost: Arc<AtomicU64>,
     head: watch::Receiver<Head>,
-    /// How far the logs of others reached when this node last ran.
+    /// The heads of other nodes' logs when this node last ran.
     witnessed: BTreeMap<NodeId, Head>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What the writer is told.
+/// A command for the writer.
 #[derive(Debug)]
 enum Told {
     Happened(AuditEvent),
-    /// Write what there is, sign it, and end.
+    /// Flush, sign and exit.
     End,
 }
 
@@ -62,7 +62,7 @@ impl Audit {
         limit: u64,
     ) -> Result<Arc<Self>> {
         let (mut keep, opened) = Keep::open(folder, key, limit)?;
-        // Before anything else, and before the node signs how far it reaches now.
+        // Record these first, before the node signs its new head.
         if let Err(error) = begin(&mut keep, clock, &opened.problems) {
             tracing::error!("the audit log can't be written: {error:#}");
         }
@@ -78,7 +78,7 @@ impl Audit {
         Ok(Arc::new(Self { queue, lost, head, witnessed, thread }))
     }
 
-    /// Writes down that this has happened. Never waits.
+    /// Records an event. Never blocks.
     pub fn note(&self, event: AuditEvent) {
         match self.queue.try_send(Told::Happened(event)) {
             Ok(()) => {}
@@ -88,17 +88,17 @@ impl Audit {
         }
     }
 
-    /// How far it reaches, as it grows.
+    /// Watches the head of the log.
     pub(crate) fn head(&self) -> watch::Receiver<Head> {
         self.head.clone()
     }
 
-    /// How far the logs of others reached when this node last ran.
+    /// The heads of other nodes' logs when this node last ran.
     pub(crate) fn witnessed(&self) -> &BTreeMap<NodeId, Head> {
         &self.witnessed
     }
 
-    /// Writes the end. What is told after that is lost.
+    /// Flushes and closes the log. Later events are lost.
     pub fn close(&self) {
         let thread = self.thread.lock().take();
         if let Some(thread) = thread
@@ -110,7 +110,7 @@ impl Audit {
     }
 }
 
-/// Writes down what is wrong with the log as it was found.
+/// Records the problems that were found when the log was opened.
 fn begin(keep: &mut Keep, clock: WallClock, problems: &[String]) -> Result<()> {
     for why in problems {
         tracing::error!(why, "the audit log has changed since this node last wrote it");

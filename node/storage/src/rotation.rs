@@ -1,9 +1,8 @@
-//! A new key for a node that is stopped, with all that it keeps.
+//! Key rotation of a stopped node, which keeps all its data.
 //!
-//! The old key and the new one sign a key rotation, which is put among the node's records, and with
-//! them finds its way to the others when it starts again. Each step can be done again: if the
-//! machine fails in the middle, the next call goes on with the same new key and the same
-//! rotation. The last step puts the new key in the place of the old one.
+//! The old and the new key sign a rotation record. It is added to the node's records, and reaches the other nodes at
+//! the next start. Each step is idempotent: after a crash, the next call continues with the same new key and rotation.
+//! The last step replaces the old key with the new one.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,14 +21,14 @@ use wattle_node_local::data_dir::{self, DataDir};
 
 use crate::state::{Database, RecordTable};
 
-/// What became of a node's key.
+/// The result of a key rotation.
 #[derive(Debug)]
 pub struct Rotated {
-    /// What the node was called so far.
+    /// The node's previous id.
     pub former: NodeId,
-    /// What it is called from now on.
+    /// The node's new id.
     pub node: NodeId,
-    /// Whether it could renew certificates under its old name, which does not pass on.
+    /// Whether the old id could renew certificates. That right is not transferred.
     pub was_renewer: bool,
 }
 
@@ -76,7 +75,7 @@ pub fn rotate(root: &Path) -> Result<Rotated> {
     Ok(Rotated { former, node, was_renewer: held.iter().any(renewer) })
 }
 
-/// What the node holds, and whether it is sealed with the new key already.
+/// The node's records, and whether they are already sealed with the new key.
 fn read(database: &Database, old: &SigningKey, new: &SigningKey) -> Result<(Vec<Stored>, bool)> {
     let by_new = RecordTable::new(database.clone(), new);
     let is_new = by_new.is_sealed();
@@ -119,7 +118,7 @@ fn rotation(
     )
 }
 
-/// What stays of what the old key signed: all that is known here.
+/// The fingerprints to retain: all locally known records that the old key signed.
 fn retained(held: &[Stored], former: NodeId) -> BTreeSet<Fingerprint> {
     let mut retained = BTreeSet::new();
     for Stored { record, .. } in held {

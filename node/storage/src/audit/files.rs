@@ -1,5 +1,5 @@
-//! Where a log lies on the disk: a folder of files, each with a header and the entries of a
-//! stretch, named by the number of its first entry; and beside them what the node last signed.
+//! The layout of a log on disk: a folder of files, each with a header and a range of entries and named after its first
+//! entry, plus the head that the node last signed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Seek as _, SeekFrom};
@@ -18,7 +18,7 @@ pub struct Folder {
     path: PathBuf,
 }
 
-/// How far a log reached, signed by its node.
+/// The head of a log, signed by its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SignedHead {
     pub(crate) node: NodeId,
@@ -33,7 +33,7 @@ impl SignedHead {
         Some(Self { node, head, signature: head.sign(key)? })
     }
 
-    /// What it says, if its node signed it.
+    /// The head, if the signature is valid.
     pub(crate) fn genuine(&self) -> Option<Head> {
         self.head.is_signed(self.node, &self.signature).then_some(self.head)
     }
@@ -69,7 +69,7 @@ impl Folder {
                 files.push(path);
             }
         }
-        // The names have as many digits as there are.
+        // The names are zero-padded, so they sort numerically.
         files.sort_unstable();
         Ok(files)
     }
@@ -79,7 +79,7 @@ impl Folder {
         let path = self.path.join(format!("{:020}.log", header.after.number.saturating_add(1)));
         let text = format!("{header}\n");
         if path.exists() {
-            // What has its place can't be read, or it would have been gone on with.
+            // An existing file of this name is unreadable, or it would have been continued.
             fs::rename(&path, path.with_extension("damaged"))?;
         }
         data_dir::write_private(&path, text.as_bytes())?;
@@ -88,7 +88,7 @@ impl Folder {
         Ok((file, text.len() as u64))
     }
 
-    /// What the node last signed.
+    /// The head that the node last signed.
     pub(crate) fn signed(&self) -> Result<Option<SignedHead>> {
         let path = self.path.join("head");
         let text = match fs::read_to_string(&path) {

@@ -1,4 +1,4 @@
-//! The end of the log, to which entries are added.
+//! Appends entries to the log.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -15,7 +15,7 @@ use wattle_node_local::data_dir;
 
 use super::files::{Folder, SignedHead};
 
-/// A file that is longer is followed by another one.
+/// File size above which a new file is started.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// The log, open at its end.
@@ -27,16 +27,16 @@ pub(super) struct Keep {
     file: File,
     /// The length of the file, in bytes.
     length: u64,
-    /// The most that is kept, in bytes.
+    /// Size limit of the log, in bytes.
     limit: u64,
 }
 
-/// What was found when the log was opened.
+/// The findings from opening the log.
 #[derive(Debug, Default)]
 pub(super) struct Opened {
-    /// What is wrong with it.
+    /// The problems that were found.
     pub(super) problems: Vec<String>,
-    /// How far the logs of others reached.
+    /// The witnessed heads of other nodes' logs.
     pub(super) witnessed: BTreeMap<NodeId, Head>,
 }
 
@@ -65,8 +65,7 @@ impl Keep {
         Ok((Self { folder, key, node, chain, file, length, limit }, opened))
     }
 
-    /// Goes on in the file at `path`, or behind it, where it was damaged, or is not what the node had
-    /// `signed`.
+    /// Continues in the file at `path`, or in a new one if that is damaged or differs from what the node had `signed`.
     fn resume(
         path: &Path,
         node: NodeId,
@@ -112,7 +111,7 @@ impl Keep {
         }
         opened.problems.extend(signed.and_then(|said| differs(said, found, chain.head())));
         if opened.problems.len() > before {
-            // As it is, for an operator who looks into it.
+            // Leave the file unchanged for an operator to investigate.
             return Ok((chain, None));
         }
         let mut file = OpenOptions::new().write(true).open(path)?;
@@ -130,8 +129,7 @@ impl Keep {
         self.chain.head()
     }
 
-    /// Adds entries, all or none of them. They outlive this process at once, and a failure of the
-    /// machine after [`Keep::sync`].
+    /// Appends entries atomically. They survive a process crash at once, and a machine failure after [`Keep::sync`].
     pub(super) fn add(&mut self, at: UnixMillis, events: &[AuditEvent]) -> Result<()> {
         self.make_room(at)?;
         self.append(at, events)
@@ -139,7 +137,7 @@ impl Keep {
 
     /// Adds a signature over everything so far.
     pub(super) fn checkpoint(&mut self, at: UnixMillis) -> Result<()> {
-        // Before it is signed: an entry may come to stand here.
+        // Do this before signing, since it may add an entry.
         self.make_room(at)?;
         let signature = self.head().sign(&self.key).context("the head can't be signed")?;
         self.append(at, &[AuditEvent::Checkpoint { signature }])
@@ -155,7 +153,7 @@ impl Keep {
         self.write(&text, chain)
     }
 
-    /// Makes what was added outlive a failure of the machine, and signs how far it reaches.
+    /// Syncs the added entries to disk, and signs the head.
     pub(super) fn sync(&mut self) -> Result<()> {
         self.file.sync_data()?;
         let signed = SignedHead::new(&self.key, self.head()).context("the head can't be signed")?;
@@ -165,7 +163,7 @@ impl Keep {
     fn write(&mut self, text: &str, after: Chain) -> Result<()> {
         let written = self.file.write_all(text.as_bytes());
         if let Err(error) = written {
-            // A part of an entry must not stand before the next one.
+            // Remove the partial entry, so that it does not precede the next one.
             self.file.set_len(self.length)?;
             self.file.seek(SeekFrom::Start(self.length))?;
             return Err(error.into());
@@ -175,13 +173,12 @@ impl Keep {
         Ok(())
     }
 
-    /// Goes on in another file where this one is full, and takes out the oldest ones if there are too
-    /// many.
+    /// Starts a new file if this one is full, and deletes the oldest files beyond the limit.
     fn make_room(&mut self, at: UnixMillis) -> Result<()> {
         if self.length < MAX_FILE_BYTES {
             return Ok(());
         }
-        // Signed to its end: when the node starts again, it looks into the last file alone.
+        // Sign the file to its end, since a restart only checks the last file.
         self.sync()?;
         let header = Header { node: self.node, after: self.head() };
         (self.file, self.length) = self.folder.begin(&header)?;
@@ -195,7 +192,7 @@ impl Keep {
                 break;
             }
             kept = kept.saturating_sub(fs::metadata(oldest)?.len());
-            // Said before it is done: what is missing has an entry that says so.
+            // Log the deletion first, so that an entry accounts for every gap.
             if let Some(Header { after, .. }) = header_of(next) {
                 let Head { number: through, hash } = after;
                 self.append(at, &[AuditEvent::Dropped { through, hash }])?;
@@ -215,8 +212,7 @@ fn header_of(path: &Path) -> Option<Header> {
     line.trim_end().parse().ok()
 }
 
-/// The chain before a file whose header can't be read: its name says the number, nothing says the
-/// hash.
+/// The chain before a file with an unreadable header. The name gives the entry number, but the hash is unknown.
 fn begun_by_name(path: &Path, node: NodeId) -> Chain {
     let first = super::files::first_of(path).unwrap_or(1);
     let begin = Chain::begin(node);
@@ -226,7 +222,7 @@ fn begun_by_name(path: &Path, node: NodeId) -> Chain {
     }
 }
 
-/// How far the log reached by what the node signed last.
+/// The head that the node last signed. Adds to `problems` if it is missing or invalid.
 fn signed(folder: &Folder, is_new: bool, node: NodeId, problems: &mut Vec<String>) -> Option<Head> {
     let signed = match folder.signed() {
         Ok(Some(signed)) => signed,
@@ -247,8 +243,8 @@ fn signed(folder: &Folder, is_new: bool, node: NodeId, problems: &mut Vec<String
     said
 }
 
-/// What is wrong where the node had signed an entry, and this one was `found` under its number in a log that
-/// now ends so.
+/// Describes a mismatch between the signed head `said` and the entry `found` under its number, in a log that now ends
+/// at `end`.
 fn differs(said: Head, found: Option<Head>, end: Head) -> Option<String> {
     let number = said.number;
     match found {

@@ -1,4 +1,4 @@
-//! Reads logs and checks them: this node's own, or what was exported of any.
+//! Reads and verifies logs: this node's own, or an export from any node.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,28 +13,28 @@ use wattle_contracts::id::{Digest, NodeId};
 
 use super::files::Folder;
 
-/// So many problems of one log are told; more are counted.
+/// Maximum number of listed problems per log. Further ones are only counted.
 const MAX_LISTED_PROBLEMS: usize = 50;
 
-/// What was found in a log.
+/// The result of verifying a log.
 #[derive(Debug)]
 pub struct Report {
-    /// Whose log it is.
+    /// The node that the log belongs to.
     pub node: NodeId,
     /// Its first entry.
     pub first: u64,
     /// Its last one.
     pub last: Head,
-    /// How many signatures of the node are in it, all of them good unless a problem says otherwise.
+    /// The number of the node's signatures in the log. All are valid unless a problem says otherwise.
     pub checkpoints: u64,
-    /// What is wrong with it.
+    /// The problems that were found.
     pub problems: Vec<String>,
-    /// How many more are.
+    /// The number of further problems that are not listed.
     pub more: u64,
     hashes: BTreeMap<u64, Digest>,
-    /// Whether an entry says that what is before the first one was dropped.
+    /// Whether an entry records that the entries before the first were dropped.
     is_accounted: bool,
-    /// What it says of the logs of others, and in which entry.
+    /// The witnessed heads of other logs, each with the number of its entry.
     witnessed: Vec<(u64, NodeId, Head)>,
 }
 
@@ -44,14 +44,14 @@ pub struct Found<'a> {
     pub line: &'a str,
     /// The entry that it is, unless it is damaged.
     pub entry: Option<&'a Entry>,
-    /// What it is chained to.
+    /// The previous head in the chain.
     pub before: Head,
 }
 
 impl Report {
     /// Reads the log of a node in its `folder`, and hands each entry to `each`.
     pub fn of_folder(folder: &Folder, each: impl FnMut(Found<'_>) -> Result<()>) -> Result<Self> {
-        // Before the entries, which may become more meanwhile.
+        // Read before the entries, since the log may grow meanwhile.
         let signed = folder.signed();
         let mut report = Self::of_files(&folder.files()?, each)
             .with_context(|| format!("there is no audit log in {}", folder.path().display()))?;
@@ -94,7 +94,7 @@ impl Report {
         }
     }
 
-    /// The log's node had signed that it reached so far.
+    /// Checks the log against a head that its node has signed.
     fn check_signed(&mut self, said: Head) {
         let (last, number) = (self.last.number, said.number);
         if number > last {
@@ -107,7 +107,7 @@ impl Report {
         }
     }
 
-    /// A log whose first entries are gone says so itself.
+    /// Checks that an entry accounts for any missing entries at the start.
     fn check_beginning(&mut self) {
         if self.first > 1 && !self.is_accounted {
             let first = self.first - 1;
@@ -138,7 +138,7 @@ impl Report {
     }
 }
 
-/// Reads one file behind those before.
+/// Reads the next file of a log.
 fn read(
     path: &Path,
     reading: &mut Option<(Report, Chain)>,
@@ -180,7 +180,7 @@ fn read(
     }
 }
 
-/// A header: of the first file, or of one that goes on where the one before it ends.
+/// Handles a file header: it starts the log, or must continue the previous file.
 fn begin(header: Header, name: &str, reading: &mut Option<(Report, Chain)>) {
     let Header { node, after } = header;
     let Some((report, chain)) = reading else {
@@ -216,7 +216,7 @@ fn begin(header: Header, name: &str, reading: &mut Option<(Report, Chain)>) {
     *chain = Chain::after(after);
 }
 
-/// Reads the next line, without its line feed; whether it had one.
+/// Reads the next line, without its line feed. Returns whether it had one.
 fn next_line(file: &mut impl BufRead, line: &mut String) -> Result<bool> {
     let limit = 2 * MAX_ENTRY_BYTES as u64;
     let mut bytes = Vec::new();
@@ -227,14 +227,14 @@ fn next_line(file: &mut impl BufRead, line: &mut String) -> Result<bool> {
         bytes.pop();
     }
     *line = String::from_utf8_lossy(&bytes).into_owned();
-    // An empty line is damage; the end of the file is none.
+    // An empty line is damage; the end of the file is not.
     if is_whole && line.is_empty() {
         line.push(' ');
     }
     Ok(is_whole)
 }
 
-/// What each log says of the others, held against them.
+/// Checks the heads that each log has witnessed against the other logs.
 pub fn cross_check(reports: &[Report]) -> Vec<String> {
     let mut problems = Vec::new();
     for (report, (entry, node, head)) in

@@ -69,8 +69,7 @@ fn a_change_shows_and_the_node_says_so_when_it_starts() {
     assert!(said > 0);
 }
 
-/// By somebody who has the files and not the node's key: the hashes can be re-created, and what was
-/// signed can't.
+/// An attacker with the files but without the node's key can recompute the hashes, but not the signatures.
 #[test]
 fn a_log_that_was_rewritten_does_not_pass_for_what_the_node_had_signed() {
     let folder = tempfile::tempdir().unwrap();
@@ -170,7 +169,7 @@ fn the_oldest_entries_go_and_the_log_says_so() {
         .map(|file| fs::metadata(file).unwrap().len())
         .sum();
     assert!(kept <= 20 << 20, "{kept}");
-    // Gone without a word, they would be missed.
+    // Deleting a file without an entry for it is detected.
     fs::remove_file(&Folder::new(folder.path().to_path_buf()).files().unwrap()[0]).unwrap();
     assert!(!super::tests::report(folder.path()).is_good());
 }

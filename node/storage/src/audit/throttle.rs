@@ -1,21 +1,21 @@
-//! What anybody outside can make happen again and again is written a few times, and then counted.
+//! Throttles events that outsiders can trigger repeatedly: a few are written, and the rest are counted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::audit::AuditEvent;
 
-/// So many of one kind are written in one [`PERIOD`].
+/// Maximum number of entries of one kind per [`PERIOD`].
 const MAX_ENTRIES_PER_PERIOD: u64 = 5;
 
-/// Then they are counted until this is over.
+/// Length of the throttling window.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// So many kinds are told apart of each class of events, which is the first word of a kind's name.
-/// A flood under ever new names is one kind, and hides nothing of another class.
+/// Maximum number of distinct kinds per event class, which is the first word of a kind's name. A flood of new names
+/// counts as one kind, and can't hide events of another class.
 const MAX_KINDS: usize = 256;
 
-/// Counts what is provoked from outside.
+/// Counts externally triggered events.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     kinds: BTreeMap<String, Kind>,
@@ -23,7 +23,7 @@ pub(super) struct Throttle {
 
 #[derive(Debug)]
 struct Kind {
-    /// When the first one was, as time since the log was opened.
+    /// The time of the first event, measured from the opening of the log.
     since: Duration,
     count: u64,
 }
@@ -45,7 +45,7 @@ impl Throttle {
         kind.count <= MAX_ENTRIES_PER_PERIOD
     }
 
-    /// What was only counted, of the kinds whose time is over; of all, if the log ends.
+    /// Summaries of the suppressed events of the kinds whose window is over, or of all kinds if the log `ends`.
     pub(super) fn counted(&mut self, now: Duration, ends: bool) -> Vec<AuditEvent> {
         let over = |kind: &Kind| ends || now.saturating_sub(kind.since) >= PERIOD;
         let counted =
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(throttle.kinds.len(), MAX_KINDS + 1);
         let counted = throttle.counted(Duration::ZERO, true);
         assert!(matches!(&*counted, [AuditEvent::Repeated { of, .. }] if of == "refused others"));
-        // What else happens is written all the same.
+        // Other events are still written.
         let written = (0..10_000).filter(|n| throttle.admits(Duration::ZERO, &refused(*n))).count();
         assert_eq!(written as u64, MAX_KINDS as u64 + MAX_ENTRIES_PER_PERIOD);
         let other = AuditEvent::RecordRefused { from: None, why: "no".into() };
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(written("POST /v1/calls", 200), MAX_ENTRIES_PER_PERIOD);
         assert_eq!(written("POST /v1/records", 200), 100);
         assert_eq!(written("POST /v1/leave", 200), 100);
-        // What comes to nothing, under whatever name.
+        // Failed requests count as one kind, whatever their path.
         assert_eq!(written("GET /v1/history/secret/a/b/{n}", 403), MAX_ENTRIES_PER_PERIOD);
         assert_eq!(written("POST /v1/records", 400), MAX_ENTRIES_PER_PERIOD);
         let mut refused = |operator, request: &str| {

@@ -1,6 +1,5 @@
-//! Nodes witness each other's logs. Each tells how far its own reaches, in gossip, signed. A few
-//! others, which everybody can name without asking, write that into theirs; and every node notices
-//! when a log holds less than it did.
+//! Nodes witness each other's logs. Each gossips its signed head. A few others, chosen deterministically, write that
+//! head into their own logs, and every node notices when a log shrinks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,13 +14,13 @@ use wattle_mesh_net::{Mesh, View};
 
 use super::Audit;
 
-/// How often this node looks what the others say, and says how far its own log reaches.
+/// Interval at which this node checks the others' heads and announces its own.
 const WITNESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How often one log's head is written into another, while it grows.
+/// Interval at which the head of a growing log is written into a witness's log.
 const HEAD_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// So many nodes are the witnesses of each.
+/// Number of witnesses of each node.
 const WITNESSES_PER_NODE: usize = 3;
 
 /// Witnesses, and is witnessed, until `stop`.
@@ -61,7 +60,7 @@ struct Heads {
 
 struct Known {
     head: Head,
-    /// Up to where it was recorded, and when.
+    /// The last entry number that was recorded, and the time of that.
     written: Option<(u64, Instant)>,
 }
 
@@ -71,7 +70,7 @@ impl Heads {
         Self { me, known: remembered.into_iter().map(known).collect() }
     }
 
-    /// What there is to log of what the others say.
+    /// The events to log about the heads that other nodes announce.
     fn look(&mut self, view: &View, now: Instant) -> Vec<AuditEvent> {
         let mut news = Vec::new();
         let nodes: Vec<NodeId> = view.alive().map(|node| node.id).collect();
@@ -94,7 +93,7 @@ impl Heads {
     }
 }
 
-/// What shows that a log that reached `before` does not hold that any more, as it says `now`.
+/// Describes how a log's head `now` contradicts its earlier head `before`, if it does.
 fn contradiction(before: Head, now: Head) -> Option<String> {
     if now.number < before.number {
         let (now, before) = (now.number, before.number);

@@ -1,4 +1,4 @@
-//! The thread that writes.
+//! The writer thread of the audit log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,33 +13,33 @@ use super::Told;
 use super::keep::Keep;
 use super::throttle::Throttle;
 
-/// So many entries share one write.
+/// Maximum number of entries in one write.
 const MAX_BATCH: usize = 256;
 
-/// What was written is made to outlive a failure of the machine this often, at most.
+/// Minimum interval between two syncs to disk.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What was written since is signed this often, or after so many entries.
+/// New entries are signed at this interval, or after a fixed number of entries.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(600);
 const CHECKPOINT_ENTRIES: u64 = 1000;
 
-/// A failure of the disk is told in the node's log this often.
+/// Minimum interval between two log lines about a disk failure.
 const COMPLAINT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Writes what it is told until it is told to end.
+/// Writes queued events until it is told to end.
 pub(super) struct Writer {
     keep: Keep,
     clock: WallClock,
     started: Instant,
     throttle: Throttle,
-    /// What found no place in the queue.
+    /// The number of events that did not fit in the queue.
     lost: Arc<AtomicU64>,
-    /// What could not be written.
+    /// The number of events that could not be written.
     unwritten: u64,
     shown: watch::Sender<Head>,
-    /// Since when something is not synced.
+    /// The time of the oldest unsynced write.
     unsynced: Option<Instant>,
-    /// When the last checkpoint was, and after which entry.
+    /// The time and entry number of the last checkpoint.
     signed: (Instant, u64),
     complained: Option<Instant>,
 }
@@ -78,7 +78,7 @@ impl Writer {
         }
     }
 
-    /// What there is to write, and whether that was all.
+    /// Takes the next batch of events. Also returns whether it is the last.
     fn take(&mut self, told: &Receiver<Told>) -> (Vec<AuditEvent>, bool) {
         let mut batch = Vec::new();
         let mut ends = false;
@@ -118,8 +118,7 @@ impl Writer {
             Ok(()) => {
                 self.unwritten = 0;
                 self.unsynced.get_or_insert_with(Instant::now);
-                // What was only witnessed is no news, or an idle mesh would witness its witnessing for
-                // ever.
+                // Witness entries don't count as growth, or an idle mesh would witness its own witnessing forever.
                 let is_witnessed = |one: &AuditEvent| matches!(one, AuditEvent::Witnessed { .. });
                 if !batch.iter().all(is_witnessed) {
                     self.shown.send_replace(self.keep.head());

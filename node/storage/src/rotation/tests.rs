@@ -28,7 +28,7 @@ fn authority() -> SigningKey {
     SigningKey::from_seed([1; 32]).unwrap()
 }
 
-/// What is on the disk of the node, which must be sealed with its present key.
+/// The records on the node's disk, which must be sealed with its current key.
 fn held(data_dir: &DataDir) -> Vec<Record> {
     let key = data_dir.node_key().unwrap();
     let table = RecordTable::new(Database::open(&data_dir.database()).unwrap(), &key);

@@ -17,7 +17,7 @@ use wattle_runtime::open_plain;
 
 use super::ARTIFACTS;
 
-/// How the name of the note ends that an artifact was set aside. Its time is that of the file.
+/// Suffix of the marker file of an artifact that was set aside. The file's modification time says when.
 const SET_ASIDE: &str = ".set-aside";
 
 /// The artifacts this node holds.
@@ -29,13 +29,13 @@ pub struct ArtifactStore {
     set_aside_at: Arc<Mutex<BTreeMap<Digest, Instant>>>,
 }
 
-/// Why an artifact was not taken.
+/// The reason why an artifact was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreArtifactError {
-    /// Nobody trusted has signed it, or it is no component.
+    /// No trusted publisher has signed it, or it is not a component.
     #[error(transparent)]
     Refused(#[from] ArtifactError),
-    /// It is something else than what was asked for.
+    /// Its digest is not the requested one.
     #[error("expected {wanted}, got {found}")]
     WrongDigest {
         /// The digest that was requested.
@@ -59,8 +59,8 @@ impl ArtifactStore {
         Ok(Self { folder, opened: Instant::now(), set_aside_at: Arc::default() })
     }
 
-    /// Verifies and keeps an artifact that one of `trusted` has signed, and says who of them.
-    /// Nothing that is not trusted touches the disk.
+    /// Verifies and stores an artifact, and returns those of `trusted` that signed it. Untrusted data never touches
+    /// the disk.
     pub fn put(
         &self,
         wanted: Digest,
@@ -74,8 +74,8 @@ impl ArtifactStore {
         Ok(publishers)
     }
 
-    /// The artifact with this digest, and who of `trusted` has signed it; verified again: a file
-    /// may have been changed under us, and who is trusted changes.
+    /// The artifact with this digest, and those of `trusted` that signed it. It is verified again, since both the file
+    /// and the trusted set may have changed.
     pub fn load(
         &self,
         wanted: Digest,
@@ -164,7 +164,7 @@ impl ArtifactStore {
         self.named(".wasm")
     }
 
-    /// The digests of the files whose names end so.
+    /// The digests of the files whose names end with `ending`.
     fn named(&self, ending: &str) -> Vec<Digest> {
         let names = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         names
@@ -175,8 +175,8 @@ impl ArtifactStore {
             .collect()
     }
 
-    /// Notes that no app needs this artifact any more, or none does yet. Only what is noted so is ever thrown away:
-    /// that a start finds no use for one may as well mean that a record could not be read.
+    /// Marks an artifact as not needed by any app. Only marked artifacts are ever deleted: one that looks unused at
+    /// startup may belong to a record that could not be read.
     pub fn set_aside(&self, digest: Digest) {
         if !self.holds(digest) {
             return;
@@ -187,8 +187,8 @@ impl ArtifactStore {
         }
     }
 
-    /// Throws away what was set aside `grace` ago, and neither `needed` nor `kept` names. What is needed again is not set
-    /// aside any more; what is only kept is, and goes once it is not.
+    /// Deletes the artifacts that were set aside `grace` ago and are neither `needed` nor `kept`. A needed artifact
+    /// loses its mark; a kept one retains it, and is deleted once it is no longer kept.
     pub fn prune(
         &self,
         needed: impl Fn(Digest) -> bool,
@@ -233,7 +233,7 @@ impl ArtifactStore {
         self.folder.join(format!("{}{SET_ASIDE}", digest.hex()))
     }
 
-    /// Where the artifact with this digest is, if it is held.
+    /// The path of the artifact with this digest.
     pub fn path(&self, digest: Digest) -> PathBuf {
         self.folder.join(format!("{}.wasm", digest.hex()))
     }
@@ -281,10 +281,10 @@ mod tests {
             store.load(digest, &trusted).unwrap().unwrap(),
             (signed.clone(), trusted.clone())
         );
-        // Who is not trusted any more has signed for nobody.
+        // The signature of a publisher that is no longer trusted does not count.
         assert!(store.load(digest, &[]).is_err());
 
-        // Nobody has said that it is of no use any more.
+        // It has not been marked as unused.
         store.prune(|_| false, |_| false, Duration::ZERO);
         store.set_aside(digest);
         // A clock that has jumped ahead since makes it no older.
@@ -319,13 +319,13 @@ mod tests {
         let trusted = vec![PublisherKey::from_bytes(key.public())];
         let signed = artifact::sign(&COMPONENT, &key).unwrap();
         let digest = Digest::of(&signed);
-        // Even to what would be right: nobody is sent what lies elsewhere.
+        // Even a link to valid content is refused: files outside the folder are never served.
         let elsewhere = folder.path().join("node.key");
         fs::write(&elsewhere, &signed).unwrap();
         std::os::unix::fs::symlink(&elsewhere, store.path(digest)).unwrap();
         assert!(store.file(digest).is_none() && !store.holds(digest));
         assert!(matches!(store.load(digest, &trusted), Err(StoreArtifactError::Disk(_))));
-        // It gives way to what is fetched, and what it led to stays.
+        // The fetched file replaces the link, and the link's target stays.
         store.put(digest, &signed, &trusted).unwrap();
         assert!(store.holds(digest) && elsewhere.is_file());
 

@@ -1,8 +1,7 @@
-//! What a start after a crash does beside the database's own check of its file: it reads ahead, and says how far that is.
+//! Read-ahead and progress reports for the database's own check after a crash.
 //!
-//! redb follows its tree, page by page, from one end of the file to the other. From a disk that is slow to begin with each
-//! page, most of the time goes into waiting for it; the same file is read from its beginning to its end in a fraction of
-//! that, and the check then finds it in memory.
+//! redb walks its tree page by page, in random file order. On a disk with slow seeks, most of that time is spent
+//! waiting. Reading the file sequentially takes a fraction of it, and the check then finds the pages in memory.
 
 use std::cell::OnceCell;
 use std::fs::File;
@@ -12,16 +11,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// Of a smaller file, nothing is said: its check is over in a moment.
+/// No progress is logged for smaller files, whose check is quick.
 const LARGE_FILE_BYTES: u64 = 256 << 20;
 
-/// How much is read at once, in bytes.
+/// Size of one read, in bytes.
 const READ_BYTES: usize = 1 << 20;
 
 /// The check of one file, from when it begins until this is dropped.
 pub(super) struct Checking {
     path: PathBuf,
-    /// So much is read ahead at the most, in bytes.
+    /// Maximum read-ahead, in bytes.
     most: u64,
     begun: OnceCell<Begun>,
 }
@@ -33,12 +32,12 @@ struct Begun {
 }
 
 impl Checking {
-    /// None has begun yet.
+    /// Creates the state before any check has begun.
     pub(super) fn new(path: &Path, most: u64) -> Self {
         Self { path: path.into(), most, begun: OnceCell::new() }
     }
 
-    /// The check has come so far, of 1.
+    /// Reports the progress of the check, from 0 to 1.
     pub(super) fn goes_on(&self, progress: f64) {
         let begun = self.begun.get_or_init(|| self.begin());
         if begun.size >= LARGE_FILE_BYTES {

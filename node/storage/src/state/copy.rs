@@ -14,7 +14,7 @@ use wattle_node_local::data_dir;
 
 use super::{Database, catch_damage, keyvalue, messages};
 
-/// About so many bytes are written by one transaction.
+/// Approximate size of one transaction, in bytes.
 const BYTES_PER_TRANSACTION: usize = 32 << 20;
 
 /// Receives the number of rows copied, and the total. An error aborts the copy.
@@ -37,14 +37,14 @@ impl DatabaseSnapshot {
 
     /// Writes all rows to a new database at `to`.
     pub fn copy_to(self, to: &Path, tell: &mut Tell<'_>) -> Result<()> {
-        // The library would make a file that everybody can read.
+        // redb would create a world-readable file.
         drop(data_dir::open_private(to)?);
         let (read, to) = (self.0, builder().create(to)?);
         catch_damage(|| {
             let names: Vec<String> =
                 read.list_tables()?.map(|table| table.name().to_owned()).collect();
             let mut copy = Copy { read, to, done: 0, of: 0, tell };
-            // First how many there are, then the rows.
+            // First count the rows, then copy them.
             for counting in [true, false] {
                 for name in &names {
                     copy.table(name, counting)?;
@@ -78,7 +78,7 @@ struct Copy<'t, 'f> {
 }
 
 impl Copy<'_, '_> {
-    /// What a table holds is known by its name; those of the records have changing ones.
+    /// Copies or counts one table. Its name determines its type; the names of record tables vary.
     fn table(&mut self, name: &str, counting: bool) -> Result<()> {
         let copied = match name {
             name if name == keyvalue::VALUES.name() => self.rows(keyvalue::VALUES, counting),

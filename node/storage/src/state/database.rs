@@ -1,4 +1,4 @@
-//! The one embedded database of a node (redb), and a writer that commits for many at once.
+//! The node's embedded database (redb), with a writer that does group commits.
 
 mod batch;
 mod check;
@@ -26,15 +26,15 @@ pub(crate) use self::verified::DamagedPage;
 pub(crate) use self::verified::catch_damage;
 use super::reserve::Reserve;
 
-/// How many writes may wait for the disk before a writer has to.
+/// Capacity of the write queue.
 const QUEUE: usize = 4096;
-/// After so long without a write, the allocator state is saved for a quick repair.
+/// Idle time after which the allocator state is saved for a quick repair.
 const IDLE_TIME: Duration = Duration::from_secs(1);
 
 const WRITE_ABORTED: &str =
     "the write was aborted, probably by damage on the disk; see: wattle store check";
 
-/// A change to the database. It is told whether it is on disk through a channel of its own.
+/// A change to the database. Its own channel reports whether it was committed.
 type Job = Box<dyn FnOnce(Result<&WriteTransaction, &str>) -> Completion + Send>;
 /// Run once the transaction that holds the change is on disk, or has failed.
 type Completion = Box<dyn FnOnce(Result<(), String>) + Send>;
@@ -57,13 +57,12 @@ struct Inner {
 }
 
 impl Database {
-    /// Opens the database, made if it is not there; after a crash it is as it was at the last
-    /// commit.
+    /// Opens or creates the database. After a crash, it has the state of the last commit.
     pub fn open(path: &Path) -> Result<Self> {
         Self::open_on(path, Reserve::of(path))
     }
 
-    /// The same, on a disk that has the room that `reserve` says.
+    /// The same, with `reserve` as the source of the disk's free space.
     pub(super) fn open_on(path: &Path, reserve: Reserve) -> Result<Self> {
         let file = DatabaseFile::open(path).with_context(|| {
             format!(
@@ -97,8 +96,8 @@ impl Database {
         self.inner.file.ensure_open()?.begin_read().context("can't read the database")
     }
 
-    /// What `read` gives, which reads by [`Database::read`]: once more where the database was closed meanwhile, as it is after
-    /// a write that has failed.
+    /// Runs `read`, which uses [`Database::read`]. Retries once if the database was closed meanwhile, as happens after
+    /// a failed write.
     pub(crate) fn read_again<T>(read: impl Fn() -> Result<T>) -> Result<T> {
         match catch_damage(&read) {
             Err(error) if file::is_closed(&error) => catch_damage(&read),
@@ -106,9 +105,8 @@ impl Database {
         }
     }
 
-    /// Changes the database, and returns what `change` gave once that is on disk. An error of
-    /// `change` itself leaves the other writes of its batch alone, so it must leave no half of
-    /// itself behind: check first, then write.
+    /// Changes the database, and returns the result of `change` once it is on disk. An error from `change` does not
+    /// abort its batch, so it must leave no partial write: check first, then write.
     pub(crate) async fn write<T, F>(&self, change: F) -> Result<T>
     where
         T: Send + 'static,
@@ -117,8 +115,8 @@ impl Database {
         self.write_with(Haste::Now, change).await
     }
 
-    /// The same for a change that no caller waits for: it goes with the next one, if that comes soon, and costs that one
-    /// no sync to wait behind.
+    /// The same for a change that no caller waits for. It is committed with the next write, if that comes soon, so
+    /// that write does not wait behind an extra sync.
     pub(crate) async fn write_soon<T, F>(&self, change: F) -> Result<T>
     where
         T: Send + 'static,
@@ -137,8 +135,8 @@ impl Database {
         told.await.context(WRITE_ABORTED)?
     }
 
-    /// The same for what is stored for components, some `bytes`: refused where the disk has room
-    /// only for what the node itself must write.
+    /// The same for about `bytes` of component data. Refused if the disk only has the space that is reserved for the
+    /// node's own writes.
     pub(crate) async fn write_with_room<T, F>(&self, bytes: u64, change: F) -> Result<T>
     where
         T: Send + 'static,
@@ -153,12 +151,12 @@ impl Database {
         .await
     }
 
-    /// So many bytes that components had stored were deleted: there is room for as many again.
+    /// Reports that `bytes` of component data were deleted, which frees space for as many.
     pub(crate) fn deleted(&self, bytes: u64) {
         self.inner.reserve.deleted(bytes);
     }
 
-    /// [`Database::write`] for a thread that may wait.
+    /// The blocking form of [`Database::write`].
     pub(crate) fn write_blocking<T, F>(&self, change: F) -> Result<T>
     where
         T: Send + 'static,
@@ -185,8 +183,7 @@ impl Database {
             })
         });
         let jobs = self.inner.jobs.as_ref().context("the database is closed")?;
-        // A full queue means a disk that can't keep up: say so at once, rather than holding up
-        // the thread that asks.
+        // A full queue means that the disk can't keep up. Fail at once instead of blocking the caller.
         jobs.try_send((haste, job))
             .map_err(|_| anyhow::anyhow!("overloaded: {QUEUE} writes are already waiting for the disk"))
     }
@@ -245,7 +242,7 @@ fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Queued
     }
 }
 
-/// Makes the file as small as it can be. That takes a while, and is only done on a disk that needs the room.
+/// Compacts the file. That is slow, so it is only done when the disk needs the space.
 fn give_room_back(file: &DatabaseFile, reserve: &Reserve) {
     let begun = Instant::now();
     match catch_damage(|| file.compact()) {
@@ -277,7 +274,7 @@ fn write_batch(file: &DatabaseFile, batch: Vec<Job>) -> Result<(), String> {
     let committed =
         transaction.commit().map_err(|error| format!("can't write to the database: {error}"));
     if committed.is_err() {
-        // Before a writer knows of it: what it reads next is to be read from a database that was opened again.
+        // Close before notifying the writers, so that their next read uses a reopened database.
         file.close();
     }
     for completion in completions {
@@ -286,7 +283,7 @@ fn write_batch(file: &DatabaseFile, batch: Vec<Job>) -> Result<(), String> {
     committed
 }
 
-/// A disk that does not answer, until it is told to or has hung for long enough.
+/// A simulated disk that hangs until it is released or times out.
 #[cfg(test)]
 pub(super) struct Hanging {
     go_on: SyncSender<()>,
@@ -303,7 +300,7 @@ impl Hanging {
 
 #[cfg(test)]
 impl Database {
-    /// Reading and writing hang, for so long at the most.
+    /// Makes reads and writes hang for at most `longest`.
     pub(super) fn hang(&self, longest: std::time::Duration) -> Hanging {
         let ((go_on, told), (held, is_held)) = (sync_channel(1), sync_channel(1));
         let file = Arc::clone(&self.inner.file);

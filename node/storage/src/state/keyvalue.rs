@@ -37,8 +37,7 @@ pub use self::transfer::Row;
 pub(super) const VALUES: TableDefinition<'_, (&str, &str, &str), &[u8]> =
     TableDefinition::new("keyvalue");
 
-/// So many operations read much at once, each on a thread that may wait for the disk: what they
-/// hold in memory meanwhile is bounded by that, too.
+/// Maximum number of concurrent bulk reads, each on a blocking thread. This also bounds their memory.
 const MAX_READERS: usize = 4;
 
 type Values = ReadOnlyTable<(&'static str, &'static str, &'static str), &'static [u8]>;
@@ -49,13 +48,13 @@ type WritableValues<'t> = Table<'t, (&'static str, &'static str, &'static str), 
 #[derive(Clone)]
 pub struct KeyValueTables {
     database: Database,
-    /// Where listings go on.
+    /// The resume points of listings.
     marks: Arc<Marks>,
-    /// Places for reading much.
+    /// Permits for bulk reads.
     readers: Arc<Semaphore>,
-    /// Which stores are written to, and which are moving.
+    /// Tracks the writes and moves of stores.
     guard: Arc<Guard>,
-    /// Held while it changes how far the move of a store is.
+    /// Held while the handoff state of a store changes.
     handoffs: Arc<Mutex<()>>,
     /// Held while a copy is begun or deleted.
     copies: Arc<Mutex<()>>,
@@ -74,9 +73,8 @@ impl KeyValueTables {
         }
     }
 
-    /// Does what `request` says in the store of `provider`, whose home this node is. A change is on
-    /// disk when this returns. While the last of a store is copied to another node, changes wait. A
-    /// request that is not answered here comes back.
+    /// Executes `request` in the store of `provider`, whose home is this node. A change is on disk when this returns.
+    /// Changes wait during the last phase of a move. A request that this node does not serve is returned.
     pub async fn handle(
         &self,
         provider: &ComponentId,
@@ -110,7 +108,7 @@ impl KeyValueTables {
         }
     }
 
-    /// Whether this node answers for a store, as far as moves decide that.
+    /// Checks that the handoff state of a store allows this node to serve it.
     async fn admit(&self, store: &str) -> Result<()> {
         self.guard.load(&self.database)?;
         let access = || Handoff::access(self.guard.handoff(store).as_ref());
@@ -168,7 +166,7 @@ impl KeyValueTables {
         Ok(table)
     }
 
-    /// Nothing was written yet where there is no table.
+    /// The table, or `None` if nothing was written yet.
     fn all_values(&self) -> Result<Option<Values>> {
         match self.database.read()?.open_table(VALUES) {
             Ok(table) => Ok(Some(table)),
@@ -187,7 +185,7 @@ impl KeyValueTables {
         Ok(table.get((store, bucket, key))?.is_some())
     }
 
-    /// Gives up as soon as there is too much: it is never all in memory.
+    /// Fails as soon as the values exceed the limit, so that memory stays bounded.
     fn get_many(&self, store: &str, bucket: &str, keys: &[String]) -> Result<KeyValueReply> {
         let Some(table) = self.values(store)? else {
             return Ok(KeyValueReply::Values(vec![None; keys.len()]));
@@ -206,7 +204,7 @@ impl KeyValueTables {
         Ok(KeyValueReply::Values(values))
     }
 
-    /// Reads on a thread that may wait for the disk, when there is a place.
+    /// Runs a bulk read on a blocking thread, once a permit is free.
     async fn read_much<T, F>(&self, read: F) -> Result<T>
     where
         T: Send + 'static,
@@ -290,7 +288,7 @@ fn failed(error: &Error) -> KeyValueReply {
     KeyValueReply::Failed(format!("{error:#}"))
 }
 
-/// A counter is its decimal digits, so that `get` of one can be read, and `set` can start one.
+/// Counters are stored as decimal digits, so that `get` can read them and `set` can initialize them.
 fn increment(
     table: &mut WritableValues<'_>,
     store: &str,

@@ -1,5 +1,4 @@
-//! The messages on disk: those that this node keeps for others, and what its own components have
-//! handled.
+//! The messages on disk: those that this node keeps for others, and the ids of those that its components have handled.
 
 mod handled;
 
@@ -26,31 +25,31 @@ use super::{DamagedPage, Database, catch_damage};
 pub(super) const HEADS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("messages");
 /// Its body.
 pub(super) const BODIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("message_bodies");
-/// What is known of a group, by its name.
+/// The state of each group, by name.
 const GROUPS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("message_groups");
 /// Above every sequence that was given out.
 pub(super) const NEXT: TableDefinition<'_, (), u64> = TableDefinition::new("message_next");
-/// What was noted last of the clock by which messages age.
+/// The last saved reading of the clock by which messages age.
 pub(super) const CLOCK: TableDefinition<'_, (), &[u8]> = TableDefinition::new("message_clock");
 /// (group, publisher) to the sequence below which all is settled.
 pub(super) const FLOORS: TableDefinition<'_, (&str, &[u8; 32]), u64> =
     TableDefinition::new("handled_floors");
-/// (group, publisher, sequence) of what was handled from there on.
+/// (group, publisher, sequence) of the messages handled at or above the floor.
 pub(super) const HANDLED: TableDefinition<'_, (&str, &[u8; 32], u64), ()> =
     TableDefinition::new("handled");
 
-/// So many deliveries have their bodies read at once, each on a thread that may wait for the disk.
+/// Maximum number of deliveries whose bodies are read concurrently, each on a blocking thread.
 const MAX_READERS: usize = 4;
-/// So many sequences are set aside by one write.
+/// Number of sequences that one write reserves.
 const SEQUENCES_PER_RESERVATION: u64 = 1_000_000;
 
 /// The messages in the node's database.
 #[derive(Clone)]
 pub struct MessageTables {
     database: Database,
-    /// What [`NEXT`] says.
+    /// The value of [`NEXT`].
     set_aside: Arc<AtomicU64>,
-    /// Places for reading bodies.
+    /// Permits for reading bodies.
     readers: Arc<Semaphore>,
 }
 
@@ -150,7 +149,7 @@ fn failed(error: anyhow::Error) -> StoreError {
     StoreError(format!("{error:#}"))
 }
 
-/// A table that nothing was written to yet is none.
+/// Returns `None` for a table that was never written to.
 fn table<T>(opened: Result<T, TableError>) -> Result<Option<T>> {
     match opened {
         Ok(table) => Ok(Some(table)),
@@ -285,7 +284,8 @@ impl MessageStore for MessageTables {
 
     fn settle(&self, settled: Vec<(Group, u64, Settled)>) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            // Neither publisher nor handler waits for this; what a crash loses of it, the receiver knows as handled.
+            // Neither publisher nor handler waits for this. If a crash loses it, the receiver still knows the message
+            // as handled.
             let written = self.database.write_soon(move |transaction| {
                 let mut heads = transaction.open_table(HEADS)?;
                 settled.iter().try_for_each(|one| settle_one(transaction, &mut heads, one))
@@ -325,12 +325,12 @@ impl MessageStore for MessageTables {
                     // A message without its body must not turn into one with an empty body.
                     let Some(copy) = copy else { continue };
                     bodies.insert(new, copy.as_slice())?;
-                    // To settle the old one opens it again.
+                    // Settling the old message reopens this table.
                     drop(bodies);
                     let groups = vec![(group.clone(), None)];
                     let renewed = Head { taken, groups, ..found };
                     heads.insert(new, wire::encode(&renewed)?.as_slice())?;
-                    // As if it were handled: the old one is needed by the other groups alone.
+                    // Settle it as handled: only the other groups still need the old message.
                     settle_one(transaction, &mut heads, &(group.clone(), old, Settled::Handled))?;
                 }
                 Ok(())

@@ -1,5 +1,5 @@
-//! The files that back ends keep on this node: a folder for each provider, and in it one for each of its databases, or
-//! of its containers of blobs.
+//! The files that backends keep on this node: a folder for each provider, with a subfolder for each of its databases
+//! or blob containers.
 
 use std::fs::{self, DirEntry};
 use std::io;
@@ -10,11 +10,11 @@ use wattle_node_local::store_report::StoreSize;
 
 use super::StoreWrite;
 
-/// The file that tells of the folder it is in: each file there is whole, and never changed once it has its name. Such
-/// folders are copied as they are.
+/// A marker file: each file in its folder is complete, and immutable once it has its name. Such folders are copied as
+/// they are.
 pub const PLAIN_FILES: &str = "container";
 
-/// All of them.
+/// The folders of all providers.
 pub struct ProviderFiles {
     root: PathBuf,
 }
@@ -25,12 +25,12 @@ impl ProviderFiles {
         Self { root }
     }
 
-    /// The folder of a provider, which need not be there.
+    /// The folder of a provider, which need not exist.
     pub fn of(&self, provider: &ComponentId) -> PathBuf {
         self.root.join(provider.app.as_str()).join(provider.name.as_str())
     }
 
-    /// The providers that have any.
+    /// The providers that have files.
     pub fn providers(&self) -> io::Result<Vec<ComponentId>> {
         let mut found = Vec::new();
         for app in entries(&self.root)? {
@@ -43,11 +43,11 @@ impl ProviderFiles {
         Ok(found)
     }
 
-    /// How many databases or containers a provider has here, and how much they take.
+    /// The number and total size of a provider's databases or containers on this node.
     pub fn size(&self, provider: &ComponentId) -> io::Result<StoreSize> {
         let mut size = StoreSize::default();
         for folder in entries(&self.of(provider))? {
-            // What is not whole yet, or is being deleted, has a name that begins with a dot.
+            // Names of incomplete entries, and of those being deleted, begin with a dot.
             if !folder.file_name().as_encoded_bytes().starts_with(b".") {
                 size.entries += 1;
                 size.bytes += bytes_below(&folder.path())?;

@@ -1,9 +1,9 @@
 //! The records on disk.
 //!
-//! A row is a seal of this node ([`Seal`]), then the record as it travels. A record was verified
-//! before it was written, so one whose seal holds is not verified again: that takes a second for
-//! 100,000 records, where checking every signature takes many. One whose seal does not hold is
-//! told as such, and is taken for what its signature is worth.
+//! A row is a seal of this node ([`Seal`]), followed by the record in its wire encoding. Records are verified before
+//! they are written, so one with a valid seal is not verified again: checking 100,000 seals takes a second, and
+//! checking their signatures takes many. A record with an invalid seal is reported, and trusted only as far as its
+//! signature is valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,7 +32,7 @@ const IN_USE_NAME: &str = "tables-of-records";
 /// An [`InUse`] after its seal, under the key "".
 const IN_USE: Rows<'_> = TableDefinition::new(IN_USE_NAME);
 
-/// Which tables are in use, and how many rows they have: a row that vanishes is missed.
+/// The generation of the tables in use, and their row counts, so that a vanished row is detected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct InUse {
     generation: u64,
@@ -54,7 +54,7 @@ impl InUse {
 enum Kind {
     /// The current record of each key.
     Current,
-    /// Changes that lost.
+    /// Superseded writes.
     Lost,
 }
 
@@ -63,8 +63,7 @@ enum Kind {
 pub struct RecordTable {
     database: Database,
     seal: Seal,
-    /// Tables that were found broken are not written to any more; what could be read of them is
-    /// in those of the next generation.
+    /// Corrupt tables are no longer written to. Their readable rows are copied to the next generation.
     generation: Arc<AtomicU64>,
 }
 
@@ -81,19 +80,19 @@ impl RecordTable {
         Self { database, seal: Seal::new(key, "records"), generation }
     }
 
-    /// Whether what there is was written with this key.
+    /// Whether the stored records were sealed with this key.
     pub(crate) fn is_sealed(&self) -> bool {
         self.read_in_use().is_ok_and(|in_use| in_use.is_some())
     }
 
-    /// Writes all of these again, which this holds, sealed with another key.
+    /// Rewrites the `held` records, sealed with another key.
     pub(crate) fn reseal(&self, key: &SigningKey, held: &[Stored]) -> Result<()> {
         let used = self.tables()?.iter().filter_map(|name| generation_of(name)).collect();
         let seal = Seal::new(key, "records");
         Self { seal, ..self.clone() }.rewrite(held, &used)
     }
 
-    /// All that can be read. What is damaged is told, and what is left is written again.
+    /// Loads all readable records. Damage is reported, and the remaining records are rewritten.
     pub fn load(&self) -> Result<Loaded> {
         let mut loaded = Loaded::default();
         let found = self.tables()?;
@@ -136,7 +135,7 @@ impl RecordTable {
         Ok(loaded)
     }
 
-    /// Reads a table, which should have so many rows, and tells whether it is broken.
+    /// Reads a table that `should` have a given number of rows, and returns whether it is corrupt.
     fn load_table(&self, kind: Kind, should: Option<u64>, loaded: &mut Loaded) -> Result<bool> {
         let (rows, broken) = self.rows(kind)?;
         let (name, found) = (self.table(kind), rows.len());
@@ -178,7 +177,7 @@ impl RecordTable {
         }
     }
 
-    /// Which tables are in use, if any were written yet. An error if that is damaged.
+    /// The tables in use, if any were written yet. Fails if that entry is damaged.
     fn read_in_use(&self) -> Result<Option<InUse>> {
         let transaction = self.database.read()?;
         let read = AssertUnwindSafe(|| -> Result<Option<Vec<u8>>, redb::Error> {
@@ -229,8 +228,8 @@ impl RecordTable {
         Ok((rows, broken))
     }
 
-    /// Writes what could be read to new tables. Until that is on disk the broken ones stay in use:
-    /// they are all there is.
+    /// Writes the readable records to new tables. The corrupt tables stay in use until then, since they are the only
+    /// copy.
     fn rewrite(&self, records: &[Stored], used: &BTreeSet<u64>) -> Result<()> {
         let next = (0..u64::MAX).find(|number| !used.contains(number)).unwrap_or_default();
         // Of several of one key, the newest is written last.
@@ -238,7 +237,7 @@ impl RecordTable {
         records.sort_by_key(|stored| stored.record.version);
         let rows = records
             .into_iter()
-            // Where only the seal was hit, the signature still says that the record is whole.
+            // If only the seal is damaged, the signature still proves that the record is intact.
             .filter(|stored| stored.is_verified || stored.record.verify().is_ok())
             .map(|stored| {
                 let record = Arc::new(stored.record.clone());
@@ -247,7 +246,7 @@ impl RecordTable {
             .collect::<Result<Vec<Row>>>()?;
         let seal = self.seal.clone();
         self.database.write_blocking(move |transaction| {
-            // What an attempt that failed has left there may be outdated.
+            // The leftovers of a failed attempt may be outdated.
             transaction.delete_table(Rows::new(&table_of(Kind::Current, next)))?;
             transaction.delete_table(Rows::new(&table_of(Kind::Lost, next)))?;
             change_rows(transaction, &seal, next, &rows)
@@ -314,7 +313,7 @@ fn generation_of(name: &str) -> Option<u64> {
     number.parse().ok()
 }
 
-/// Changes rows of the two tables of this number, and notes how many they have.
+/// Changes rows in the two tables of this generation, and updates their row counts.
 fn change_rows(
     transaction: &WriteTransaction,
     seal: &Seal,
@@ -333,8 +332,8 @@ fn change_rows(
     let in_use = InUse { generation, current: current.len()?, lost: lost.len()? };
     let bytes = wire::encode(&in_use)?;
     let value = [seal.of(IN_USE_NAME, &bytes).as_slice(), &bytes].concat();
-    // The last of all: an error above does not keep the rest of the batch from the disk, and must
-    // not leave a number whose rows are missing.
+    // Write this last. An error above does not abort the batch, and must not leave a generation whose rows are
+    // missing.
     transaction.open_table(IN_USE)?.insert("", value.as_slice())?;
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Room on the disk that what components store leaves to what the node must write: records, the
-//! audit log, certificates. A component that stores without end would else end all of that, too.
+//! Disk space that is reserved for the node's own writes: records, the audit log and certificates. Otherwise a
+//! component that fills the disk would block those too.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use parking_lot::Mutex;
 
-/// How many bytes of the disk are left free: records and an audit log for a long time, and the
-/// pages that deleting takes.
+/// Size of the reserve, in bytes: enough for records and the audit log for a long time, and for the pages that
+/// deletions need.
 const MAX_RESERVE_BYTES: u64 = 256 << 20;
-/// Of a small disk it is one part in so many.
+/// On a small disk, the reserve is the disk's size divided by this.
 const RESERVE_FRACTION: u64 = 20;
-/// How often the disk is asked how much is free; in between, what is written is counted.
+/// Interval between queries of the free space. In between, the written bytes are counted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// It is asked earlier where this part of what is kept has been written since.
+/// The free space is queried early once the reserve divided by this has been written.
 const CHECK_EARLIER_FRACTION: u64 = 4;
-/// Room within the file is given back when this part of it was deleted.
+/// The file is compacted once its size divided by this has been deleted.
 const COMPACT_FRACTION: u64 = 8;
 
-/// What a disk says of itself, in bytes.
+/// The free and total space of a disk, in bytes.
 #[derive(Debug, Clone, Copy)]
 struct Room {
     free: u64,
@@ -30,7 +30,7 @@ impl Room {
     fn of(path: &Path) -> std::io::Result<Self> {
         let disk = rustix::fs::statvfs(path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        // What is set aside for the system's administrator is not for components.
+        // Blocks that are reserved for root are not available to components.
         Ok(Self { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) })
     }
 
@@ -51,11 +51,11 @@ pub struct Reserve {
 #[derive(Default)]
 struct State {
     seen: Option<Seen>,
-    /// How many bytes more were deleted than stored since the file was last made as small as it can be.
+    /// Net bytes deleted since the last compaction.
     deleted: u64,
 }
 
-/// How it was when it was asked last.
+/// The result of the last query.
 struct Seen {
     at: Instant,
     room: Room,
@@ -63,7 +63,7 @@ struct Seen {
 }
 
 impl Reserve {
-    /// Of the disk that `path` is on.
+    /// The reserve of the disk that `path` is on.
     pub fn of(path: &Path) -> Self {
         let path = path.to_path_buf();
         Self {
@@ -78,7 +78,7 @@ impl Reserve {
         self.check_at(Instant::now(), bytes)
     }
 
-    /// How many bytes more may be stored; none where the disk does not say it.
+    /// The number of bytes that may still be stored; `None` if the free space is unknown.
     pub fn left(&self) -> Option<u64> {
         let room = (self.probe)().ok()?;
         Some(room.free.saturating_sub(room.kept()))
@@ -91,14 +91,14 @@ impl Reserve {
         Some(room.free.saturating_sub(room.kept() / 2))
     }
 
-    /// So many bytes were deleted. They are room within the file, of which the disk knows nothing.
+    /// Records that `bytes` were deleted. That frees space inside the file, which the file system does not see.
     pub(super) fn deleted(&self, bytes: u64) {
         let mut state = self.state.lock();
         state.deleted = state.deleted.saturating_add(bytes);
     }
 
-    /// Whether the disk needs the room that was deleted within the file, which has `size` bytes. For a small part of it
-    /// that is not tried: to give room back takes some.
+    /// Whether the file, of `size` bytes, should be compacted because the disk needs its deleted space. A small gain
+    /// is not worth it, since compaction itself needs space.
     pub(super) fn wants_room(&self, size: impl FnOnce() -> u64) -> bool {
         let deleted = self.state.lock().deleted;
         let is_worth_it = |room: Room| {
@@ -108,7 +108,7 @@ impl Reserve {
         deleted > 0 && (self.probe)().ok().filter(is_nearly_full).is_some_and(is_worth_it)
     }
 
-    /// The file is as small as it can be.
+    /// Records that the file was compacted.
     pub(super) fn room_given(&self) {
         *self.state.lock() = State::default();
     }
@@ -123,7 +123,7 @@ impl Reserve {
         if !holds {
             match (self.probe)() {
                 Ok(room) => state.seen = Some(Seen { at: now, room, written: 0 }),
-                // The write itself says what is wrong with the disk.
+                // The write itself will report a disk problem.
                 Err(error) => {
                     tracing::debug!(%error, "can't learn how much room the disk has");
                     return Ok(());
@@ -147,7 +147,7 @@ impl Reserve {
     }
 }
 
-/// A disk that has as much free as a test says.
+/// A disk whose free space a test controls.
 #[cfg(test)]
 #[derive(Clone)]
 pub(super) struct TestDisk(std::sync::Arc<std::sync::atomic::AtomicU64>);
@@ -156,7 +156,7 @@ pub(super) struct TestDisk(std::sync::Arc<std::sync::atomic::AtomicU64>);
 impl TestDisk {
     const TOTAL: u64 = 1 << 41;
 
-    /// One with a TiB free, which is asked each time.
+    /// A disk with 1 TiB free, which is queried on each check.
     pub(super) fn new() -> (Self, Reserve) {
         let disk = Self(std::sync::Arc::new((1 << 40).into()));
         let own = disk.clone();
@@ -220,7 +220,7 @@ mod tests {
             .check_at(begun + CHECK_INTERVAL, MAX_RESERVE_BYTES / CHECK_EARLIER_FRACTION)
             .unwrap();
         assert_eq!(asked.load(Ordering::SeqCst), 3);
-        // More than there is, however lately it was asked.
+        // More than the free space is refused, however recent the last query.
         reserve.check_at(begun + CHECK_INTERVAL, 2 * MAX_RESERVE_BYTES).unwrap_err();
     }
 
@@ -250,7 +250,7 @@ mod tests {
         let room = Room::of(folder.path()).unwrap();
         assert!(room.total > 0 && room.free <= room.total, "{room:?}");
         assert!(Room::of(&folder.path().join("nothing")).is_err());
-        // Where nobody knows, the write itself tells.
+        // If the free space is unknown, the write decides.
         Reserve::of(&folder.path().join("nothing")).check(1).unwrap();
     }
 }

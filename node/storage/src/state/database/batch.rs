@@ -1,15 +1,15 @@
-//! Which writes go into one transaction.
+//! Batches writes into transactions.
 
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-/// How many writes go into one transaction at the most.
+/// Maximum number of writes in one transaction.
 const MAX_BATCH: usize = 512;
 
-/// How long a write that is in no haste waits for one that is.
+/// Maximum time that a non-urgent write waits for an urgent one.
 pub(super) const MAX_DELAY: Duration = Duration::from_millis(2);
 
-/// When a write is to be on disk.
+/// The urgency of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Haste {
     Now,
@@ -18,8 +18,7 @@ pub(super) enum Haste {
 
 pub(super) type Queued<T> = (Haste, T);
 
-/// `first` and what waits behind it, in their order. As long as none of them is in haste, more are waited for, `delay` at
-/// the most.
+/// Collects `first` and the queued writes, in order. While none of them is urgent, waits up to `delay` for more.
 pub(super) fn gather<T>(first: Queued<T>, queue: &Receiver<Queued<T>>, delay: Duration) -> Vec<T> {
     let (mut haste, mut batch) = (first.0, vec![first.1]);
     let until = Instant::now() + delay;
@@ -59,7 +58,7 @@ mod tests {
         let writes = later.join().unwrap();
         (1..=MAX_BATCH).for_each(|write| writes.send((Soon, write)).unwrap());
         assert!(gather((Soon, 0), &queue, FOR_EVER).into_iter().eq(0..MAX_BATCH));
-        // A database that is closed writes what it has.
+        // Closing the database flushes the pending writes.
         drop(writes);
         assert_eq!(gather((Soon, 0), &queue, FOR_EVER), [0, MAX_BATCH]);
     }

@@ -1,4 +1,4 @@
-//! The file of the database: opened, opened again after a failure, and made smaller.
+//! The database file: opening, reopening after a failure, and compaction.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -37,7 +37,7 @@ impl SharedLosses {
     }
 }
 
-/// The largest file that is made smaller while the node runs, in bytes: that takes half a minute at the most.
+/// Maximum size of a file that is compacted while the node runs, in bytes. That takes at most half a minute.
 const MAX_COMPACTED_BYTES: u64 = 4 << 30;
 
 /// The open file. After a failed write redb refuses everything until it is opened again, which
@@ -51,7 +51,7 @@ pub(super) struct DatabaseFile {
 }
 
 impl DatabaseFile {
-    /// Opens it, made if it is not there.
+    /// Opens or creates the file.
     pub(super) fn open(path: &Path) -> Result<Self> {
         let losses = SharedLosses::default();
         let open = RwLock::new(Some(Arc::new(open_file(path, &losses)?)));
@@ -119,8 +119,8 @@ impl DatabaseFile {
         Ok(())
     }
 
-    /// The open database, opened again if it had to be closed. Readers do so as well: they go on
-    /// on a disk that takes no writes.
+    /// The open database, reopened if it had to be closed. Readers reopen it too, so that reads continue on a disk
+    /// that rejects writes.
     pub(super) fn ensure_open(&self) -> Result<Arc<redb::Database>> {
         if let Some(database) = &*self.open.read().unwrap_or_else(PoisonError::into_inner) {
             return Ok(Arc::clone(database));
@@ -242,7 +242,7 @@ fn is_damage(error: &Error) -> bool {
 }
 
 fn open_verified(path: &Path) -> Result<redb::Database> {
-    // The library would make a file that everybody can read.
+    // redb would create a world-readable file.
     let file = data_dir::open_private(path)?;
     let commits @ [last, _] = walk::commits(&file);
     // redb would silently fall back to the previous commit.

@@ -1,4 +1,4 @@
-//! Which stores of this node may be written to, and what is written to one that is leaving.
+//! Decides which stores of this node accept writes, and tracks the writes to a store that is leaving.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,22 +11,22 @@ use tokio::sync::{RwLock, watch};
 use super::handoff::{Access, Handoff, StoreAway};
 use crate::state::Database;
 
-/// What this node has of stores that move: by the store's name, a [`Handoff`] as JSON.
+/// The handoff state of moving stores: a [`Handoff`] as JSON, by store name.
 pub(in crate::state) const HANDOFFS: TableDefinition<'_, &str, &[u8]> =
     TableDefinition::new("handoffs");
 
-/// The names of changed keys that are remembered while a store is copied, in bytes.
+/// Maximum total size of the changed keys that are tracked during a copy, in bytes.
 const MAX_CHANGED: usize = 64 << 20;
 
 /// A bucket and a key in it.
 pub type KeyOf = (String, String);
 
-/// Writes wait until the last of a store that leaves is copied.
+/// Writes are paused during the last phase of a move.
 #[derive(Debug, thiserror::Error)]
 #[error("the store is moving to another node")]
 pub(super) struct Held;
 
-/// Asked on the database's writer thread, so its answers are in the order of the writes.
+/// Consulted on the database's writer thread, so its decisions follow the order of the writes.
 pub(super) struct Guard {
     state: Mutex<State>,
     /// Changes whenever a store may be written to again, or has left.
@@ -38,11 +38,11 @@ struct State {
     /// Read from the disk when it is first needed.
     handoffs: Option<BTreeMap<String, Handoff>>,
     leaving: BTreeMap<String, Changes>,
-    /// Of each store outside of the mesh: shared by its writes that are under way.
+    /// A lock for each external store, shared by its writes in flight.
     outside: BTreeMap<String, Arc<RwLock<()>>>,
 }
 
-/// What was written to a store since it was last asked.
+/// The keys that were written to a store since they were last taken.
 #[derive(Default)]
 struct Changes {
     keys: BTreeSet<KeyOf>,
@@ -75,7 +75,7 @@ impl Guard {
         Self { state: Mutex::default(), released: watch::Sender::new(()) }
     }
 
-    /// Reads once what is on the disk.
+    /// Loads the handoff states from disk, once.
     pub(super) fn load(&self, database: &Database) -> Result<()> {
         if self.state.lock().handoffs.is_some() {
             return Ok(());
@@ -99,7 +99,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Has it read again.
+    /// Forces a reload.
     pub(super) fn unload(&self) {
         self.state.lock().handoffs = None;
     }
@@ -112,7 +112,7 @@ impl Guard {
         self.state.lock().handoffs.clone().unwrap_or_default()
     }
 
-    /// What is on the disk now.
+    /// Updates the cached handoff state of `store` to match the disk.
     pub(super) fn set(&self, store: &str, handoff: Option<Handoff>) {
         let mut state = self.state.lock();
         let handoffs = state.handoffs.get_or_insert_default();
@@ -122,7 +122,7 @@ impl Guard {
         }
     }
 
-    /// Whether keys of `store` may be written now. Takes note of them where it is being copied.
+    /// Checks that keys of `store` may be written now, and tracks them if it is being copied.
     pub(super) fn write<'k>(
         &self,
         store: &str,
@@ -137,7 +137,7 @@ impl Guard {
         Ok(state.note(store, bucket, keys)?)
     }
 
-    /// The same of a store outside of the mesh, which does not move from node to node.
+    /// The same for an external store, which does not move between nodes.
     pub(super) fn note<'k>(
         &self,
         store: &str,
@@ -147,7 +147,7 @@ impl Guard {
         self.state.lock().note(store, bucket, keys)
     }
 
-    /// What the writes to a store outside of the mesh share while they are under way.
+    /// The lock that the writes in flight to an external store share.
     pub(super) fn writes_outside(&self, store: &str) -> Arc<RwLock<()>> {
         Arc::clone(self.state.lock().outside.entry(store.into()).or_default())
     }
@@ -156,7 +156,7 @@ impl Guard {
         self.state.lock().leaving.contains_key(store)
     }
 
-    /// Begins to take note of what is written; false if that is done already.
+    /// Starts tracking writes. Returns false if they are tracked already.
     pub(super) fn leave(&self, store: &str) -> bool {
         let mut state = self.state.lock();
         let is_new = !state.leaving.contains_key(store);
@@ -166,7 +166,7 @@ impl Guard {
         is_new
     }
 
-    /// What was written since this was asked last. From now on nothing is, if `hold`.
+    /// Takes the keys that were written since the last call. With `hold`, pauses further writes.
     pub(super) fn changes(&self, store: &str, hold: bool) -> Result<BTreeSet<KeyOf>> {
         let mut state = self.state.lock();
         let Some(changes) = state.leaving.get_mut(store) else { return Ok(BTreeSet::new()) };

@@ -1,8 +1,8 @@
-//! What a node has of a store that moves, or has moved, between nodes, or to another provider; for a store that just
-//! lives here, nothing.
+//! The handoff state of a store that is moving or has moved to another node or provider. An ordinary local store has
+//! none.
 //!
-//! These rules alone decide who serves a store. They hold whatever the two nodes and the records know of each other at
-//! a moment: at most one node answers for a store, and it has every write that was acknowledged.
+//! These rules alone decide who serves a store. Whatever the two nodes and the records know of each other, at most one
+//! node serves a store, and it has every acknowledged write.
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{ComponentId, NodeId};
@@ -12,15 +12,15 @@ use wattle_contracts::id::{ComponentId, NodeId};
 pub struct Sender {
     /// The node that sends the store.
     pub node: NodeId,
-    /// Drawn at random: what is late of an earlier attempt is not taken.
+    /// A random id, so that late messages of an earlier attempt are rejected.
     pub attempt: u64,
 }
 
-/// How far a store has come from one node to another, as one of them has it on its disk.
+/// The progress of a store's handoff, as one of the two nodes has it on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub enum Handoff {
-    /// Some of the values are here. They are no store.
+    /// Some of the values are here. They are not served.
     Receiving {
         /// The attempt that is sending the values.
         from: Sender,
@@ -35,7 +35,7 @@ pub enum Handoff {
         /// The attempt whose copy is deleted.
         from: Sender,
     },
-    /// The store has left. Values that are still here are old.
+    /// The store has left. Any remaining values are stale.
     Moved {
         /// The store's new home.
         to: NodeId,
@@ -44,21 +44,21 @@ pub enum Handoff {
         /// The record that makes the other node the home, until it was published.
         record: Option<String>,
     },
-    /// Another provider has the data. Values that are still here are old.
+    /// Another provider has the data. Any remaining values are stale.
     Switched {
         /// The provider that now has the data.
         to: ComponentId,
     },
 }
 
-/// What the home of a store does with a request.
+/// The home's decision on a request to a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Access {
-    /// It answers.
+    /// Serve the request.
     Serve,
-    /// It answers, once it is on its disk that the copy is the store.
+    /// Record on disk that the copy is now the store, then serve the request.
     Adopt,
-    /// It does not.
+    /// Refuse the request.
     Refuse(StoreAway),
 }
 
@@ -74,10 +74,10 @@ pub enum StoreAway {
          its home again; make that node its home: wattle store mv APP/STORE --to {0}"
     )]
     Moved(NodeId),
-    /// Another provider answers in its place.
+    /// The store was switched to another provider.
     #[error("its data is in `{0}`, to which it was switched")]
     Switched(ComponentId),
-    /// No move ends like this: the record is another one's.
+    /// No move ends in this state: the record comes from another change.
     #[error(
         "only part of its data has arrived from node {0}; make that node its home: wattle store \
          mv APP/STORE --to {0}"
@@ -102,7 +102,7 @@ pub enum HandoffError {
 }
 
 impl Handoff {
-    /// What the home of a store does with a request, where it has `this` of the store.
+    /// The home's decision on a request, given the handoff state `this`.
     pub fn access(this: Option<&Self>) -> Access {
         match this {
             None => Access::Serve,
@@ -116,7 +116,7 @@ impl Handoff {
         }
     }
 
-    /// This node is the home of the store by the records: a whole copy is the store from now on.
+    /// The records name this node as the home, so a complete copy becomes the store.
     pub fn adopt(this: Option<&Self>) -> Option<Self> {
         this.filter(|this| !matches!(this, Self::Received { .. })).cloned()
     }
@@ -145,7 +145,7 @@ impl Handoff {
         }
     }
 
-    /// Whether values from `from` belong to the copy.
+    /// Checks that values from `from` belong to the copy.
     pub fn takes(this: Option<&Self>, from: Sender) -> Result<(), HandoffError> {
         match this {
             Some(Self::Receiving { from: sender }) if *sender == from => Ok(()),
@@ -158,8 +158,8 @@ impl Handoff {
         Self::takes(this, from).map(|()| Self::Received { from })
     }
 
-    /// The sender goes on as the home. A record that names this node may come all the same, and must find no store where
-    /// the copy was whole.
+    /// The sender remains the home. A record that names this node may still arrive, and must not turn the complete
+    /// copy into a store.
     pub fn give_back(this: Option<&Self>, from: Sender) -> Result<Option<Self>, HandoffError> {
         match this {
             Some(Self::Received { from: sender }) if *sender == from => {

@@ -11,18 +11,17 @@ use super::guard::KeyOf;
 use super::transfer::following;
 use super::{KeyValueTables, StoreReadError};
 
-/// How many bytes the keys of one page have together: an answer has to fit into one payload
-/// between nodes.
+/// Maximum total size of the keys in one page, in bytes. A response must fit into one payload between nodes.
 const PAGE_BYTES: usize = 256 * 1024;
-/// After so many bytes of values a page ends: they are read from the disk along with their keys.
+/// Maximum total size of the values of one page, in bytes. They are read from disk along with their keys.
 const MAX_PAGE_BYTES: usize = 64 * 1024 * 1024;
-/// How far is counted for a cursor that nobody remembers, in keys.
+/// Maximum number of keys that are skipped to resolve an unknown cursor.
 const MAX_WALK: u64 = 100_000;
-/// How many listings are remembered, of all stores together; the oldest are forgotten.
+/// Maximum number of remembered listings, across all stores. The oldest are evicted.
 const MAX_CURSORS: usize = 1024;
 
-/// Where listings go on: a cursor is the number of keys already given, and to count that many
-/// keys again for each page would take the longer the farther a listing is.
+/// The resume points of listings. A cursor is the number of keys already returned, and skipping that many for each
+/// page would get slower as a listing advances.
 #[derive(Default)]
 pub(super) struct Marks(Mutex<VecDeque<Mark>>);
 
@@ -47,7 +46,7 @@ impl Marks {
         mark.map(|mark| mark.key.clone())
     }
 
-    /// Of two listings that have come equally far, the last one counts: they see the same bucket.
+    /// Of two listings with the same cursor, the later one wins: they see the same bucket.
     fn put(&self, store: &str, bucket: &str, cursor: u64, key: &str) {
         let mut marks = self.0.lock();
         marks.retain(|mark| !mark.is_of(store, bucket, cursor));
@@ -108,7 +107,7 @@ impl KeyValueTables {
         Ok(KeyValueReply::Keys(keys, None))
     }
 
-    /// Some keys of all buckets, in order, from the first after `after`; none after the last.
+    /// One page of the keys of all buckets, in order, starting after `after`. Empty after the last key.
     pub async fn keys_after(
         &self,
         store: &str,

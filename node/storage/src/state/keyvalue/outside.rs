@@ -1,5 +1,5 @@
-//! A store outside of the mesh, while it is switched to another provider: the node that alone serves it takes note of what
-//! is written, holds writes back and passes them on, as the home of an embedded store does.
+//! An external store that is being switched to another provider. Its only serving node tracks, pauses and forwards
+//! writes, as the home of an embedded store does.
 
 use anyhow::Result;
 use tokio::sync::OwnedRwLockReadGuard;
@@ -10,32 +10,33 @@ use super::KeyValueTables;
 use super::guard::Held;
 use super::handoff::Handoff;
 
-/// What is done with a request to such a store.
+/// The decision on a request to an external store.
 #[derive(Debug)]
 pub enum Outside {
-    /// Its server is asked. Of a write, this is kept until the server has answered: a copy waits for that.
+    /// Send it to the server. A write holds this guard until the server responds, and a copy waits for that.
     Ask(Option<OwnedRwLockReadGuard<()>>),
     /// This provider has its data.
     Switched(ComponentId),
 }
 
 impl Outside {
-    /// What stands behind the name of such a store where notes are kept of it: the same provider may have been embedded.
+    /// Suffix of the name under which an external store's state is kept. The same provider may have been embedded
+    /// before.
     const MARK: &str = " outside";
 
-    /// The name under which notes are kept of `store`.
+    /// The name under which the state of `store` is kept.
     pub fn name(store: &ComponentId) -> String {
         format!("{store}{}", Self::MARK)
     }
 
-    /// The store of which notes are kept under `name`, if it is such a one.
+    /// The external store whose state is kept under `name`, if it is one.
     pub fn named(name: &str) -> Option<ComponentId> {
         name.strip_suffix(Self::MARK)?.parse().ok()
     }
 }
 
 impl KeyValueTables {
-    /// Says what is done with `request`. While the last of the store is copied, a write waits here.
+    /// Decides how `request` is handled. A write waits here during the last phase of a copy.
     pub async fn admit_outside(
         &self,
         store: &ComponentId,

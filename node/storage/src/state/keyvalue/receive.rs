@@ -1,4 +1,4 @@
-//! Stores that come from another node, and what is on the disk of each move.
+//! Receives stores from other nodes, and persists the state of each move.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::transfer::Row;
 use super::{KeyValueTables, VALUES, spacer};
 
 impl KeyValueTables {
-    /// Makes ready for a copy of `store`, of about `size`, from its home.
+    /// Prepares to receive a copy of `store`, of about `size`, from its home.
     pub async fn receive(
         &self,
         store: &str,
@@ -50,7 +50,7 @@ impl KeyValueTables {
         self.database.write_with_room(bytes, write).await
     }
 
-    /// All that the sender has of the store is here.
+    /// Records that the copy is complete.
     pub async fn received(&self, store: &str, from: Sender) -> Result<()> {
         let finish = move |this: Option<&Handoff>, _| Handoff::finish(this, from).map(Some);
         self.change_handoff(store, finish).await.map(drop)
@@ -90,7 +90,7 @@ impl KeyValueTables {
         self.change_handoff(store, |this, _| Ok(Handoff::published(this))).await.map(drop)
     }
 
-    /// A move has come to nothing, and the store is here.
+    /// Records that a move was aborted, and the store stays here.
     pub async fn stay(&self, store: &str) -> Result<()> {
         self.change_handoff(store, |_, _| Ok(None)).await.map(drop)
     }
@@ -102,13 +102,13 @@ impl KeyValueTables {
         self.change_handoff(store, |_, _| Ok(None)).await.map(drop)
     }
 
-    /// What is on record of moves of a store.
+    /// The handoff state of a store.
     pub fn handoff(&self, store: &str) -> Result<Option<Handoff>> {
         self.guard.load(&self.database)?;
         Ok(self.guard.handoff(store))
     }
 
-    /// The same of all stores.
+    /// The handoff states of all stores.
     pub fn handoffs(&self) -> Result<BTreeMap<String, Handoff>> {
         self.guard.load(&self.database)?;
         Ok(self.guard.handoffs())
@@ -119,12 +119,13 @@ impl KeyValueTables {
         self.guard.is_leaving(store)
     }
 
-    /// Has a whole copy be the store.
+    /// Turns a complete copy into the store.
     pub async fn adopt(&self, store: &str) -> Result<()> {
         self.change_handoff(store, |this, _| Ok(Handoff::adopt(this))).await.map(drop)
     }
 
-    /// Changes on the disk what this node has of a store that moves. `decide` is told that, and whether there are values.
+    /// Changes the handoff state of a store on disk. `decide` gets the current state, and whether the store has
+    /// values.
     pub(super) async fn change_handoff(
         &self,
         store: &str,

@@ -18,7 +18,7 @@ impl Store {
         }
     }
 
-    /// Sets keys `k0000` and so on, each to a value of so many bytes.
+    /// Sets keys `k0000` and so on, each to a value of `size` bytes.
     async fn fill(&self, bucket: &str, keys: std::ops::Range<usize>, size: usize) {
         let keys: Vec<usize> = keys.collect();
         for some in keys.chunks(if size == 0 { KeyValueRequest::MAX_KEYS } else { 1 }) {
@@ -102,7 +102,7 @@ async fn a_listing_goes_page_by_page_and_stays_in_its_bucket() {
     assert_eq!((first[0].as_str(), second[499].as_str()), ("k0000", "k1499"));
 }
 
-/// What a component in the store's place would have to hold.
+/// The same limit applies to a component that acts as a store.
 #[tokio::test]
 async fn many_values_are_answered_up_to_a_bound_and_not_read_beyond_it() {
     use KeyValueOperation as Op;
@@ -124,7 +124,7 @@ async fn many_values_are_answered_up_to_a_bound_and_not_read_beyond_it() {
     }
     let reply = store.ask("a", Op::GetMany(keys(1001))).await;
     assert!(matches!(&reply, KeyValueReply::Failed(why) if why.contains("1001 keys at once")));
-    // What is not there is told as that.
+    // Missing keys are reported as missing.
     let reply = store.ask("b", Op::GetMany(keys(2))).await;
     assert_eq!(reply, KeyValueReply::Values(vec![None, None]));
 }

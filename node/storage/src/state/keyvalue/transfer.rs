@@ -9,13 +9,13 @@ use super::guard::KeyOf;
 use super::{KeyValueTables, StoreReadError, VALUES, WritableValues, spacer};
 use crate::state::{DamagedPage, catch_damage};
 
-/// A part ends after so many bytes of keys and values.
+/// Maximum size of the keys and values in one part, in bytes.
 const PART_BYTES: usize = 4 << 20;
 
-/// A part has so many rows at the most.
+/// Maximum number of rows in one part.
 const PART_ROWS: usize = 8192;
 
-/// What a row counts beside its names and its value, in bytes.
+/// The overhead of a row in addition to its names and value, in bytes.
 const ROW_BYTES: usize = 32;
 
 /// One key of a store with its value, or with none if it was deleted.
@@ -30,14 +30,14 @@ pub struct Row {
 }
 
 impl Row {
-    /// How many bytes of a store it is.
+    /// The row's contribution to the size of its store, in bytes.
     pub fn stored(&self) -> u64 {
         let value =
             self.value.as_ref().map(|value| self.bucket.len() + self.key.len() + value.len());
         value.unwrap_or(0) as u64
     }
 
-    /// How much of a part it takes.
+    /// The row's contribution to the size of a part, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let value = self.value.as_ref().map_or(0, Vec::len);
         self.bucket.len() + self.key.len() + value + ROW_BYTES
@@ -67,7 +67,7 @@ impl KeyValueTables {
         let (mut found, mut from) = (Vec::<String>::new(), String::new());
         while let Some(row) = table.range::<(&str, &str, &str)>((&*from, "", "")..)?.next() {
             let name = row?.0.value().0.to_owned();
-            // No name is between this one and the next that there may be.
+            // The smallest name that sorts after this one.
             from = format!("{name}\0");
             if !spacer::is_spacer(&name) {
                 found.push(name);
@@ -76,7 +76,7 @@ impl KeyValueTables {
         Ok(found)
     }
 
-    /// How much there is of `store`.
+    /// The size of `store`.
     pub async fn size(&self, store: &str) -> Result<StoreSize, StoreReadError> {
         let store = store.to_owned();
         self.read_much(move |tables| {
@@ -97,7 +97,7 @@ impl KeyValueTables {
         .map_err(StoreReadError::from)
     }
 
-    /// Whether there is anything of `store`.
+    /// Whether `store` has any values.
     pub async fn has_values(&self, store: &str) -> Result<bool> {
         let store = store.to_owned();
         self.read_much(move |tables| {
@@ -133,7 +133,7 @@ impl KeyValueTables {
         .await
     }
 
-    /// What stands under the first of `keys`, for as many as fit in one part.
+    /// The rows of the first of `keys`, as many as fit in one part.
     pub async fn rows_of(&self, store: &str, keys: Vec<KeyOf>) -> Result<Vec<Row>> {
         let store = store.to_owned();
         self.read_much(move |tables| {
@@ -172,12 +172,12 @@ impl KeyValueTables {
     }
 }
 
-/// The first key that there may be after this one, or the first of all.
+/// The smallest possible key after `after`, or the smallest of all.
 pub(super) fn following(after: Option<&KeyOf>) -> KeyOf {
     after.map(|(bucket, key)| (bucket.clone(), format!("{key}\0"))).unwrap_or_default()
 }
 
-/// Removes some rows of a store, and gives back how many bytes they had.
+/// Removes some rows of a store, and returns their size in bytes.
 fn remove_part(table: &mut WritableValues<'_>, store: &str) -> Result<u64> {
     let (mut names, mut bytes) = (Vec::<KeyOf>::new(), 0);
     for row in table.range::<(&str, &str, &str)>((store, "", "")..)? {

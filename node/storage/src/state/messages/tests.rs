@@ -118,7 +118,7 @@ async fn the_clock_goes_on_after_a_restart() {
     }
 }
 
-/// On one thread: were it held up, the test could not look on.
+/// Runs on one thread, so the test would hang if that were blocked.
 #[tokio::test(flavor = "current_thread")]
 async fn bodies_are_read_on_a_thread_that_may_wait_for_the_disk() {
     let folder = tempfile::tempdir().unwrap();

@@ -78,7 +78,7 @@ fn a_row_that_this_node_did_not_seal_is_not_taken_on_trust() {
         })
         .unwrap();
     let loaded = RecordTable::new(database, &key()).load().unwrap();
-    // That there are too many is told as well.
+    // The surplus rows are reported too.
     assert_eq!((loaded.records.len(), loaded.damaged.len()), (1, 4));
     assert!(loaded.damaged[1].starts_with("app/app-2: "), "{:?}", loaded.damaged);
 }
@@ -107,7 +107,7 @@ fn break_page_of(path: &Path, record: &Record) {
         places.filter(|(_, bytes)| *bytes == needle).map(|(at, _)| at).collect();
     assert!(!places.is_empty());
     for at in places {
-        // How many rows it holds; what is before that redb looks at when it opens the file.
+        // Overwrite the page's row count. redb checks the bytes before it when it opens the file.
         bytes[at / PAGE * PAGE + 2..][..2].fill(0xff);
     }
     std::fs::write(path, bytes).unwrap();
@@ -184,7 +184,7 @@ fn where_new_tables_can_not_be_written_the_old_ones_stay_in_use() {
     assert_eq!((again.records, again.damaged), (loaded.records, Vec::new()));
 }
 
-/// What a node holds after it has started on a damaged file, and whether it could.
+/// Starts on a damaged file. Returns what the node then holds, or the reason why it failed.
 fn start(path: &Path, honest: &BTreeMap<RecordKey, Record>) -> Result<(usize, usize), String> {
     let table = open(path).map_err(|error| format!("{error:#}"))?;
     let loaded = table.load().map_err(|error| format!("{error:#}"))?;
@@ -197,7 +197,7 @@ fn start(path: &Path, honest: &BTreeMap<RecordKey, Record>) -> Result<(usize, us
     for held in records.iter() {
         assert_eq!(Some(held.as_ref()), honest.get(&held.key));
     }
-    // The node can be told something new, and keeps it.
+    // The node still accepts and keeps new records.
     let new = record(1_000_000);
     table
         .persist(&[Write::Current(Arc::new(new.clone()))])
@@ -218,7 +218,7 @@ fn a_flipped_bit_in_a_record_costs_nothing() {
     let honest: BTreeMap<RecordKey, Record> =
         records.iter().map(|record| (record.key.clone(), record.clone())).collect();
     let whole = std::fs::read(&path).unwrap();
-    // Where the bit hits the bytes of a record.
+    // Flips that hit the bytes of a record.
     let mut rng = SmallRng::seed_from_u64(1);
     for number in 0..20 {
         let needle = wire::encode(&records[number * 17]).unwrap();
@@ -233,7 +233,7 @@ fn a_flipped_bit_in_a_record_costs_nothing() {
         std::fs::write(&copy, &bytes).unwrap();
         assert_eq!(start(&copy, &honest), Ok((ROWS, 0)), "bit in byte {within}");
     }
-    // Anywhere at all: the node starts with what is left and says what is not, or says why not.
+    // Flips anywhere: the node starts with the remaining records and reports the loss, or fails with a reason.
     let (mut fine, mut hurt, mut refused) = (0, 0, 0);
     for _ in 0..150 {
         let mut bytes = whole.clone();
@@ -255,7 +255,7 @@ fn a_flipped_bit_in_a_record_costs_nothing() {
     println!("150 bits anywhere: {fine} harmless, {hurt} told and lived with, {refused} refused");
 }
 
-/// What befalls a database.
+/// A way to damage a database.
 type Damage = fn(&WriteTransaction) -> Result<()>;
 
 #[test]
@@ -371,7 +371,7 @@ fn a_file_that_was_cut_short_is_refused_by_name_or_read_as_far_as_it_goes() {
     for share in 0..40 {
         std::fs::write(&copy, &whole[..whole.len() * share / 40]).unwrap();
         match start(&copy, &honest) {
-            // Cut to nothing, it is a new one.
+            // A file that is truncated to zero is a new database.
             Ok(_) => lived += 1,
             Err(why) => {
                 assert!(why.contains("database") || why.contains("records"), "{why}");

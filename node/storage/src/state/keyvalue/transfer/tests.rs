@@ -42,7 +42,7 @@ impl Host {
         }
     }
 
-    /// Sends what `keys` have now.
+    /// Sends the current values of `keys`.
     async fn send(&self, to: &Self, mut keys: Vec<KeyOf>) {
         while !keys.is_empty() {
             let rows = self.tables.rows_of(NAME, keys.clone()).await.unwrap();
@@ -105,7 +105,7 @@ async fn a_store_that_is_written_to_arrives_with_every_write_that_was_acknowledg
     assert_eq!(number, KeyValueReply::Number(count / 3));
     assert_eq!(new.tables.handoff(NAME).unwrap(), None, "the copy is the store");
 
-    // What it was before is gone once nobody needs it, and that it has moved is remembered.
+    // The old data is deleted once it is not needed, but the move is remembered.
     old.tables.published(NAME).await.unwrap();
     old.tables.clear(NAME).await.unwrap();
     assert!(!old.tables.has_values(NAME).await.unwrap());
@@ -155,7 +155,7 @@ async fn a_write_that_waits_for_a_switch_is_one_of_the_other_store_and_a_restart
     assert_eq!(away, StoreAway::Switched(other.clone()));
     let away = host.tables.keys_after(NAME, None).await.unwrap_err();
     assert!(matches!(away, StoreReadError::Away(StoreAway::Switched(to)) if to == other));
-    // What is copied into it finds an empty store.
+    // A copy into it finds an empty store.
     host.tables.forget(NAME).await.unwrap();
     assert_eq!(host.ask(Op::Get("k".into())).await, Ok(KeyValueReply::Value(None)));
 }
