@@ -1,6 +1,6 @@
-//! The API: HTTP and JSON on a Unix socket that only the node's owner can open, on one for a group where the node is the
-//! machine's service and, where the node is told so, over the network with TLS and a token. The command line is its client, and has no
-//! other way in.
+//! The API: HTTP and JSON on a Unix socket that only the node's owner can open, on a group socket if the node runs as
+//! the machine's service, and optionally over the network with TLS and a token. The command line is its client, and
+//! has no other access to the node.
 
 mod auth;
 mod caller;

@@ -1,4 +1,4 @@
-//! The declared apps as this node sees them: what it knows of them, and what of them it runs.
+//! This node's view of the declared apps, and the components that it runs for them.
 
 mod call_stats;
 mod change_error;

@@ -71,15 +71,14 @@ impl ArtifactLoader {
         let desired = self.state.desired();
         let trusted = desired.publishers().keys(self.policy.trusted());
         let publishers = self.artifacts.put(digest, bytes, &trusted)?;
-        // It comes before the app that needs it, which may never come.
+        // The upload precedes the app that needs it, which may never be declared.
         if !desired.artifacts().contains(&digest) {
             self.artifacts.set_aside(digest);
         }
         Ok(publishers)
     }
 
-    /// Fetches those files of a component or provider that this node does not hold: who goes back to an earlier version sends
-    /// none.
+    /// Fetches the files of a component or provider that this node lacks. A revert to an earlier version uploads none.
     pub(crate) async fn fetch_missing(
         &self,
         id: &ComponentId,
@@ -91,7 +90,7 @@ impl ArtifactLoader {
             let publishers = self.policy.publishers();
             fetch(&self.artifacts, mesh, &FailedSources::default(), id, digest, &publishers)
                 .await?;
-            // It is here before the app that needs it, which may be refused.
+            // The file precedes the app that needs it, which may still be refused.
             self.artifacts.set_aside(digest);
         }
         Ok(())

@@ -1,8 +1,8 @@
-//! Calls: which node answers one, whether it may be made, and what is done where no answer comes.
+//! Call routing, authorization and retries.
 //!
-//! A call of a component begins in [`host_services`], takes one of its links ([`import_route`]), is
-//! authorized ([`grants`]) and goes to a node ([`selection`]), perhaps again ([`retry`], [`repeated_calls`]). There
-//! it comes in by [`crate::inbound`].
+//! A component's call begins in [`host_services`], takes one of its links ([`import_route`]), is authorized
+//! ([`grants`]) and is sent to a node ([`selection`]), possibly more than once ([`retry`], [`repeated_calls`]). That
+//! node receives it in [`crate::inbound`].
 //!
 //! A call of a provider is routed by [`provider_calls`]. Each contract has one module for the rest.
 

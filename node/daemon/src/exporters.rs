@@ -1,4 +1,4 @@
-//! What a node tells of itself to those that watch over it: a page for Prometheus, and OTLP to a collector.
+//! Telemetry exporters: a Prometheus endpoint, and OTLP to a collector.
 
 mod families;
 #[cfg(not(feature = "otlp"))]

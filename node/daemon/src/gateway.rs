@@ -1,5 +1,4 @@
-//! The HTTP server of a node: requests from outside the mesh, to whatever component their host
-//! and path belong to, wherever that runs.
+//! The gateway: a node's HTTP server, which routes external requests by host and path to a component on any node.
 
 mod certificate;
 mod clients;
@@ -35,28 +34,29 @@ use self::tls::{Renewal, Tls};
 
 /// Connections at once; more are answered with 503.
 const MAX_CONNECTIONS: usize = 4096;
-/// Of these, from one address: some thousand clients may share one, and nobody takes all places.
+/// Maximum number of connections from one address: a thousand clients may share it, but it can't take all slots.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = MAX_CONNECTIONS / 4;
 
-/// TLS handshakes under way at once, and those of one address: the other places are for clients that have got further.
+/// Maximum number of concurrent TLS handshakes, in total and per address. The remaining slots are for established
+/// connections.
 const MAX_HANDSHAKES: usize = MAX_CONNECTIONS / 4;
 const MAX_HANDSHAKES_PER_ADDRESS: usize = MAX_CONNECTIONS_PER_ADDRESS / 4;
 
 /// The interval between two warnings that connections are refused.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How requests from outside are served.
+/// The settings of the gateway.
 #[derive(Debug, Clone)]
 pub struct GatewayOptions {
-    /// Where HTTP is served.
+    /// The HTTP listen address.
     pub http: Option<SocketAddr>,
-    /// Where HTTPS is served, and with which certificate.
+    /// The HTTPS listen address, and its certificate.
     pub https: Option<(SocketAddr, CertificateFiles)>,
-    /// How long one may take until its answer begins.
+    /// Timeout of a request until its response begins.
     pub timeout: Duration,
-    /// How long a connection is kept for the next one.
+    /// Keep-alive timeout of an idle connection.
     pub idle: Duration,
-    /// The networks of the proxies that speak for their clients.
+    /// The networks of the trusted proxies.
     pub proxies: Vec<IpNet>,
 }
 
@@ -68,9 +68,9 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Listens where `options` say, with the threads of `work`.
+    /// Listens on the addresses in `options`, on the runtime `work`.
     pub(crate) async fn bind(work: &Handle, options: GatewayOptions) -> Result<Self> {
-        // A socket belongs to the threads that it was made on.
+        // A socket is bound to the runtime that created it.
         let listen = async |address, what, flag| {
             work.spawn(TcpListener::bind(address)).await?.with_context(|| {
                 format!("can't serve {what} on {address}; choose another address with {flag}")
@@ -90,12 +90,12 @@ impl Gateway {
         Ok(Self { http, https, options })
     }
 
-    /// Where it serves HTTP.
+    /// The bound HTTP address.
     pub(crate) fn http(&self) -> Result<Option<SocketAddr>> {
         address(self.http.as_ref())
     }
 
-    /// Where it serves HTTPS.
+    /// The bound HTTPS address.
     pub(crate) fn https(&self) -> Result<Option<SocketAddr>> {
         address(self.https.as_ref().map(|(listener, ..)| listener))
     }
@@ -141,7 +141,7 @@ fn address(listener: Option<&TcpListener>) -> Result<Option<SocketAddr>> {
         .context("can't read the HTTP server's address")
 }
 
-/// Accepts clients, as many as there are places.
+/// Accepts connections, up to the limits.
 struct Entrance {
     server: Arc<Server>,
     clients: Arc<Clients>,
@@ -156,7 +156,7 @@ impl Entrance {
     async fn admit(&self, listener: TcpListener, tls: Option<Tls>) {
         loop {
             let (stream, address) = accept(&listener).await;
-            // A proxy has as many as its clients together.
+            // A proxy carries many clients, so the limit per address does not apply.
             let limited = (!self.proxies.is_named(address)).then_some(address);
             let client =
                 self.clients.enter(limited).inspect_err(|limit| self.warn(*limit, address));

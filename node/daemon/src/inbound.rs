@@ -46,14 +46,14 @@ impl Service for NodeService {
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
         Box::pin(async move {
             let (dispatcher, route) = (upgrade(&self.dispatcher)?, Arc::clone(&header.route));
-            // A busy caller may not have read yet that this node leaves. By this answer it knows that another node can be
-            // asked; a call that is begun would be cut off.
+            // A busy caller may not know yet that this node is leaving. This response lets it retry elsewhere, whereas
+            // a started call would be aborted.
             if dispatcher.state.mesh().is_some_and(Mesh::is_leaving) {
                 let message = not_running(&route.target, dispatcher.state.id());
                 return Err(CallError::new(ErrorKind::Unreachable, message));
             }
-            // Whose the messages are that came through others is only known when they are read, and of those
-            // that are refused nothing shows it: what is recorded is who brought them.
+            // The origin of relayed messages is only known after decoding, and never for refused ones. So record the
+            // node that delivered them.
             let origin = match route.source {
                 Source::Messages => from,
                 _ => header.origin(from),
@@ -111,8 +111,7 @@ impl InboundDispatcher {
             let message = format!("the call has passed through {} nodes: it is in a loop", header.hops);
             return Err(CallError::new(ErrorKind::NotAllowed, message));
         }
-        // What is not a call of a component has boxes of its own: each call's future would else have room for all of it,
-        // and is moved several times.
+        // Everything but component calls is boxed, to keep each call's future small: it is moved several times.
         if header.route.source == Source::Messages {
             return Box::pin(self.serve_messages(from, &header, payload)).await;
         }

@@ -1,4 +1,4 @@
-//! How much memory there is, and how much of it this process has.
+//! The memory of the machine, and the memory use of this process.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ fn share(ram: usize, limit: usize) -> usize {
     limit.clamp(ram / 4, ram / 2).max(MIN_SHARE)
 }
 
-/// How much memory this process has in RAM, in bytes (proc(5)); 0 where the system does not say.
+/// The resident memory of this process, in bytes (proc(5)); 0 if it is unavailable.
 pub fn resident_memory() -> u64 {
     let pages = std::fs::read_to_string(Path::new("/proc/self/statm"))
         .ok()

@@ -76,14 +76,14 @@ pub(crate) struct Node {
     tracer: Tracer,
 }
 
-/// What a node is told of itself.
+/// The settings of a node.
 pub(crate) struct NodeSettings {
     pub(crate) labels: Labels,
-    /// The publishers that it trusts by itself.
+    /// The publishers that it trusts locally.
     pub(crate) trusted: Vec<PublisherKey>,
-    /// How long compiling one component may take.
+    /// Timeout for compiling one component.
     pub(crate) compile_time: Duration,
-    /// How much memory that may take, in bytes, where it is not what is free.
+    /// Memory limit for compiling, in bytes. The default is the free memory.
     pub(crate) compile_memory: Option<u64>,
     /// The publishers whose programs it starts for providers that are processes.
     pub(crate) process_publishers: Vec<PublisherKey>,
@@ -93,7 +93,7 @@ pub(crate) struct NodeSettings {
     pub(crate) remote_operators: bool,
     /// The values that it has for components.
     pub(crate) values: ValueSources,
-    /// What it has for a collector.
+    /// The handles for exporting telemetry.
     pub(crate) telemetry: Telemetry,
 }
 
@@ -119,7 +119,7 @@ impl Node {
             telemetry,
         } = settings;
         let database = Database::open(&data_dir.database())?;
-        // What was sealed to this node before it had its present key.
+        // For secrets that were sealed to this node's previous keys.
         let former = data_dir.former_node_keys()?.into_iter().map(Arc::new);
         let keys = [Arc::clone(key)].into_iter().chain(former).collect();
         let cache = CacheConfig {
@@ -130,7 +130,7 @@ impl Node {
         let engine = Engine::new(EngineConfig {
             instances: MAX_INSTANCES,
             cache: Some(cache),
-            // Who develops waits for each edit, and compiles what they have written themselves.
+            // Developers wait for each edit and compile their own code, so skip the separate process.
             compiler: (!dev).then(|| compiler(compile_time, compile_memory)).transpose()?,
             incremental: dev,
             work: Some(work.clone()),
@@ -388,10 +388,10 @@ impl Node {
     }
 }
 
-/// This program, told to compile. It may use more of the processors than it takes time: it has a
-/// thread for each.
+/// The compiler process: this executable in compile mode. Its CPU time may exceed its wall time, since it has a thread
+/// per core.
 fn compiler(time: Duration, memory: Option<u64>) -> Result<CompilerProcess> {
-    // The very program that runs, also when its file was replaced meanwhile.
+    // The running executable, even if its file has been replaced.
     let running = PathBuf::from("/proc/self/exe");
     let program = match running.exists() {
         true => running,
@@ -402,7 +402,7 @@ fn compiler(time: Duration, memory: Option<u64>) -> Result<CompilerProcess> {
     Ok(CompilerProcess { program, args, memory, time })
 }
 
-/// Signs the compiled code on disk. Nobody without the node's key can make it.
+/// The secret that authenticates compiled code on disk. It can't be derived without the node's key.
 fn cache_secret(key: &SigningKey) -> [u8; 32] {
     let text = b"wattle code cache v1\0".as_slice();
     *Digest::of(&[text, key.seed()].concat()).as_bytes()

@@ -1,14 +1,14 @@
-//! Keeps what looks at all apps after each change from doing so hundreds of times where hundreds of changes come in a row.
+//! Throttles reconciliation during bursts of changes.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// A look is followed by a rest that is so many times as long, within a bound.
+/// The pause after a run, as a multiple of the run's duration, up to a bound.
 const REST_FACTOR: u32 = 30;
 const MAX_REST: Duration = Duration::from_millis(100);
 
-/// The looks of one task. They hold the thread of the mesh.
+/// Throttles the runs of one task, which block the mesh thread.
 pub(crate) struct Pace {
     rests_until: Instant,
 }
@@ -18,7 +18,7 @@ impl Pace {
         Self { rests_until: Instant::now() }
     }
 
-    /// Looks, once the rest after the last look is over.
+    /// Runs `look` once the pause after the previous run is over.
     pub(crate) async fn look<T>(&mut self, look: impl FnOnce() -> T) -> T {
         if Instant::now() < self.rests_until {
             sleep_until(self.rests_until).await;

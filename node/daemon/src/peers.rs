@@ -63,14 +63,14 @@ impl PeerClient {
     ) -> Result<Reply, CallError> {
         let (route, mesh) = (Arc::clone(&header.route), self.state.mesh_started()?);
         let span = self.tracer.span_out(to, &mut header);
-        // In a box, as the futures around it are moved several times.
+        // Boxed, since the enclosing futures are moved several times.
         let call = Box::pin(mesh.call(to, header, payload, body));
         let outcome = self.answered(to, &route, call).await;
         end_span(span, &outcome);
         outcome
     }
 
-    /// The outcome of a `call` to `to`, of which the router learns.
+    /// Awaits a `call` to `to`, and reports its outcome to the router.
     pub(crate) async fn answered(
         &self,
         to: NodeId,
@@ -88,7 +88,7 @@ impl PeerClient {
         })
     }
 
-    /// Notes that these nodes have let others answer first.
+    /// Records that these nodes lost a hedged call.
     pub(crate) fn lost_hedge(&self, nodes: &[NodeId]) {
         let now = self.state.now();
         let mut state = self.routes();
@@ -106,8 +106,7 @@ impl PeerClient {
     }
 }
 
-/// A call under way, as the router counts it. A caller that goes away without an answer has not
-/// learned anything about the node.
+/// A call in flight, as the router counts it. A cancelled call says nothing about the node's health.
 struct UnderWay<'a> {
     peers: &'a PeerClient,
     callee: NodeId,
@@ -140,7 +139,7 @@ pub(crate) fn contract(text: &str) -> Result<ContractId, CallError> {
     text.parse().map_err(|error| CallError::new(ErrorKind::NotLinked, format!("{error}")))
 }
 
-/// The head of a call that this node passes on or begins.
+/// The header of a call that this node forwards or starts.
 pub(crate) fn call_header(
     context: &CallContext,
     target: &ComponentId,
@@ -158,7 +157,7 @@ pub(crate) fn call_header(
     header_along(context, Arc::new(route))
 }
 
-/// The same, where it is known already who calls what.
+/// The same for a known route.
 pub(crate) fn header_along(context: &CallContext, route: Arc<CallRoute>) -> CallHeader {
     CallHeader {
         time_left: context.deadline.saturating_duration_since(Instant::now()),

@@ -1,5 +1,5 @@
-//! What a node fetches before it is needed: the components that would come here next, and the files of the providers that are
-//! served here. A file that only the lost node held would keep an app down until that node is back.
+//! Prefetches the files of components that would fail over to this node, and of the providers that it serves. A file
+//! that only a lost node held would keep an app down until that node returns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use crate::pace::Pace;
 use crate::refresh::StateRefresher;
 use crate::state::{NodeState, homes};
 
-/// How many nodes hold a component's files beside those that run it.
+/// Number of nodes that hold a component's files in addition to those that run it.
 const SPARE_COPIES: usize = 2;
 
-/// How long it takes at most until a change of the mesh or of this node's labels counts here.
+/// Maximum delay until a change of the mesh or of this node's labels is noticed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// What could not be fetched is tried again after so long.
+/// Delay before a failed fetch is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The handles of the task that fetches files in advance.
@@ -50,7 +50,7 @@ struct Wanted {
 /// Fetches what is missing, until `stop`.
 pub(crate) async fn run(prefetcher: Prefetcher, mesh: Mesh, stop: CancellationToken) {
     let (mut records, failed_sources) = (mesh.watch_records(), FailedSources::default());
-    // What could not be fetched is logged once, however often it is tried.
+    // Log each failed file once, however often it is retried.
     let mut logged = BTreeSet::new();
     let mut pace = Pace::new();
     loop {
@@ -84,7 +84,7 @@ pub(crate) async fn run(prefetcher: Prefetcher, mesh: Mesh, stop: CancellationTo
     }
 }
 
-/// What this node should hold and does not.
+/// The files that this node should hold but lacks.
 fn missing(prefetcher: &Prefetcher, mesh: &Mesh) -> Vec<Wanted> {
     let desired = prefetcher.refresher.fresh_desired_state();
     let mut wanted = spares(prefetcher, mesh, &desired);
@@ -118,7 +118,7 @@ fn spares(prefetcher: &Prefetcher, mesh: &Mesh, desired: &DesiredState) -> Vec<W
         .collect();
     for app in desired.apps() {
         for (name, spec) in &app.components {
-            // Most are here already, which is told faster than who comes next.
+            // Most are here already, which is cheaper to check than the failover order.
             if spec.artifacts().all(|(digest, _)| held.contains(&digest)) {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! The process of a node: how it comes by its certificate, how it starts, and how it stops.
+//! The process of a node: obtaining its certificate, starting, and stopping.
 
 mod credentials;
 mod lifecycle;

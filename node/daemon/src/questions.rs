@@ -1,10 +1,9 @@
-//! What operators ask about a node: answered by that node itself, or fetched from another one.
+//! Operators' queries (questions) about a node, answered locally or forwarded to another node.
 //!
-//! Between nodes, a question is a call of an operator like that of `wattle call`, to the package
-//! `wattle:node`, which no component answers. So the same rules say who may ask, and refusals are in
-//! the same log.
+//! Between nodes, a question is an operator's call like that of `wattle call`, to the package `wattle:node`, which no
+//! component serves. So the same rules authorize it, and refusals go to the same log.
 //!
-//! A new question is a function here, and a line in [`QuestionService::answer`].
+//! To add a question, add a function here and a line in [`QuestionService::answer`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,13 +28,13 @@ use crate::state::NodeState;
 use crate::stores::StoreAdmin;
 use crate::telemetry::Logs;
 
-/// How long another node may take to begin its answer.
+/// Timeout for another node to begin its response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Before a question that has not arrived is asked once more.
+/// Delay before an undelivered question is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How many questions of other nodes are answered at a time; some answers go on until the asker goes away.
+/// Maximum number of concurrent questions from other nodes. Some responses stream until the client disconnects.
 const MAX_ANSWERS: usize = 256;
 
 static ANSWERS: Semaphore = Semaphore::const_new(MAX_ANSWERS);
@@ -94,7 +93,7 @@ impl QuestionService {
         Ok(BodyStream::new(lines.flat_map(futures::stream::iter).map(|line| json_line(&*line))))
     }
 
-    /// How the calls of the app's components went that run here.
+    /// The call statistics of the app's components that run here.
     fn answer_calls(&self, question: &Question) -> BodyStream {
         let ids = self.running.ids().into_iter().filter(|id| id.app == question.target.app);
         let stats = ids.filter_map(|component| {
@@ -104,7 +103,7 @@ impl QuestionService {
         BodyStream::new(futures::stream::iter(stats.collect::<Vec<_>>()))
     }
 
-    /// How many calls this node has made of the others, whatever they were for.
+    /// The number of calls from this node to each other node, for any purpose.
     fn answer_peer_calls(&self) -> BodyStream {
         let lines = self.peers.call_counts().into_iter().map(|calls| json_line(&calls));
         BodyStream::new(futures::stream::iter(lines.collect::<Vec<_>>()))
@@ -138,8 +137,8 @@ impl QuestionService {
         Ok(Reply::streaming(Bytes::new(), self.until_stopping(answer)))
     }
 
-    /// Asks the node `to`, which may be this one. Where the mesh has operators, another node only answers what one of
-    /// them has `signed` for it.
+    /// Queries the node `to`, which may be this one. In a mesh with operators, another node only answers a question
+    /// that an operator has `signed` for it.
     pub(crate) async fn ask(
         &self,
         to: NodeId,
@@ -163,7 +162,7 @@ impl QuestionService {
         let context = CallContext::new(Source::Operator, Instant::now() + ANSWER_TIMEOUT);
         let contract = contract(QUESTIONS)?;
         let header = call_header(&context, &question.target, &contract, &question.name, encoding);
-        // Not as calls of components are sent: how a node answers questions says nothing about those.
+        // Bypass the routing statistics: questions say nothing about a node's performance for calls.
         let (mesh, payload) = (self.state.mesh_started()?, Bytes::from(payload));
         let mut reply = mesh.call(to, header.clone(), payload.clone(), None).await;
         // One of two connections to that node may just have been closed.
@@ -182,7 +181,7 @@ impl QuestionService {
         Ok(self.until_stopping(answer))
     }
 
-    /// Whether `to` can be asked: it is reached, and knows questions.
+    /// Checks that `to` is reachable and supports questions.
     fn check_answers(&self, to: NodeId) -> Result<(), CallError> {
         let view = self.state.view()?;
         let (kind, why) = match view.node(to) {
@@ -209,6 +208,6 @@ impl QuestionService {
     }
 }
 
-/// Why another node is not asked.
+/// The error for an unsigned question to another node.
 const UNSIGNED: &str = "in a mesh with operators, requests to other nodes must be signed: provide an operator's key \
      (--operator-key, or operator.key in the data folder)";

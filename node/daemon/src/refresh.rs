@@ -18,17 +18,17 @@ use crate::apps::{Running, StoreHomes, Updates};
 use crate::artifacts::{PublisherPolicy, may_sign};
 use crate::state::{NodeState, probe_against};
 
-/// What the desired state was made of.
+/// The records from which the desired state was built.
 #[derive(Default)]
 struct Known {
     /// Weak, so that the records need not be copied to be changed.
     records: Weak<Records>,
-    /// How often they had changed by then; `None` where all of them are to be read.
+    /// Their change count at that time; `None` if all of them must be read.
     changes: Option<u64>,
 }
 
 impl Known {
-    /// The apps that `records` say something else of, if nothing but apps has changed.
+    /// The apps that differ in `records`, if nothing but apps has changed.
     fn changed_apps(&self, records: &Records) -> Option<BTreeSet<AppName>> {
         records.changed_since(self.changes?)?.map(|key| app_of(key).cloned()).collect()
     }
@@ -104,8 +104,8 @@ impl StateRefresher {
         probe_against(probed, probe).await
     }
 
-    /// Takes over what is declared now. Read under the lock of what is known, so that an older
-    /// table never replaces a newer one; calls go on by the older one meanwhile.
+    /// Updates the desired state from the records. They are read under the lock, so that an older state never replaces
+    /// a newer one. Calls use the previous state meanwhile.
     pub(crate) fn refresh_desired_state(&self, mesh: &Mesh) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let records = mesh.records();
@@ -130,7 +130,7 @@ impl StateRefresher {
         self.homes.note(&desired);
         self.leave_backends(&desired);
         self.state.publish_desired(Arc::clone(&desired));
-        // What runs was allowed to, and only publishers and revocations change that.
+        // Only publishers and revocations can forbid a component that is already running.
         if !is_of_apps_only {
             self.policy.stop_what_may_not_run(&desired);
         }
@@ -138,13 +138,13 @@ impl StateRefresher {
         self.updates.wake();
     }
 
-    /// The same, where not a record has changed but which version of an app runs here.
+    /// Rebuilds the desired state when the app version that runs here has changed, but no record has.
     pub(crate) fn reconsider_desired_state(&self, mesh: &Mesh) {
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Known::default();
         self.refresh_desired_state(mesh);
     }
 
-    /// What is declared, with all that this node has been told.
+    /// The desired state, refreshed with all records that this node has received.
     pub(crate) fn fresh_desired_state(&self) -> Arc<DesiredState> {
         if let Some(mesh) = self.state.mesh() {
             self.refresh_desired_state(mesh);
@@ -152,7 +152,7 @@ impl StateRefresher {
         self.state.desired()
     }
 
-    /// Ends the connections to what `desired` does not declare.
+    /// Drops backends that are no longer declared.
     fn leave_backends(&self, desired: &DesiredState) {
         let is_declared = |provider: &ComponentId| match desired.target(provider) {
             Ok(Target::Provider(spec)) => self.may_still_run(desired, provider, spec),
@@ -161,7 +161,7 @@ impl StateRefresher {
         self.backends.retain(is_declared);
     }
 
-    /// Whether what runs of a provider may go on to: a publisher may have been revoked, or its rules changed.
+    /// Whether a provider's process may keep running: its publisher may have been revoked, or its rules changed.
     fn may_still_run(
         &self,
         desired: &DesiredState,
@@ -183,8 +183,8 @@ impl StateRefresher {
     }
 }
 
-/// Keeps this node's table of apps at what is declared, until `stop`. Apart from the scheduler,
-/// which may be fetching and compiling for a while: calls must not wait for that.
+/// Keeps the desired state up to date until `stop`. This is separate from the scheduler, so that calls don't wait for
+/// fetching and compiling.
 pub(crate) async fn follow_records(
     refresher: Arc<StateRefresher>,
     mesh: Mesh,
@@ -196,8 +196,8 @@ pub(crate) async fn follow_records(
         records.mark_unchanged();
         refresher.refresh_desired_state(&mesh);
         refresher.state.wake_scheduler();
-        // The table takes longer the more there is, and thousands of records may come one after the other: most of the
-        // time is for other things.
+        // A rebuild grows with the state, and thousands of records may arrive in a row. Leave most of the time to
+        // other work.
         tokio::time::sleep(begun.elapsed() * 4).await;
         tokio::select! {
             () = stop.cancelled() => return,

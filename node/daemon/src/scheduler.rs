@@ -37,14 +37,14 @@ use crate::providers::ProviderHost;
 use crate::refresh::StateRefresher;
 use crate::state::NodeState;
 
-/// How many component instances may live at once on a node.
+/// Maximum number of live component instances on a node.
 pub(crate) const MAX_INSTANCES: u32 = 1000;
 
-/// How many of them are for one component, whatever it declares: about a quarter, so that no component leaves
-/// the others none.
+/// Maximum number of instances of one component, whatever it declares: about a quarter, so that it can't starve the
+/// others.
 pub(crate) const MAX_INSTANCES_PER_COMPONENT: u32 = 256;
 
-/// How often artifacts that no app needs are looked for, and how long each is kept all the same.
+/// Interval between searches for unused artifacts, and the grace period before one is deleted.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Reconciles this node's replicas with the desired state until `stop`.

@@ -1,13 +1,13 @@
-//! Secrets: opened where a component runs, each time it asks, and re-sealed to nodes that were
-//! not there when they were sealed.
+//! Secrets: decrypted on the component's node at each request, and re-sealed for nodes that were absent when they were
+//! sealed.
 //!
-//! A secret is a record that only those nodes can open that could run its component when it was
-//! put. One that may run it now and can't open it asks one that can, which seals it to that node
-//! alone, by the same rule: the node carries the labels that the component asks for.
+//! A secret is a record sealed to the nodes that could run its component when it was put. A node that may run the
+//! component now but can't open the secret asks one that can. That node seals it to the requester alone, by the same
+//! rule: the requester carries the labels that the component requires.
 //!
-//! A secret of a component that is not declared yet is sealed to the node through which it is put, and to no other.
+//! A secret of a component that is not declared yet is sealed only to the node through which it is put.
 //!
-//! A secret that the app declares to be a value of its node is read there, unless one was put in its place.
+//! A secret that the app declares as a node value is read from the node, unless a secret that was put overrides it.
 
 mod keys;
 
@@ -40,13 +40,13 @@ use crate::apps::{NodeValues, Notes};
 use crate::peers::{PeerClient, call_header, contract};
 use crate::state::NodeState;
 
-/// What a node is asked that hands a secret over.
+/// The contract of re-seal requests.
 const RESEAL_CONTRACT: &str = "wattle:secrets/handover";
 
-/// How long one node is waited for that could hand a secret over.
+/// Timeout of a re-seal request to one node.
 const SECRET_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// So many of them are asked.
+/// Maximum number of nodes that are asked to re-seal a secret.
 const MAX_HOLDERS_ASKED: usize = 3;
 
 /// A secret that can't be read on this node.
@@ -60,7 +60,7 @@ pub(crate) enum SecretReadError {
     Unavailable { about: ConfigKey, why: String },
 }
 
-/// Which secret a node asks for.
+/// A request to re-seal a secret.
 #[derive(Debug, Serialize, Deserialize)]
 struct ResealRequest {
     about: ConfigKey,
@@ -120,7 +120,7 @@ impl SecretService {
         &self.values
     }
 
-    /// The secret `name` of `source` as it is now; why not, for a component.
+    /// The current value of the secret `name` of `source`, or an error for the component.
     pub(crate) async fn secret_of(
         &self,
         source: &ComponentId,
@@ -164,7 +164,7 @@ impl SecretService {
         read.await.map_err(|error| format!("can't read the values of this node: {error}"))?
     }
 
-    /// Which version of the secret `name` of `source` there is, if any.
+    /// The version of the secret `name` of `source`, if it exists.
     pub(crate) fn secret_version(&self, source: &ComponentId, name: &str) -> Option<Version> {
         let about = ConfigKey { component: source.clone(), name: name.parse().ok()? };
         secret_in(&self.state.mesh()?.records(), &about).map(|(_, version)| version)
@@ -182,14 +182,14 @@ impl SecretService {
         of_source.collect()
     }
 
-    /// Opens what another node seals to this one.
+    /// Asks other nodes to re-seal a secret to this one, and opens it.
     async fn ask_for_reseal(
         &self,
         about: &ConfigKey,
         secret: &Secret,
         version: Version,
     ) -> Result<Zeroizing<Vec<u8>>, String> {
-        // Only the key to what the record holds is taken from another node, never a value.
+        // Accept only the key to the record's ciphertext from another node, never a value.
         let open = |resealed: &Secret| match resealed.sealed == secret.sealed {
             true => self.keys.open(about, resealed).map_err(|error| error.to_string()),
             false => Err(SecretError::Damaged.to_string()),

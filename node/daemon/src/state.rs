@@ -65,8 +65,8 @@ impl NodeState {
         self.id
     }
 
-    /// Whether this node carries all of `wanted`, as the others see it: what its invitation says is written
-    /// down, also where its certificate names that no more.
+    /// Whether this node carries all of `wanted`, as other nodes see it. The labels of its invitation are recorded,
+    /// and count even if its certificate no longer names them.
     pub(crate) fn carries(&self, wanted: &Labels) -> bool {
         let view = self.mesh().map(Mesh::view);
         let seen = view.as_ref().and_then(|view| view.node(self.id));
@@ -95,7 +95,7 @@ impl NodeState {
         self.mesh().ok_or_else(starting)
     }
 
-    /// What this node knows of the others now.
+    /// This node's current view of the mesh.
     pub(crate) fn view(&self) -> Result<Arc<View>, CallError> {
         Ok(self.mesh_started()?.view())
     }
@@ -115,7 +115,7 @@ impl NodeState {
         self.mesh().is_some_and(|mesh| mesh.rights().is_revoked(mesh.present(home)))
     }
 
-    /// Whether `node` reads more than version 0.1 does.
+    /// Whether `node` reads a newer protocol than version 0.1 does.
     pub(crate) fn reads_more(&self, node: NodeId) -> bool {
         let view = self.view();
         view.is_ok_and(|view| view.nodes.get(&node).is_some_and(|node| node.reads > wire::VERSION))
@@ -136,7 +136,7 @@ impl NodeState {
         *self.desired.write().unwrap_or_else(PoisonError::into_inner) = desired;
     }
 
-    /// Makes the scheduler look again.
+    /// Triggers a reconciliation.
     pub(crate) fn wake_scheduler(&self) {
         self.reschedule.notify_one();
     }
@@ -145,7 +145,7 @@ impl NodeState {
         self.reschedule.notified().await;
     }
 
-    /// Cancelled when the node begins to stop: streams that would go on for as long as they are read end then.
+    /// Cancelled when the node begins to stop, which ends open-ended streams.
     pub(crate) fn stopping(&self) -> &CancellationToken {
         &self.stopping
     }

@@ -1,4 +1,4 @@
-//! The stores of the mesh: which node has what, how one moves, and how one is copied.
+//! Administration of stores: locating, moving and copying them.
 
 mod check;
 mod copy;

@@ -1,4 +1,4 @@
-//! What a node tells of its work: what components and the node itself log, and the steps of requests.
+//! Telemetry: the logs of components and of the node, and the spans of requests.
 
 #![cfg_attr(
     not(feature = "otlp"),
@@ -26,10 +26,10 @@ pub(crate) use span::{AttributeValue, Span, SpanKind, SpanStart};
 pub(crate) use trace_context::ClientTrace;
 pub(crate) use tracer::{ActiveSpan, Sampling, SpanError, Tracer, end_span};
 
-/// What a node has for a collector; nothing where there is none.
+/// The handles for exporting telemetry. They are inactive without a collector.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Telemetry {
     pub(crate) tracer: Tracer,
-    /// What has become of it, by OpenTelemetry's names for each kind.
+    /// The export counts, by OpenTelemetry's name of each signal.
     pub(crate) exported: Vec<(&'static str, Arc<ExportCounts>)>,
 }

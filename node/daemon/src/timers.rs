@@ -1,5 +1,5 @@
-//! Runs the timers of apps: keeps the time for the state machine that decides which node calls a component when
-//! (`wattle_mesh_core::timers`), calls it, and writes into the records what has run.
+//! Runs the timers of apps: drives the state machine that decides which node calls a component when
+//! (`wattle_mesh_core::timers`), makes the calls, and records the runs.
 
 mod report;
 
@@ -24,7 +24,7 @@ use crate::refresh::StateRefresher;
 use crate::state::NodeState;
 use crate::telemetry::{ClientTrace, Tracer, end_span, handle_timer};
 
-/// The contract that a component exports which timers call.
+/// The contract that a timer's component exports.
 pub(crate) const HANDLER: &str = "wattle:timers/handler";
 
 /// The handles with which timers find and call their components.
@@ -36,7 +36,7 @@ pub(crate) struct TimerHost {
     pub(crate) tracer: Tracer,
 }
 
-/// Runs timers until the node stops: then it begins nothing more, and ends once what is under way has ended, or with
+/// Runs timers until the node stops. It then starts no more runs, and returns when those in flight have ended, or at
 /// `stop`.
 pub(crate) async fn run(host: Arc<TimerHost>, mesh: Mesh, stop: CancellationToken) {
     let (mut view, mut records) = (mesh.watch_view(), mesh.watch_records());
@@ -52,7 +52,7 @@ pub(crate) async fn run(host: Arc<TimerHost>, mesh: Mesh, stop: CancellationToke
             return;
         }
         let rests = Instant::now() < rests_until;
-        // What is due while the node stops is not begun here any more.
+        // A stopping node starts no more runs.
         let due = if is_stopping { None } else { driver.wakes() };
         let wakes = due.into_iter().chain(rests.then_some(rests_until)).min();
         let woken = async {
@@ -84,15 +84,15 @@ pub(crate) async fn run(host: Arc<TimerHost>, mesh: Mesh, stop: CancellationToke
     }
 }
 
-/// What stands between the state machine and the rest of the node.
+/// Connects the state machine to the rest of the node.
 struct Driver {
     host: Arc<TimerHost>,
     mesh: Mesh,
     clock: WallClock,
     timers: Timers,
-    /// The reports of nodes that were read, each in this version. None before the first were.
+    /// The versions of the node reports that were already read. `None` before the first read.
     read: Option<BTreeMap<RecordKey, Version>>,
-    /// Who belongs to the mesh, by the records.
+    /// The members of the mesh, according to the records.
     members: BTreeSet<NodeId>,
     calls: JoinSet<Result<(), CallError>>,
     firings: HashMap<Id, Firing>,
@@ -112,7 +112,7 @@ impl Driver {
         }
     }
 
-    /// When there is something to do although nothing happens.
+    /// The next deadline of the state machine.
     fn wakes(&self) -> Option<Instant> {
         let at = self.timers.next_deadline();
         (at != Time::NEVER).then(|| self.host.state.started() + at.elapsed())
@@ -134,7 +134,7 @@ impl Driver {
         self.perform(out).await;
     }
 
-    /// Takes over what is declared, and what others have run.
+    /// Reads the declared timers, and the runs of other nodes.
     async fn read_records(&mut self) {
         let mut out = Vec::new();
         self.timers.handle_desired(&self.host.refresher.fresh_desired_state(), &mut out);
@@ -156,7 +156,7 @@ impl Driver {
         }
         read.retain(|key, _| records.get(key).is_some());
         if is_first {
-            // Of partitions before this start, the log had its lines then.
+            // Partitions before this start were already logged.
             out.retain(|one| !matches!(one, Output::RanTwice { .. } | Output::RanElsewhere { .. }));
         }
         self.perform(out).await;
@@ -190,7 +190,7 @@ impl Driver {
                         tracing::warn!(%app, %error, "failed to record timer runs; trying again");
                     }
                 }
-                // A node that stops begins nothing. What it has noted as begun, another one takes over.
+                // A stopping node starts nothing. Another node takes over the runs that it has recorded as started.
                 Output::Fire(_) if self.host.state.stopping().is_cancelled() => {}
                 Output::Fire(firing) => {
                     let call = call(Arc::clone(&self.host), firing.clone());
@@ -209,7 +209,7 @@ async fn call(host: Arc<TimerHost>, firing: Firing) -> Result<(), CallError> {
         let message = format!("`{component}` does not run on this node (any more)");
         CallError::new(ErrorKind::Unreachable, message)
     })?;
-    // As a message, it comes from no caller. The component's own limit says how long it may take.
+    // Like a message, it has no caller. The component's own time limit applies.
     let context = CallContext::new(Source::Messages, Instant::now() + LimitSpec::MAX_TIME);
     let start = || handle_timer(timer.name.as_str(), &component);
     let (trace, span) = host.tracer.begin_trace(ClientTrace::default(), start);

@@ -1,5 +1,5 @@
-//! Updates apps: keeps the time for the state machine that decides which version runs here (`wattle_mesh_core::rollout`),
-//! tells it how the new one is doing, and writes into the records what this node finds.
+//! Updates apps: drives the state machine that decides which version runs here (`wattle_mesh_core::rollout`), reports
+//! the new version's health to it, and records this node's verdicts.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ pub(crate) async fn run(driver: UpdateDriver, mesh: Mesh, stop: CancellationToke
                 false => tokio::time::sleep_until(driver.state.started() + due.elapsed()).await,
             }
         };
-        // Whose turn it is depends on who is there.
+        // The order of turns depends on which nodes are alive.
         let is_under_way =
             driver.state.desired().updates().any(|update| update.outcome == Outcome::UnderWay);
         tokio::select! {
@@ -48,11 +48,11 @@ pub(crate) async fn run(driver: UpdateDriver, mesh: Mesh, stop: CancellationToke
     }
 }
 
-/// Does what is due, and says when something is next.
+/// Does the work that is due, and returns the next deadline.
 async fn step(driver: &UpdateDriver, mesh: &Mesh) -> Time {
     // With an outdated desired state, the state machine would drop the update that has just replaced another.
     let (due, out) = driver.refresher.with_desired(|desired| advance(driver, mesh, desired));
-    // What this node says is on its disk before it goes by it.
+    // Persist this node's verdicts before acting on them.
     let (writes, others): (Vec<_>, Vec<_>) =
         out.into_iter().partition(|output| matches!(output, Output::Write(_)));
     let has_changed = !writes.is_empty() || !others.is_empty();
@@ -75,7 +75,7 @@ async fn step(driver: &UpdateDriver, mesh: &Mesh) -> Time {
     due
 }
 
-/// Tells the state machine how things are, and gives back what it wants done, and when it is to be asked next.
+/// Feeds the current state to the state machine. Returns its next deadline and its outputs.
 fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time, Vec<Output>) {
     if desired.updates().next().is_none() {
         return (Time::NEVER, Vec::new());
@@ -123,7 +123,7 @@ pub(crate) fn placed(
     placed_on_trial(&view.live_nodes(state.id()), id, spec, count)
 }
 
-/// How far the update of `app` has come.
+/// The progress of the update of `app`.
 pub(crate) fn progress(
     state: &NodeState,
     replicas: &Replicas,

@@ -1,4 +1,4 @@
-//! What stands before the API's paths: who asks, by what they show, and whether they may.
+//! Authentication and authorization middleware of the API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,19 +27,19 @@ use super::tcp::ConnectionSlot;
 use super::uploads::{self, Uploads};
 use crate::state::NodeState;
 
-/// The largest body of a request that brings no artifact, in bytes.
+/// Maximum body size of a request without an artifact, in bytes.
 const MAX_BODY: usize = 8 * 1024 * 1024;
 
-/// The same where it has a command's standard input in it, in base64.
+/// Maximum body size of a command request, which carries standard input in Base64.
 const MAX_COMMAND: usize = 24 * 1024 * 1024;
 
-/// How often it is asked again whether the caller may still read what is streamed.
+/// Interval at which the caller of a streamed response is authorized again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How much of what was asked for is recorded, in characters.
+/// Maximum logged length of a request, in characters.
 const MAX_LOGGED_REQUEST_CHARS: usize = 120;
 
-/// Lets nothing through from the network that does not show for whom.
+/// Rejects network requests that are not authenticated.
 pub(super) struct AuthMiddleware {
     state: Arc<NodeState>,
     audit: Arc<Audit>,
@@ -47,10 +47,10 @@ pub(super) struct AuthMiddleware {
     uploads: Uploads,
 }
 
-/// Why a request is not answered.
+/// The reason why a request is rejected.
 struct Refusal {
     status: StatusCode,
-    /// Whose token was shown, as far as that is proven.
+    /// The operator whose token was presented, if that is proven.
     operator: Option<OperatorKey>,
     why: String,
 }
@@ -61,12 +61,12 @@ impl Refusal {
     }
 }
 
-/// Lets the owner of the socket through, and no page in a browser.
+/// Admits the owner of the socket, and rejects requests from web pages.
 pub(super) fn before_owner(app: Router) -> Router {
     app.layer(from_fn(pass_owner))
 }
 
-/// Lets members of the socket's group through to what they may, and no page in a browser.
+/// Admits members of the socket's group to the paths they may use, and rejects requests from web pages.
 pub(super) fn before_group(app: Router) -> Router {
     app.layer(from_fn(pass_member))
 }
@@ -76,12 +76,12 @@ impl AuthMiddleware {
         Self { state, audit, hosts, uploads: Uploads::new() }
     }
 
-    /// Stands before the paths of `app`.
+    /// Wraps the routes of `app` in this middleware.
     pub(super) fn before(self: &Arc<Self>, app: Router) -> Router {
         app.layer(from_fn_with_state(Arc::clone(self), pass))
     }
 
-    /// Who asks, if they may ask it.
+    /// Authenticates and authorizes the caller of a request.
     fn check(&self, slot: &ConnectionSlot, request: &Request) -> Result<Caller, Refusal> {
         let headers = request.headers();
         self.hosts
@@ -105,7 +105,7 @@ impl AuthMiddleware {
         Ok(Caller::Operator { key, role })
     }
 
-    /// Whose token this is, and what that one may now.
+    /// Verifies the token, and returns its operator with their current role.
     fn identify(&self, headers: &HeaderMap) -> Result<(OperatorKey, Role), Refusal> {
         let refuse = |why: String| Refusal::new(StatusCode::UNAUTHORIZED, why);
         let Some(mesh) = self.state.mesh() else {
@@ -125,7 +125,7 @@ impl AuthMiddleware {
         let role = rights
             .role(&key)
             .ok_or_else(|| proven(format!("{key} is not an operator of this mesh (any more)")))?;
-        // What a member says counts there, and so nobody has said who may look.
+        // Without operators any member can declare, so no record says who may read.
         if !rights.has_operators() && role != Role::Authority {
             return Err(proven(
                 "this mesh has no admin yet, so only tokens signed by the mesh key are accepted; \
@@ -136,8 +136,7 @@ impl AuthMiddleware {
         Ok((key, if token.body.read_only { Role::Viewer } else { role }))
     }
 
-    /// Ends when `caller`, who has shown this, may not what it may now: the token has expired, or
-    /// its operator has another role or none.
+    /// Completes when the token of `caller` expires, or its operator's role is changed or removed.
     fn gone(
         self: &Arc<Self>,
         caller: Caller,
@@ -248,12 +247,12 @@ async fn pass(
         }
         _ => next.run(request).await,
     };
-    // What is only drafted has changed nothing: the record that comes of it is brought apart.
+    // A draft changes nothing: the signed record arrives in a separate request.
     let status = response.status();
     if status == StatusCode::FORBIDDEN || (!looks && status != StatusCode::ACCEPTED) {
         auth.note_used(&caller, &slot, asked, status);
     }
-    // What goes on for longer than its caller may have it ends with that.
+    // A streamed response ends when the caller loses access.
     if response.body().size_hint().exact().is_some() {
         return response;
     }
@@ -269,7 +268,7 @@ fn status_of(error: &Misdirected) -> StatusCode {
     }
 }
 
-/// Says why, and ends the connection.
+/// An error response that also closes the connection.
 fn turn_away(status: StatusCode, why: &str) -> Response {
     let mut response = failure(status, why);
     let headers = response.headers_mut();
@@ -280,7 +279,7 @@ fn turn_away(status: StatusCode, why: &str) -> Response {
     response
 }
 
-/// The token of a request (RFC 6750, section 2.1), where it stands there once.
+/// The bearer token of a request (RFC 6750, section 2.1), if there is exactly one.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let mut all = headers.get_all(header::AUTHORIZATION).iter();
     let (only, None) = (all.next()?, all.next()) else { return None };

@@ -1,29 +1,28 @@
-//! Who calls the API, and which role each request needs.
+//! API callers, and the role that each request needs.
 
 use http::Method;
 use wattle_contracts::id::{AppName, OperatorKey};
 use wattle_mesh_core::rights::Role;
 use wattle_node_local::data_dir::SERVICE_DATA;
 
-/// Who asks.
+/// The caller of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Caller {
-    /// A process that can open the node's socket: its owner's. On the group's socket, too, and
-    /// root.
+    /// The node's owner, who can open its socket. On the group socket, also root.
     Owner,
-    /// A member of the group whose socket it is.
+    /// A member of the socket's group.
     Member,
     /// An operator, over the network.
     Operator {
         /// Their key.
         key: OperatorKey,
-        /// What they may.
+        /// Their role.
         role: Role,
     },
 }
 
 impl Caller {
-    /// Who the user `peer` is on the group's socket of a node that runs as the user `own`.
+    /// Classifies the user `peer` on the group socket of a node that runs as the user `own`.
     pub(super) fn on_this_machine(peer: Option<u32>, own: u32) -> Self {
         match peer {
             Some(user) if user == 0 || user == own => Self::Owner,
@@ -49,7 +48,7 @@ impl Caller {
         matches!(self, Caller::Operator { role: Role::Viewer, .. })
     }
 
-    /// Whether the node signs nothing for them: they sign themselves.
+    /// Whether they sign their own records, instead of the node signing for them.
     pub(super) fn signs(&self) -> bool {
         matches!(self, Caller::Operator { .. })
     }
@@ -58,15 +57,15 @@ impl Caller {
 /// The role that a caller over the network needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Needs<'a> {
-    /// Anybody whom the records name.
+    /// Any operator.
     Viewer,
-    /// One who declares something. What exactly they may, the records say of what they sign.
+    /// Any deployer. The records that they sign are authorized individually.
     Deployer,
-    /// One who declares this app.
+    /// A deployer of this app.
     DeployerOf(&'a str),
-    /// One who declares everything.
+    /// An admin.
     Admin,
-    /// Nobody: it is for the node's own socket.
+    /// No role suffices: the request is restricted to the node's own socket.
     Owner,
 }
 
@@ -85,13 +84,13 @@ pub(super) enum Forbidden {
 }
 
 impl<'a> Needs<'a> {
-    /// What a request needs. What is not named here is not for the network.
+    /// The role that a request needs. Unlisted requests are not available over the network.
     pub(super) fn of(method: &Method, path: &'a str) -> Self {
-        // Where Prometheus looks by itself: the page says the same as `/v1/metrics`.
+        // Prometheus's default path, an alias of `/v1/metrics`.
         let path = if path == "/metrics" { "/v1/metrics" } else { path };
         let path = path.strip_prefix("/v1/").unwrap_or_default();
         let (what, rest) = path.split_once('/').unwrap_or((path, ""));
-        // The app, where a path names one of its own.
+        // For paths that name an app.
         let of = |rest: &'a str| Self::DeployerOf(rest.split('/').next().unwrap_or_default());
         if *method == Method::GET || *method == Method::HEAD {
             return match what {
@@ -106,7 +105,7 @@ impl<'a> Needs<'a> {
             // Drafted by the node, and signed by the caller.
             "apps" | "links" | "config" | "publishers" | "secrets" | "records" => Self::Deployer,
             "artifacts" => Self::Deployer,
-            // Which app is in the body: looked at where that is read.
+            // The app is named in the body, so the handler checks it.
             "calls" | "commands" | "questions" => Self::Deployer,
             "stores" => of(rest),
             "outbox" => match rest.split_once('/') {
@@ -119,8 +118,8 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// Whether a member of the socket's group may ask it: what an admin may from elsewhere. The node's key and its
-    /// certificates are its owner's.
+    /// Checks that a member of the socket's group may make the request. Members have the rights of a remote admin; the
+    /// node's key and certificates are reserved for its owner.
     pub(super) fn check_member(self) -> Result<(), Forbidden> {
         match self {
             Self::Owner => Err(Forbidden::NotRoot),
@@ -128,7 +127,7 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// Whether a caller with `role` may ask it; if not, why.
+    /// Checks that a caller with `role` may make the request.
     pub(super) fn check(self, role: &Role) -> Result<(), Forbidden> {
         let named = |app: &str| app.parse::<AppName>().is_ok_and(|app| role.covers(&app));
         let (enough, wanted) = match self {

@@ -1,4 +1,4 @@
-//! What each path of the API does.
+//! The request handlers of the API.
 
 use std::sync::Arc;
 
@@ -100,7 +100,7 @@ impl FromRef<Shared> for CancellationToken {
     }
 }
 
-/// The API's paths, and `more` of them.
+/// The API's routes, merged with `more`.
 pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shared>) -> Router {
     Router::new()
         .route("/v1/nodes", get(nodes))
@@ -176,7 +176,7 @@ async fn metrics(
     Json(describe::metrics(&state, &loader, &sources, &caller))
 }
 
-/// The same for Prometheus.
+/// The metrics in Prometheus's format.
 async fn metrics_page(State(sources): State<Arc<MetricSources>>) -> impl IntoResponse {
     let page = exporters::page(&exporters::families(&sources));
     ([(CONTENT_TYPE, exporters::CONTENT_TYPE)], page)
@@ -204,7 +204,7 @@ async fn artifact(
     let kept = tokio::task::spawn_blocking(keep).await;
     match kept {
         Ok(Ok(publishers)) => {
-            // Others are told that it can be fetched here.
+            // Announces to other nodes that it can be fetched here.
             state.wake_scheduler();
             Json(ArtifactReply { digest, publishers }).into_response()
         }
@@ -260,7 +260,7 @@ async fn changes(
     Path(key): Path<String>,
 ) -> Response {
     match key.parse::<RecordKey>() {
-        // Sealed as it is, it is for nobody who only looks.
+        // Even a sealed secret is hidden from viewers.
         Ok(RecordKey::Secret(about)) if !caller.covers(&about.component.app) => {
             let why = format!("this token does not belong to a deployer of `{}`", about.component.app);
             failure(StatusCode::FORBIDDEN, why)
@@ -306,8 +306,8 @@ async fn call(
     }
 }
 
-/// A request for a call, if `caller` may make it, and what an operator has signed of it. `parts`
-/// gives its target, and takes the signature out of it.
+/// Reads and authorizes a call request, and returns it with the operator's signature. `parts` returns its target and
+/// extracts the signature.
 fn read_call<R>(
     router: &CallRouter,
     caller: &Caller,
@@ -346,7 +346,7 @@ fn call_failure(error: CallError) -> Response {
     (status, Json(ApiError::from(error))).into_response()
 }
 
-/// For whom an operator is to sign a call, so that it can be made now.
+/// The node for which an operator must sign a call so that it can be made now.
 async fn call_way(
     State(router): State<Arc<CallRouter>>,
     Path((app, component)): Path<(String, String)>,

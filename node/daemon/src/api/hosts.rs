@@ -1,7 +1,6 @@
-//! For whom a request is meant, by its own words. A page that a browser has loaded from elsewhere
-//! can make it send requests to any address, also to one that a name was made to point at just now
-//! (DNS rebinding). Such a request says which name the page thinks it speaks to, and from where the
-//! page is.
+//! Checks of the `Host` and `Origin` headers. A foreign web page can make a browser send requests to any address,
+//! including through a name that was just repointed (DNS rebinding). Such a request reveals the name that the page
+//! used, and the page's origin.
 
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -9,7 +8,7 @@ use std::str::FromStr;
 use http::uri::Authority;
 use http::{HeaderMap, Uri, header};
 
-/// Where the API is reached: by its address, and by the names that it was told.
+/// The hosts of the API: its listen address and its configured names.
 #[derive(Debug, Clone)]
 pub(crate) struct Hosts {
     listens: SocketAddr,
@@ -42,7 +41,7 @@ impl FromStr for HostName {
         if authority.as_str().contains('@') || authority.host().is_empty() {
             return Err(expected());
         }
-        // What is no number from 0 to 65535 is no port.
+        // A port must be a number from 0 to 65535.
         let has_port = authority.as_str().len() > authority.host().len();
         let port = authority.port_u16();
         if has_port && port.is_none() {
@@ -52,10 +51,10 @@ impl FromStr for HostName {
     }
 }
 
-/// Why a request is not answered.
+/// The reason why a request is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Misdirected {
-    /// It says nothing, or several things.
+    /// The `Host` header is missing or repeated.
     #[error("a request must have exactly one Host header")]
     NoHost,
     /// It is for another server.
@@ -102,7 +101,7 @@ impl Hosts {
         let ip = self.listens.ip();
         let plain = said.host.trim_start_matches('[').trim_end_matches(']');
         let is_here = match plain.parse::<IpAddr>() {
-            // A name can be made to point here; an address is what it is.
+            // A name can be rebound to this machine; an address can't.
             Ok(address) => ip.is_unspecified() || address == ip,
             Err(_) => plain == "localhost" && (ip.is_loopback() || ip.is_unspecified()),
         };
@@ -110,7 +109,7 @@ impl Hosts {
     }
 }
 
-/// On a socket of this machine nothing is reached by a name: no page of anybody has business there.
+/// Rejects any request from a web page, which has no legitimate use for a local socket.
 pub(super) fn check_no_origin(headers: &HeaderMap) -> Result<(), Misdirected> {
     check_origin(headers, |_| false)
 }
@@ -125,7 +124,7 @@ fn check_origin(headers: &HeaderMap, ours: impl Fn(&str) -> bool) -> Result<(), 
     Ok(())
 }
 
-/// The value of a header that stands there once.
+/// The value of a header that occurs exactly once.
 fn only(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
     let mut all = headers.get_all(name).iter();
     match (all.next(), all.next()) {
@@ -213,7 +212,7 @@ mod tests {
         assert_eq!(hosts.check(&path, &headers), Err(Misdirected::NoHost));
     }
 
-    /// One of the two hosts that are meant, with any port that is one, or none.
+    /// Whether `text` is one of the two expected hosts, with a valid port or none.
     fn is_meant(text: &str) -> bool {
         let text = text.to_ascii_lowercase();
         let (host, port) = text.rsplit_once(':').unwrap_or((text.as_str(), "443"));
@@ -223,8 +222,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a browser is made to send: what is taken is one of the hosts that are meant, to
-        /// the letter.
+        /// For any input, only an exact match of an expected host is accepted.
         #[test]
         fn nothing_else_is_taken_for_ours(
             meant in prop::sample::select(vec!["192.0.2.1:4748", "node.example", "NODE.example:80"]),
@@ -248,7 +246,7 @@ mod tests {
                     let text = str::from_utf8(bytes).unwrap();
                     prop_assert!(is_meant(text), "{}", text);
                 }
-                // The same as the page that sends it; and on a socket no page at all.
+                // The origin must equal the host, and a socket accepts no origin at all.
                 headers.insert(header::HOST, HeaderValue::from_static("node.example"));
                 let page = [b"https://".as_slice(), bytes].concat();
                 let Ok(page) = HeaderValue::from_bytes(&page) else { continue };

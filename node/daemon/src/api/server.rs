@@ -16,17 +16,17 @@ use wattle_node_local::data_dir::SERVICE_SOCKET;
 use super::{auth, handlers};
 use crate::node::Node;
 
-/// The API's socket. Its file goes away with it.
+/// The API's socket. Its file is removed on drop.
 pub(crate) struct Socket {
     listener: UnixListener,
     is_for_group: bool,
     _file: SocketFile,
 }
 
-/// Who has connected, as the system says it.
+/// The peer of a connection, as the operating system reports it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Peer {
-    /// The user, where the system knows it.
+    /// The user id, if known.
     pub(super) user: Option<u32>,
 }
 
@@ -49,14 +49,14 @@ impl Drop for SocketFile {
 }
 
 impl Socket {
-    /// Makes the socket. The caller holds the data folder's lock, so a file that is there is left
-    /// over from a node that was killed.
+    /// Binds the socket. The caller holds the data folder's lock, so an existing file is left over from a node that
+    /// was killed.
     pub(crate) fn bind(path: &Path) -> Result<Self> {
         Self::bind_with(path, false)
     }
 
-    /// Makes one more for the service's group, where the node is a service of the machine: systemd has made a folder for
-    /// it then, and names it (`RuntimeDirectory=`).
+    /// Binds the group socket if the node runs as a system service. In that case systemd has created its folder and
+    /// passes the path (`RuntimeDirectory=`).
     pub(crate) fn bind_for_group() -> Result<Option<Self>> {
         let path = Path::new(SERVICE_SOCKET);
         let folder = std::env::var_os("RUNTIME_DIRECTORY").filter(|folder| !folder.is_empty());

@@ -26,17 +26,17 @@ use super::hosts::{HostName, Hosts};
 use crate::node::Node;
 pub(super) use connection_limiter::{ConnectionLimiter, ConnectionSlot};
 
-/// A client has so long for the TLS handshake.
+/// Timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// And so long for the head of each request; a connection on which none comes ends.
+/// Timeout for the head of each request. It also closes idle connections.
 const REQUEST_HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest head of a request, in bytes, and how many headers it has.
+/// Limits of a request head: its size in bytes, and its number of headers.
 const MAX_HEAD: usize = 16 * 1024;
 const MAX_HEADERS: usize = 32;
 
-/// How long answers under way have to end when the node stops.
+/// Time for responses in flight to finish when the node stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Listens for operators and programs elsewhere.
@@ -47,15 +47,15 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// Listens on `address`, with the threads of `work`. Proves to be the node whose key this is,
-    /// which is also reached as `named`.
+    /// Listens on `address`, on the runtime `work`. The server authenticates with the node's key, and also accepts the
+    /// host names `named`.
     pub(crate) async fn bind(
         work: &Handle,
         address: SocketAddr,
         named: Vec<HostName>,
         key: &SigningKey,
     ) -> Result<Self> {
-        // A socket belongs to the threads that it was made on.
+        // A socket is bound to the runtime that created it.
         let listener = work.spawn(TcpListener::bind(address)).await?.with_context(|| {
             format!("can't serve the API on {address}; choose another address with --api")
         })?;
@@ -119,7 +119,7 @@ async fn converse(
     app: Router,
     watcher: hyper_util::server::graceful::Watcher,
 ) -> Result<(), String> {
-    // Small answers must not wait for more to send with them.
+    // Disable Nagle's algorithm, which delays small responses.
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream))
         .await

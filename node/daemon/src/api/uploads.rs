@@ -1,4 +1,4 @@
-//! Artifacts that are taken at once over the network: each is held in memory until it is whole.
+//! Limits concurrent artifact uploads over the network: each is held in memory until it is complete.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,19 +7,19 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wattle_contracts::id::OperatorKey;
 
-/// How many there are.
+/// Maximum number of concurrent uploads.
 const MAX_UPLOADS: usize = 2;
 
-/// One has so long to arrive: the largest by 75 kB a second.
+/// Timeout of an upload: enough for the largest artifact at 75 kB/s.
 pub(super) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Gives places to operators: to each one at a time, so that nobody has them all.
+/// Hands out upload slots, one per operator at a time, so that no operator can take all of them.
 pub(super) struct Uploads {
     places: Arc<Semaphore>,
     operators: Mutex<BTreeMap<OperatorKey, Arc<Semaphore>>>,
 }
 
-/// A place, until it is dropped.
+/// An upload slot, released on drop.
 pub(super) struct Upload {
     _of_all: OwnedSemaphorePermit,
     _of_one: OwnedSemaphorePermit,
@@ -30,11 +30,11 @@ impl Uploads {
         Self { places: Arc::new(Semaphore::new(MAX_UPLOADS)), operators: Mutex::default() }
     }
 
-    /// Waits for a place. `None` only if they were closed, which nobody does.
+    /// Waits for a slot. Returns `None` only if the semaphore is closed, which never happens.
     pub(super) async fn place(&self, operator: OperatorKey) -> Option<Upload> {
         let own = {
             let mut operators = self.operators.lock().unwrap_or_else(PoisonError::into_inner);
-            // Of those who neither have one nor wait for one, nothing is remembered.
+            // Forget operators that neither hold a slot nor wait for one.
             operators.retain(|_, own| Arc::strong_count(own) > 1);
             Arc::clone(operators.entry(operator).or_insert_with(|| Arc::new(Semaphore::new(1))))
         };

@@ -1,12 +1,12 @@
 //! The outcome of a change that an operator requests.
 
-/// Why something is not changed. Nothing was.
+/// The reason why a change was rejected. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChangeError {
-    /// It makes no sense, whatever is declared.
+    /// The request is invalid, regardless of what is declared.
     #[error("{0}")]
     Invalid(String),
-    /// It makes no sense by what is declared here.
+    /// The request does not match the declarations that this node knows.
     #[error("{0}")]
     Unknown(String),
     /// There is no such override.
@@ -17,5 +17,5 @@ pub(crate) enum ChangeError {
     Node(String),
 }
 
-/// What an operator who has changed something should know.
+/// Notes for the operator who made a change.
 pub(crate) type Notes = Vec<String>;

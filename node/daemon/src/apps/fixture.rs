@@ -1,9 +1,9 @@
-//! What tests begin with.
+//! Test fixtures.
 
 use wattle_contracts::id::{Digest, Labels, PublisherKey};
 use wattle_contracts::record::{ComponentSpec, LimitSpec};
 
-/// A component that is declared with nothing but itself.
+/// A component with a minimal declaration.
 pub(crate) fn component() -> ComponentSpec {
     ComponentSpec {
         digest: Digest::of(b""),

@@ -1,13 +1,12 @@
-//! Whether a link fits: its source imports the contract, its target has what is imported, and the
-//! functions that it names are there. By what the records say of the components, which every node
-//! has.
+//! Link validation: the source imports the contract, the target exports what is imported, and the named functions
+//! exist. The checks use only the records, which every node has.
 
 use wattle_contracts::id::{ComponentId, ContractId, LocalName};
 use wattle_contracts::record::{ComponentSpec, ImportSpec, LinkOptions, plain};
 use wattle_node_providers::http::http_message::OUTGOING;
 use wattle_runtime::{Component, Interface, is_host_contract};
 
-/// How components for WASI 0.3 ask hosts outside of the mesh.
+/// The interface for outgoing HTTP in WASI 0.3.
 const CLIENT: &str = "wasi:http/client";
 
 /// A link that does not fit its source or its target. `all` lists the alternatives.
@@ -33,7 +32,7 @@ pub(crate) enum LinkMismatch {
     UnknownGranted { to: String, contract: String, name: String, all: String },
 }
 
-/// What of a component's imports there must be links for.
+/// The imports of a component that need a link.
 pub(crate) fn imports(component: &Component) -> Vec<ImportSpec> {
     // An interface without functions only names types: there is nothing to call.
     let called =
@@ -41,7 +40,7 @@ pub(crate) fn imports(component: &Component) -> Vec<ImportSpec> {
     component.imports().iter().filter(called).map(linked).collect()
 }
 
-/// An import as links name it. Both versions of WASI ask hosts outside through the same providers and grants.
+/// An import as links name it. Outgoing HTTP uses the same providers and grants in both versions of WASI.
 fn linked(import: &Interface) -> ImportSpec {
     let is_client = import.contract.unversioned().to_string() == CLIENT;
     if is_client {
@@ -53,12 +52,12 @@ fn linked(import: &Interface) -> ImportSpec {
     }
 }
 
-/// Those that a link of `contract` is for.
+/// The imports that a link of `contract` covers.
 pub(crate) fn covered<'i>(imports: &'i [ImportSpec], contract: &ContractId) -> Vec<&'i ImportSpec> {
     imports.iter().filter(|import| contract.covers(&import.contract)).collect()
 }
 
-/// Whether `from` imports anything that a link of `contract` is for.
+/// Checks that `from` imports something that a link of `contract` covers.
 pub(crate) fn check_source(
     from: &ComponentId,
     imports: &[ImportSpec],
@@ -110,8 +109,8 @@ pub(crate) fn check_functions(
     Err(LinkMismatch::UnknownIdempotent { from, contract, name: name.clone(), all })
 }
 
-/// Whether the component `to` exports each function that a link of `contract` grants. (Its source
-/// may know fewer: what it does not call is left out of it.)
+/// Checks that the component `to` exports each function that a link of `contract` grants. (The source may know fewer:
+/// functions that it does not call are stripped from it.)
 pub(crate) fn check_granted(
     contract: &ContractId,
     to: &LocalName,
@@ -134,7 +133,7 @@ fn listed(all: impl IntoIterator<Item = String>) -> String {
     if all.is_empty() { "nothing".into() } else { all.join(", ") }
 }
 
-/// Whether every component has this without a link: it leads to nothing beyond the component.
+/// Whether every component gets this import without a link, because it reaches nothing outside the component.
 pub(crate) fn is_built_in(contract: &ContractId) -> bool {
     match contract.namespace() {
         "wasi" => match contract.package() {

@@ -1,8 +1,8 @@
-//! Values that this node has for components: in a folder with a file for each, in a file with a line for each, and in its
+//! Node values for components, from a folder with one file per value, a file with one line per value, or the
 //! environment.
 //!
-//! They are read whenever they are needed, since who mounts them replaces them while the node runs. Nothing of a value is in
-//! an error.
+//! They are read on each use, since mounted values are replaced while the node runs. Errors never contain any part of
+//! a value.
 
 mod env_file;
 mod error;
@@ -23,21 +23,21 @@ use zeroize::Zeroizing;
 use error::NodeValueError;
 pub use readers::Readers;
 
-/// What the names of variables with values begin with.
+/// Prefix of the environment variables that hold values.
 const VARIABLE: &str = "WATTLE_VALUE_";
 
-/// Where values are, and which apps may read them, as the node's operator says.
+/// The sources of node values, and the apps that may read them, as configured by the node's operator.
 #[derive(Debug, Clone, Default)]
 pub struct ValueSources {
-    /// A folder with a file for each.
+    /// A folder with one file per value.
     pub folder: Option<PathBuf>,
-    /// A file with a line for each.
+    /// A file with one line per value.
     pub file: Option<PathBuf>,
     /// The apps that may read each value.
     pub readers: Vec<Readers>,
 }
 
-/// The values, and what was made of them here.
+/// The node values, and the configurations that were built from them.
 pub(crate) struct NodeValues {
     sources: ValueSources,
     /// The components that run with values of this node as their configuration.
@@ -47,7 +47,7 @@ pub(crate) struct NodeValues {
 /// The configuration that a component was started with.
 struct Given {
     digest: Digest,
-    /// Whether it would be another one now.
+    /// Whether a value has changed since.
     is_replaced: bool,
 }
 
@@ -59,7 +59,7 @@ impl NodeValues {
         Self { sources, given: Mutex::default() }
     }
 
-    /// The configuration of `id` as it is now; which value is missing, and how to give it. It reads files.
+    /// The current configuration of `id`. The error names the missing value and how to set it. Reads files.
     pub(crate) fn config(
         &self,
         id: &ComponentId,
@@ -83,7 +83,7 @@ impl NodeValues {
         self.sources.read(app, name)
     }
 
-    /// Secrets of a provider of `app`, as settings of its back end. It reads files.
+    /// The secrets of a provider of `app`, as settings of its backend. Reads files.
     pub(crate) fn settings(
         &self,
         app: &AppName,
@@ -97,7 +97,7 @@ impl NodeValues {
         secrets.iter().map(read).collect()
     }
 
-    /// Takes note of the configuration with which `id` was started.
+    /// Records the configuration with which `id` was started.
     pub(crate) fn give(&self, id: &ComponentId, spec: &ComponentSpec, config: &ComponentConfig) {
         let mut all = self.locked();
         match spec.from_node.config.is_empty() {
@@ -109,8 +109,8 @@ impl NodeValues {
         }
     }
 
-    /// Compares what `id` runs with to what it would get now; nothing, where that can't be read. Returns whether that is
-    /// news.
+    /// Compares the configuration that `id` runs with to the current one, which is `None` if it can't be read. Returns
+    /// whether the result has changed.
     pub(crate) fn compare(&self, id: &ComponentId, now: Option<&ComponentConfig>) -> bool {
         let mut all = self.locked();
         let Some(given) = all.get_mut(id) else { return false };
@@ -133,10 +133,10 @@ impl NodeValues {
     }
 }
 
-/// Tells values apart without keeping them.
+/// A digest that detects changed values without storing them.
 pub(crate) fn values_digest(config: &BTreeMap<String, String>) -> Digest {
     let mut bytes = Zeroizing::new(Vec::new());
-    // Each after its length, so that no two are taken for others.
+    // Length prefixes keep the encoding unambiguous.
     for text in config.iter().flat_map(|(name, value)| [name, value]) {
         bytes.extend_from_slice(&text.len().to_le_bytes());
         bytes.extend_from_slice(text.as_bytes());
@@ -174,7 +174,7 @@ impl ValueSources {
         }
     }
 
-    /// How to give this node a value.
+    /// The error for a missing value, with instructions for setting it.
     fn missing(&self, name: &NodeValueName) -> NodeValueError {
         let variable = name.as_variable();
         let how = match (&self.folder, &self.file) {
@@ -238,7 +238,7 @@ mod tests {
         assert_eq!(second["host"], "two.example");
         assert!(values.compare(&shop(), Some(&second)) && values.are_replaced(&shop()));
         assert!(!values.compare(&shop(), Some(&second)), "that is no news");
-        // Put back, there is nothing to do.
+        // Restoring the value leaves nothing to do.
         assert!(values.compare(&shop(), Some(&first)) && !values.are_replaced(&shop()));
     }
 

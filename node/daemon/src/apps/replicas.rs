@@ -1,5 +1,5 @@
-//! Components whose number of replicas follows their load: how many each has now, and for which of them calls wait here, as
-//! none runs anywhere.
+//! Autoscaled components: their current replica counts, and the calls that wait here for a component that is scaled to
+//! zero.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
 
-/// Calls beyond its concurrency wait for so long after a component has woken up: further replicas need seconds to start.
+/// Time after a wake-up during which calls beyond a component's concurrency are queued: further replicas need seconds
+/// to start.
 const WARM_UP_TIME: Duration = Duration::from_secs(10);
 
 /// Maximum number of calls in the backlog of one component.
@@ -20,14 +21,14 @@ const MAX_BACKLOG: usize = 1024;
 /// The calls that wait for a component that has just woken up. The lock is granted in the order of arrival.
 pub(crate) type Backlog = Arc<tokio::sync::Mutex<()>>;
 
-/// The numbers of replicas, as this node has computed them last.
+/// The replica counts that this node last computed.
 #[derive(Default)]
 pub(crate) struct Replicas {
     numbers: RwLock<BTreeMap<ComponentId, u32>>,
     waiting: Mutex<BTreeMap<ComponentId, u32>>,
     /// Each with the end of its warm-up.
     backlogs: Mutex<BTreeMap<ComponentId, (Instant, Backlog)>>,
-    /// Spares ordinary calls the lock.
+    /// Lets ordinary calls skip the lock.
     has_backlogs: AtomicBool,
 }
 
@@ -38,12 +39,12 @@ pub(crate) struct WaitingCall {
 }
 
 impl Replicas {
-    /// Takes over the numbers of all components that have one of their own.
+    /// Replaces the replica counts of all autoscaled components.
     pub(crate) fn set(&self, numbers: BTreeMap<ComponentId, u32>) {
         *self.numbers.write().unwrap_or_else(PoisonError::into_inner) = numbers;
     }
 
-    /// What `id` is declared as, with the number of replicas that it is to have now.
+    /// The declaration of `id`, with its current replica count.
     pub(crate) fn scaled<'a>(
         &self,
         id: &ComponentId,

@@ -1,4 +1,4 @@
-//! The components that run on this node, and how those that should are doing.
+//! The components that run on this node, and the status of those that should.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,15 +17,15 @@ struct Entry {
     since: SystemTime,
 }
 
-/// How long a stopped component with calls under way is reported as running: other nodes accept its calls
-/// by that. A stream may last for days, and they would choose this node all the time.
+/// Maximum time for which a stopped component with calls in flight is still reported as running. Other nodes need that
+/// report to accept its calls. Without a limit, a stream that lasts for days would keep them routing to this node.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(60);
 
-/// The running components. Looked at on each call.
+/// The running components. Read on each call.
 #[derive(Default)]
 pub(crate) struct Running {
     actors: RwLock<HashMap<ComponentId, Entry>>,
-    /// How often an actor has come or gone.
+    /// Incremented whenever an actor is added or removed.
     changes: AtomicU64,
     statuses: RwLock<BTreeMap<ComponentId, Status>>,
     /// Stopped components, and when each was stopped.
@@ -38,7 +38,7 @@ impl Running {
         actors.get(id).map(|entry| Arc::clone(&entry.actor))
     }
 
-    /// Since when `id` runs as it does.
+    /// The start time of the current actor of `id`.
     pub(crate) fn since(&self, id: &ComponentId) -> Option<SystemTime> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
         actors.get(id).map(|entry| entry.since)
@@ -50,7 +50,7 @@ impl Running {
         actors.get(id).map(|entry| (Arc::clone(&entry.actor), entry.since))
     }
 
-    /// Another number after each change of what [`Running::actor`] finds.
+    /// A counter that changes whenever the results of [`Running::actor`] do.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
@@ -61,8 +61,8 @@ impl Running {
         actors.get(id).is_some_and(|entry| *entry.spec == *spec)
     }
 
-    /// What `id` runs, if it was made from the artifacts of `spec`, of which was verified that their publishers
-    /// have signed them.
+    /// The compiled component of `id`, if it was built from the artifacts of `spec`, whose signatures were verified
+    /// then.
     pub(crate) fn component(&self, id: &ComponentId, spec: &ComponentSpec) -> Option<Component> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
         let is_that = |entry: &&Entry| {
@@ -76,8 +76,7 @@ impl Running {
         Some(entry.actor.component().clone())
     }
 
-    /// Puts an actor in the place of an earlier one of the same name. Calls under way in that
-    /// one are finished by it.
+    /// Inserts an actor, replacing any of the same name. The old actor finishes its calls in flight.
     pub(crate) fn insert(&self, id: ComponentId, spec: ComponentSpec, actor: Arc<Actor>) {
         self.set_status(id.clone(), Status::Running);
         let mut actors = self.actors.write().unwrap_or_else(PoisonError::into_inner);
@@ -114,8 +113,8 @@ impl Running {
         ReplicaTable { serving, statuses: statuses.collect() }
     }
 
-    /// Stops `id` because it may not run, and says whether that is news: it ran, or was refused for
-    /// another reason. Calls under way are finished.
+    /// Stops `id` because it may not run. Returns whether its status changed: it was running, or was refused for
+    /// another reason. Calls in flight are finished.
     pub(crate) fn refuse(&self, id: &ComponentId, why: &str) -> bool {
         let mut actors = self.actors.write().unwrap_or_else(PoisonError::into_inner);
         let ran = actors.remove(id).is_some();
@@ -135,13 +134,13 @@ impl Running {
         ending.iter().map(|(_, id, entry)| (id.clone(), Arc::clone(&entry.spec))).collect()
     }
 
-    /// What each component that runs was declared as.
+    /// The declaration of each running component.
     pub(crate) fn specs(&self) -> Vec<(ComponentId, Arc<ComponentSpec>)> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
         actors.iter().map(|(id, entry)| (id.clone(), Arc::clone(&entry.spec))).collect()
     }
 
-    /// The components that have values of this node as their configuration, and what each was declared as.
+    /// The components whose configuration uses node values, each with its declaration.
     pub(crate) fn configured_here(&self) -> Vec<(ComponentId, Arc<ComponentSpec>)> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
         let here = actors.iter().filter(|(_, entry)| !entry.spec.from_node.config.is_empty());
@@ -162,14 +161,14 @@ impl Running {
         scaled.map(|(id, entry)| (id.clone(), Arc::clone(&entry.actor))).collect()
     }
 
-    /// How many calls are under way in each component.
+    /// The number of calls in flight in each component.
     pub(crate) fn load(&self) -> BTreeMap<ComponentId, u32> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
         let busy = |actor: &Actor| u32::try_from(actor.in_flight()).unwrap_or(u32::MAX);
         actors.iter().map(|(id, entry)| (id.clone(), busy(&entry.actor))).collect()
     }
 
-    /// How `id` is doing here, if it belongs here.
+    /// The status of `id`, if it is placed on this node.
     pub(crate) fn status(&self, id: &ComponentId) -> Option<Status> {
         self.statuses.read().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
     }

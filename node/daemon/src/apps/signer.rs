@@ -1,4 +1,4 @@
-//! Who signed a record, as operators call them.
+//! The display name of a record's signer.
 
 use wattle_contracts::id::{NodeId, OperatorKey};
 use wattle_contracts::record::{RecordBody, RecordKey};

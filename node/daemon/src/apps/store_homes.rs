@@ -1,5 +1,4 @@
-//! Where stores have their home, those of apps that were removed included: declared again, an app
-//! finds its data.
+//! The homes of stores, including those of removed apps, so that an app that is declared again finds its data.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,7 +8,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_node_local::data_dir::{pairs, read_lines, write_pairs};
 
-/// So many are kept; beyond that, those of declared apps only.
+/// Maximum number of remembered homes. Beyond it, only those of declared apps are kept.
 const MAX_REMEMBERED: usize = 10_000;
 
 /// The home of each store that this node has ever known to be declared, in a file with a line for each.
@@ -40,7 +39,7 @@ impl StoreHomes {
             .collect()
     }
 
-    /// Remembers what is declared now.
+    /// Records the homes of the declared stores.
     pub(crate) fn note(&self, desired: &DesiredState) {
         let declared: BTreeMap<ComponentId, NodeId> = desired
             .apps()

@@ -1,5 +1,5 @@
-//! What this node knows of updates of apps: the state machine that decides which version runs here, and what of the
-//! records it has read.
+//! This node's state of app updates: the state machine that decides which version runs here, and the records that it
+//! has read.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ pub(crate) struct Updates {
 
 struct State {
     rollouts: Rollouts,
-    /// The reports of nodes that were read, each in this version.
+    /// The versions of the node reports that were already read.
     read: BTreeMap<RecordKey, Version>,
 }
 
@@ -30,7 +30,7 @@ impl Updates {
         Self { state: Mutex::new(state), changed: Notify::new() }
     }
 
-    /// Takes over what nodes say of new versions.
+    /// Reads the nodes' verdicts on new versions.
     pub(crate) fn read(&self, records: &Records) {
         let State { rollouts, read } = &mut *self.lock();
         for record in records.iter().filter(|record| matches!(record.key, RecordKey::Other(_))) {
@@ -55,12 +55,12 @@ impl Updates {
         rollouts.in_force(app)
     }
 
-    /// Lets the state machine do something.
+    /// Runs `act` on the state machine.
     pub(crate) fn with<T>(&self, act: impl FnOnce(&mut Rollouts) -> T) -> T {
         act(&mut self.lock().rollouts)
     }
 
-    /// Has it looked whether a new version has got any further.
+    /// Triggers a check of the updates' progress.
     pub(crate) fn wake(&self) {
         self.changed.notify_one();
     }

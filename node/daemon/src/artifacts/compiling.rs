@@ -1,5 +1,4 @@
-//! What this node compiles now: a large component takes minutes, and the operator who waits for it
-//! wants to know.
+//! The compilations in progress. A large component takes minutes, so the waiting operator is shown them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -14,7 +13,7 @@ pub(crate) struct Compiling {
 }
 
 impl Compiling {
-    /// Lists `id` until what this gives back is dropped.
+    /// Lists `id` until the returned guard is dropped.
     pub(crate) fn begin(&self, id: &ComponentId) -> impl Drop {
         self.since
             .lock()
@@ -24,7 +23,7 @@ impl Compiling {
         UnderWay { all: self, id: id.clone() }
     }
 
-    /// For how long each has been under way.
+    /// The elapsed time of each compilation.
     pub(crate) fn list(&self) -> BTreeMap<ComponentId, Duration> {
         let since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
         since.iter().map(|(id, since)| (id.clone(), since.elapsed())).collect()

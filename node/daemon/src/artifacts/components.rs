@@ -1,5 +1,5 @@
-//! Components made ready to run: verified, composed with their adapters, compiled, and before that fetched where this node has
-//! them not.
+//! Prepares components to run: fetches them if necessary, verifies them, composes them with their adapters, and
+//! compiles them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,8 +44,8 @@ pub(crate) async fn obtain(
 pub(crate) enum Adapters {
     /// Those that its record names.
     Declared(Vec<AdapterSpec>),
-    /// Those with these digests, which one of the component's possible publishers has signed, and of what nodes have built
-    /// in whatever it needs besides.
+    /// Those with these digests, signed by one of the component's possible publishers, plus any built-in adapters that
+    /// it needs.
     Chosen(Vec<Digest>),
 }
 
@@ -77,8 +77,8 @@ impl From<String> for NotLoaded {
     }
 }
 
-/// Verifies and compiles the artifact `digest`, if this node holds it, to be run as `id`. One of
-/// `publishers` must have signed it, and be trusted with that; and so for each of its adapters.
+/// Verifies and compiles the artifact `digest`, if this node holds it, to be run as `id`. The artifact and each of its
+/// adapters must be signed by one of `publishers` whose rules allow it.
 pub(crate) async fn load(
     loader: &Arc<ArtifactLoader>,
     id: &ComponentId,
@@ -101,7 +101,7 @@ pub(crate) async fn load(
         let component = Component::load_adapted(&loader.engine, &digest, &own.bytes, &all)
             .map_err(|error| error.to_string())?;
         drop(under_way);
-        // Whoever has signed a part of it must be trusted with what all of it does.
+        // The signer of each part must be trusted with the contracts of the whole composition.
         let contracts = contracts(&component);
         let publisher = loading.signer(&own, Some(&contracts))?;
         let mut adapters = Vec::new();
@@ -117,7 +117,7 @@ pub(crate) async fn load(
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
-/// A file, and who of those that were asked for has signed it.
+/// A file, and the requested publishers that have signed it.
 struct SignedFile {
     digest: Digest,
     bytes: Vec<u8>,
@@ -136,7 +136,7 @@ struct WithAdapters {
     built_in: Vec<Adapter>,
 }
 
-/// What is made ready, and by which records.
+/// The context for loading one component.
 struct Loading<'a> {
     loader: &'a ArtifactLoader,
     desired: &'a DesiredState,
@@ -144,7 +144,7 @@ struct Loading<'a> {
 }
 
 impl Loading<'_> {
-    /// A file that this node holds, verified. What its signer's rules do not let run is not compiled.
+    /// Reads and verifies a local file. A file that its signer's rules forbid is rejected before it is compiled.
     fn signed(&self, digest: Digest, publishers: &[PublisherKey]) -> Result<SignedFile, NotLoaded> {
         let found = self.loader.artifacts.load(digest, publishers);
         let found = found.map_err(|error| error.to_string())?;
@@ -154,7 +154,7 @@ impl Loading<'_> {
         Ok(file)
     }
 
-    /// The first signer of a file that is trusted with it. What it imports and exports is only known once it is compiled.
+    /// The first signer of a file that is trusted with it. Its imports and exports are only known after compilation.
     fn signer(
         &self,
         file: &SignedFile,
@@ -214,7 +214,7 @@ pub(crate) fn limits(spec: &ComponentSpec) -> Limits {
         memory,
         memory_together: memory_of_one(memory),
         time: declared.time.unwrap_or(defaults.time),
-        // Who says how long a call may take means all of it.
+        // A declared time limit covers the whole call, including streaming.
         streaming: declared.time,
         concurrency: declared.concurrency.map_or(defaults.concurrency, |count| count as usize),
         reuse: declared.reuse.unwrap_or(defaults.reuse),
@@ -222,7 +222,7 @@ pub(crate) fn limits(spec: &ComponentSpec) -> Limits {
     }
 }
 
-/// What a component imports by links, and exports.
+/// The contracts that a component imports through links or exports.
 fn contracts(component: &Component) -> Vec<ContractId> {
     let imports = link_check::imports(component).into_iter().map(|import| import.contract);
     imports.chain(component.exports().iter().map(|export| export.contract.clone())).collect()

@@ -1,4 +1,4 @@
-//! Brings artifacts here from the nodes that hold them.
+//! Fetches artifacts from the nodes that hold them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,12 +12,12 @@ use wattle_contracts::record::RecordKey;
 use wattle_mesh_net::{Mesh, NodeView, View};
 use wattle_node_storage::state::ArtifactStore;
 
-/// How long a node that holds an artifact may take to begin, and how slowly it may go on, in bytes a
-/// second: else another one is asked.
+/// Timeout for a holder's first byte, and its minimum rate in bytes per second. A slower holder is skipped for the
+/// next one.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
 const MIN_BYTES_PER_SECOND: u64 = 16 * 1024;
 
-/// How long it takes at most until the others have told what they hold.
+/// Maximum wait for other nodes to announce their artifacts.
 const HOLDER_WAIT: Duration = Duration::from_secs(3);
 
 /// A failure to fetch an artifact.
@@ -37,7 +37,7 @@ pub(crate) enum ArtifactFetchError {
     Store(String),
 }
 
-/// From whom nothing good came when it was asked, and how often: asked last.
+/// The number of failed fetches from each node. Nodes that have failed are tried last.
 #[derive(Debug, Default)]
 pub(crate) struct FailedSources(Mutex<BTreeMap<NodeId, u32>>);
 
@@ -46,7 +46,7 @@ impl FailedSources {
         self.counts().get(&node).copied().unwrap_or(0)
     }
 
-    /// Of nodes that are not `known` any more nothing needs to be remembered.
+    /// Counts a failure of `node`, and forgets the nodes that are no longer `known`.
     fn note(&self, node: NodeId, known: impl Fn(NodeId) -> bool) {
         let mut counts = self.counts();
         counts.retain(|node, _| known(*node));
@@ -63,8 +63,8 @@ impl FailedSources {
     }
 }
 
-/// Waits until a node that can be reached holds an artifact, at most [`HOLDER_WAIT`]: a record is here before the gossip of
-/// who has the files that it names.
+/// Waits at most [`HOLDER_WAIT`] until a reachable node holds an artifact: a record arrives before the gossip about
+/// the holders of its files.
 pub(super) async fn wait_for_holder(mesh: &Mesh, id: &ComponentId, digest: Digest) {
     let mut view = mesh.watch_view();
     let held = async {
@@ -77,11 +77,11 @@ pub(super) async fn wait_for_holder(mesh: &Mesh, id: &ComponentId, digest: Diges
             }
         }
     };
-    // Without one, fetching it says so.
+    // If there is no holder, the fetch reports that.
     let _ = timeout(HOLDER_WAIT, held).await;
 }
 
-/// Brings an artifact of a component here from whichever node holds it. One of `publishers` must have signed it.
+/// Fetches an artifact of a component from any node that holds it. One of `publishers` must have signed it.
 pub(crate) async fn fetch(
     artifacts: &ArtifactStore,
     mesh: &Mesh,
@@ -97,8 +97,7 @@ pub(crate) async fn fetch(
             (failed_sources.count(other.id), is_guess, detour, other.id)
         })
         .collect();
-    // From another cell, or through another node, only if nobody else has it; and from who failed before
-    // only if everybody did.
+    // Prefer direct holders in this cell, and try those that failed before last.
     holders.sort_unstable();
     let mut why = ArtifactFetchError::NoHolder(digest);
     for (_, is_guess, _, holder) in holders {
@@ -161,7 +160,7 @@ async fn fetch_from(
         .map_err(|error| ArtifactFetchError::Store(error.to_string()))
 }
 
-/// Reads to the end, as long as it goes on at [`MIN_BYTES_PER_SECOND`].
+/// Reads to the end, and fails if the rate drops below [`MIN_BYTES_PER_SECOND`].
 async fn read_in_time(mut source: impl AsyncRead + Unpin) -> Result<Vec<u8>, String> {
     let begun = Instant::now();
     let mut bytes = Vec::new();
@@ -187,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    /// What comes of `bytes` at once, and again each second, `seconds` times.
+    /// Reads from a source that sends `bytes` once per second, `seconds` times.
     async fn read_slowly(bytes: usize, seconds: usize) -> Result<Vec<u8>, String> {
         let (mut sender, receiver) = tokio::io::duplex(1 << 20);
         tokio::spawn(async move {

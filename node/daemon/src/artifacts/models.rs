@@ -1,4 +1,4 @@
-//! Models that come with their app: each node that serves one has its signed file, before anybody asks.
+//! Models that ship with their app. Each node that serves one fetches its signed file before the first request.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use super::policy::PublisherPolicy;
 use super::programs::signed_file;
 use super::provider_file_error::ProviderFileError;
 
-/// Whether the model of a provider, if it comes with the app, is at this node, signed by a publisher who may sign it.
+/// Checks that a provider's model, if it ships with the app, is on this node and signed by an allowed publisher.
 pub(super) async fn check(
     loader: &ArtifactLoader,
     id: &ComponentId,
@@ -25,13 +25,13 @@ pub(super) async fn check(
     artifact::files(&file).map(drop).ok_or(ProviderFileError::NotAModel(digest))
 }
 
-/// The file with the model of a back end that this node has, and who may have signed it.
+/// The model file of a backend that this node supports, and its allowed publishers.
 pub(crate) fn model_file_of(
     policy: &PublisherPolicy,
     backend: &Backend,
 ) -> Option<(Digest, Vec<PublisherKey>)> {
     let digest = ModelFolder::digest(backend)?;
-    // Not every build of a node has this back end.
+    // Not every build includes this backend.
     Kind::of(backend).is_ok().then(|| (digest, policy.publishers()))
 }
 

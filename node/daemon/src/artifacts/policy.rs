@@ -46,7 +46,7 @@ impl PublisherPolicy {
         Self { state, trusted, running, audit }
     }
 
-    /// The publishers that this node trusts by itself.
+    /// The publishers that this node trusts locally.
     pub(crate) fn trusted(&self) -> &[PublisherKey] {
         &self.trusted
     }
@@ -56,7 +56,7 @@ impl PublisherPolicy {
         self.state.desired().publishers().keys(&self.trusted)
     }
 
-    /// Whether what `publisher` has signed may run here as `component`; if not, why.
+    /// Checks that a file signed by `publisher` may run here as `component`.
     pub(super) fn may_run(
         &self,
         desired: &DesiredState,
@@ -80,7 +80,7 @@ impl PublisherPolicy {
         })
     }
 
-    /// The same of what is declared, by what its record says of it.
+    /// The same check for a declared component, based on its record.
     pub(crate) fn may_run_as(
         &self,
         desired: &DesiredState,
@@ -95,7 +95,7 @@ impl PublisherPolicy {
         })
     }
 
-    /// Stops what runs and may not any more, because a publisher or one of its rules is gone.
+    /// Stops the components that may no longer run because a publisher or one of its rules was removed.
     pub(crate) fn stop_what_may_not_run(&self, desired: &DesiredState) {
         for (id, spec) in self.running.specs() {
             if let Err(why) = self.may_run_as(desired, &id, &spec) {
@@ -104,7 +104,7 @@ impl PublisherPolicy {
         }
     }
 
-    /// Does not let `id` run, and writes that down where it is news.
+    /// Prevents `id` from running, and logs that if it is a change.
     pub(crate) fn forbid(&self, id: &ComponentId, spec: &ComponentSpec, why: &str) {
         if !self.running.refuse(id, why) {
             return;

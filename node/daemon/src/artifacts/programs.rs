@@ -12,8 +12,8 @@ use super::policy::PublisherPolicy;
 use super::provider_file_error::ProviderFileError;
 use super::{ArtifactLoader, models};
 
-/// Whether `backend`, of the provider `id`, can be declared: there is such a back end; and the program of a process
-/// is at this node, signed by a publisher who may sign it.
+/// Checks that `backend` of the provider `id` can be declared: the backend exists, and the program of a process is on
+/// this node and signed by an allowed publisher.
 pub(crate) async fn check_provider_file(
     loader: &ArtifactLoader,
     id: &ComponentId,
@@ -37,7 +37,7 @@ pub(crate) fn file_named_by(backend: &Backend) -> Option<Digest> {
     }
 }
 
-/// The file with the program of a process that this node may start, and who may have signed it.
+/// The program file of a process that this node may start, and its allowed publishers.
 pub(crate) fn program_file_of(
     processes: &Processes,
     backend: &Backend,
@@ -51,7 +51,7 @@ pub(crate) fn digest_of(process: &Process) -> Result<Digest, ProviderFileError> 
     process.digest().ok_or_else(|| ProviderFileError::ProgramNotSigned(process.program.clone()))
 }
 
-/// The program in the signed file `digest`, and who of `publishers` has signed it and may; `None` where this node
+/// The program in the signed file `digest`, with the allowed one of `publishers` that signed it; `None` if this node
 /// does not hold the file.
 pub(crate) async fn signed_program(
     loader: &ArtifactLoader,
@@ -67,8 +67,8 @@ pub(crate) async fn signed_program(
     Ok(Some((program.to_vec(), signer)))
 }
 
-/// The signed file `digest` of a provider, and who of `publishers` has signed it and may; `None` where this node does not
-/// hold it.
+/// The signed file `digest` of a provider, with the allowed one of `publishers` that signed it; `None` if this node
+/// does not hold it.
 pub(super) async fn signed_file(
     loader: &ArtifactLoader,
     id: &ComponentId,

@@ -9,11 +9,11 @@ use wattle_mesh_core::desired_state::artifacts_of;
 
 use super::ArtifactLoader;
 
-/// How many bytes of files a node keeps that only earlier versions of apps need. Those of the latest stay.
+/// Maximum total size of the files that only earlier app versions need, in bytes. The newest are kept.
 const MAX_VERSION_BYTES: u64 = 1024 * 1024 * 1024;
 
 impl ArtifactLoader {
-    /// Throws away the files that neither an app nor an earlier version of one needs, and that were set aside `grace` ago.
+    /// Deletes the files that no app or earlier version needs, and that were set aside at least `grace` ago.
     pub(crate) fn prune_artifacts(&self, grace: Duration) {
         let (needed, kept) = (self.state.desired().artifacts(), self.artifacts_of_versions());
         let artifacts = &self.artifacts;
@@ -43,8 +43,7 @@ impl ArtifactLoader {
     }
 }
 
-/// The first of these files that take no more than `limit` together, each counted once. Those that are not here have no
-/// size.
+/// The first of `files` whose total size is within `limit`, counting each once. Missing files have no size.
 fn within(
     limit: u64,
     files: Vec<Digest>,

@@ -25,12 +25,12 @@ use super::grants::AuthorizedCall;
 use super::provider_calls::{Route, encode, unreadable_request, wire_error};
 use crate::peers::{call_header, contract};
 
-/// How long nothing of an object may move that is written on another node: its component may compute, and a server may
-/// take long to put the parts together.
+/// Idle timeout of an object that is written on another node. It is long because the component may be computing, and a
+/// server may be slow to assemble the parts.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 
 impl CallRouter {
-    /// Does what `request` says for a component of this node.
+    /// Executes `request` for a component of this node.
     pub(super) async fn ask_containers(
         &self,
         context: &CallContext,
@@ -41,7 +41,7 @@ impl CallRouter {
         let (desired, function) = (self.state.desired(), request.function());
         let contract = contract(request.interface())?;
         let import = self.authorizer.import(&desired, source, &contract)?;
-        // As with stores: of several providers, the container's name says which.
+        // As with stores, the container's name selects among several providers.
         let named = |container: &str| {
             let none = || CallError::new(ErrorKind::Internal, "an import without any link");
             import.named(container).ok_or_else(none)
@@ -83,8 +83,8 @@ impl CallRouter {
         Ok(BlobAnswer { reply: answer, data: reply.body.map(data_of) })
     }
 
-    /// Forwards a request with the data of an object. Its answer comes after all of that, so what counts is how long nothing
-    /// moves.
+    /// Forwards a request with the data of an object. The response follows all of the data, so an idle timeout applies
+    /// instead of a deadline.
     async fn send_data(
         &self,
         to: RemoteNode,
@@ -121,7 +121,7 @@ impl CallRouter {
             let read = Op::GetData { object: object.clone(), start: 0, end: u64::MAX };
             let read = BlobRequest { container: container.clone(), operation: read };
             let found = self.ask_containers(context, source, read, None).await?;
-            // What failed is the answer.
+            // Return the failure as the response.
             let BlobAnswer { reply: BlobReply::Data(_), data: Some(data) } = found else {
                 return Ok(found);
             };
@@ -150,7 +150,7 @@ impl CallRouter {
             wire::decode(&payload).map_err(|error| unreadable_request(provider, &error))?;
         let answer = match request.check() {
             Ok(()) => {
-                // The links were looked up for what the route names: another one may grant more.
+                // The links were looked up for the route's contract; another contract might have wider grants.
                 if route.contract.to_string() != request.interface() {
                     let what = format!("the request is for `{}`", request.interface());
                     return Err(self

@@ -1,10 +1,8 @@
-//! Where a call runs: on the thread that brought it, or on those for work.
+//! Chooses the thread of a call: the one that received it, or the worker pool.
 //!
-//! A short call is done before another thread would have woken up. A long one on the thread of
-//! the mesh would keep everything else waiting. So each component's calls are timed: those of one
-//! that usually computes for longer go to the threads for work at once, and a call that
-//! unexpectedly does goes there in the middle, at the first moment at which it gives way (the
-//! runtime's tick sees to it that there is one).
+//! A short call finishes before another thread could wake up, but a long one would block the mesh thread. So each
+//! component's calls are timed. Those of a component that is usually slow go straight to the pool. A call that is
+//! unexpectedly slow moves there at its next yield point, which the runtime's tick guarantees.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -20,18 +18,17 @@ use tokio_util::task::AbortOnDropHandle;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 
-/// A component whose calls, on average, compute for longer than this before they wait for
-/// something or end, has them run elsewhere: what it costs to wake another thread is then small
-/// beside them.
+/// Mean compute time between yields above which a component's calls run in the worker pool. Beyond it, the cost of
+/// waking another thread is comparatively small.
 const MAX_INLINE_COMPUTE_TIME: Duration = Duration::from_micros(100);
 
-/// One whose calls hold their thread for less than this comes back.
+/// Mean compute time below which a component's calls run inline again.
 const INLINE_AGAIN_BELOW: Duration = Duration::from_micros(50);
 
-/// A call that computes for this long without a pause moves, whatever its like did.
+/// A call that computes for this long without yielding moves to the pool, regardless of the mean.
 const MAX_TIME_ON_CALLERS_THREAD: Duration = Duration::from_millis(2);
 
-/// How fast the components' calls usually are, and the threads for those that are not.
+/// Tracks the latency of each component's calls, and runs slow ones in the worker pool.
 pub(crate) struct CallExecutor {
     work: Handle,
     known: RwLock<HashMap<ComponentId, Arc<CallLatency>>>,
@@ -42,7 +39,7 @@ impl CallExecutor {
         Self { work, known: RwLock::default() }
     }
 
-    /// The threads for work.
+    /// The worker pool.
     pub(crate) fn work(&self) -> Handle {
         self.work.clone()
     }
@@ -60,7 +57,7 @@ impl CallExecutor {
         }
     }
 
-    /// The same for a caller that is costly to poll, as a request to the API is: it is not woken each time that the
+    /// The same for a caller that is costly to poll, such as an API request. The caller is not woken each time the
     /// component is.
     pub(crate) async fn run_in_task<T: Send + 'static>(
         &self,
@@ -75,7 +72,7 @@ impl CallExecutor {
         }
     }
 
-    /// Forgets what is not here any more.
+    /// Forgets the components that no longer run here.
     pub(crate) fn retain(&self, keep: impl Fn(&ComponentId) -> bool) {
         self.known.write().unwrap_or_else(PoisonError::into_inner).retain(|id, _| keep(id));
     }
@@ -90,18 +87,18 @@ impl CallExecutor {
     }
 }
 
-/// What a task for a call of `target` gives. It ends when this is dropped.
+/// The result of the task of a call of `target`. Dropping the future aborts the task.
 async fn joined<T>(target: &ComponentId, task: JoinHandle<T>) -> Result<T, CallError> {
     AbortOnDropHandle::new(task).await.map_err(|error| {
         CallError::new(ErrorKind::Internal, format!("the call of `{target}` was aborted: {error}"))
     })
 }
 
-/// How long the calls of one component hold their thread at a time.
+/// The time for which one component's calls hold their thread between yields.
 #[derive(Debug, Default)]
 struct CallLatency {
-    /// An exponentially weighted mean, in nanoseconds: each call counts for an eighth. Two calls
-    /// that end at the same time may lose one of the two; it is an estimate.
+    /// An exponentially weighted mean, in nanoseconds, with a weight of 1/8 per call. Concurrent updates may lose a
+    /// sample, which is acceptable for an estimate.
     mean: AtomicU64,
     slow: AtomicBool,
 }
@@ -121,7 +118,7 @@ impl CallLatency {
     }
 }
 
-/// A call with the time for which it has held its thread so far, in so many turns.
+/// A call, with its accumulated poll time and number of polls.
 struct Timed<F> {
     call: Pin<Box<F>>,
     latency: Arc<CallLatency>,
@@ -134,7 +131,7 @@ impl<F: Future> Timed<F> {
         Self { call: Box::pin(call), latency, spent: Duration::ZERO, turns: 0 }
     }
 
-    /// Its outcome; `None` as soon as it is better made on the threads for work.
+    /// Polls the call inline. Returns `None` as soon as it should move to the worker pool.
     async fn while_quick(&mut self) -> Option<F::Output> {
         match self.latency.slow.load(Ordering::Relaxed) {
             true => None,
@@ -192,10 +189,10 @@ mod tests {
         let call_executor = CallExecutor::new(work.handle().clone());
         let here = thread::current().id();
         assert_eq!(thread_of(&call_executor, Duration::ZERO).await, here);
-        // The first long one is not expected.
+        // The first slow call is unexpected.
         assert_eq!(thread_of(&call_executor, Duration::from_millis(5)).await, here);
         assert_ne!(thread_of(&call_executor, Duration::ZERO).await, here);
-        // One call after the other it is trusted again.
+        // After many fast calls, it runs inline again.
         for _ in 0..100 {
             thread_of(&call_executor, Duration::ZERO).await;
         }

@@ -32,7 +32,7 @@ fn command_line(event: CommandEvent) -> CommandLine {
 }
 
 impl CallRouter {
-    /// Runs `target` as a command, and gives back what it does as lines of JSON ([`CommandLine`]).
+    /// Runs `target` as a command, and returns its events as lines of JSON ([`CommandLine`]).
     pub(crate) async fn run_command(
         self: &Arc<Self>,
         context: CallContext,
@@ -60,7 +60,7 @@ impl CallRouter {
                     self.wait_for_node(target, &UNCONSTRAINED, until).await,
                     self.running.actor(target),
                 ) {
-                    // It runs here in the meantime.
+                    // It has started here in the meantime.
                     (Err(_), Some(actor)) => {
                         return Ok(lines(actor.run_command(context, command(start, stdin))?));
                     }
@@ -113,7 +113,7 @@ pub(super) async fn command_here(
     Ok(lines(actor.run_command(context, command(start, stdin))?))
 }
 
-/// What happens in a command, line by line. It ends when nobody reads them.
+/// The events of a command as lines. Dropping the stream ends the command.
 fn lines(events: CommandEvents) -> BodyStream {
     BodyStream::new(futures::stream::unfold(events, async |mut events| {
         let line = command_line(events.next().await?);

@@ -1,4 +1,4 @@
-//! What a component publishes along a link to another one, which exports `wattle:messaging/producer`.
+//! Publishing through a link to a component that exports `wattle:messaging/producer`.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ impl CallRouter {
         })?
     }
 
-    /// Answers for a message that has come from another node.
+    /// Handles a publish request from another node.
     pub(super) async fn serve_producer(
         &self,
         authorized: &AuthorizedCall,
@@ -71,7 +71,7 @@ impl CallRouter {
         context: CallContext,
         request: PublishRequest,
     ) -> Result<PublishReply, CallError> {
-        // A component that names no node as the publisher has taken the message on this one.
+        // If the component names no publisher, the message belongs to this node.
         let named = |(publisher, sequence): (String, u64)| MessageId {
             publisher: publisher.parse().unwrap_or(self.state.id()),
             sequence,

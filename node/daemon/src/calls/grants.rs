@@ -28,22 +28,22 @@ use crate::refresh::StateRefresher;
 use crate::state::NodeState;
 use crate::telemetry::Logs;
 
-/// Between two lines of the log about one rule.
+/// Minimum interval between two log lines about one rule.
 const LOG_INTERVAL_MILLIS: u64 = 1000;
 
-/// Where a call is refused.
+/// The end of a call at which it is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     /// On its caller's node.
     Out,
-    /// On its callee's.
+    /// On its callee's node.
     In,
 }
 
 #[derive(Default)]
 struct Refused {
     count: AtomicU64,
-    /// When the log last told of it, in milliseconds since the node started.
+    /// The time of its last log line, in milliseconds since the node started.
     told: AtomicU64,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct CallAuthorizer {
     logs: Arc<Logs>,
     meters: Mutex<Meters>,
     decisions: Mutex<DecisionCache>,
-    /// The calls that operators have signed and this node has taken.
+    /// The signed operator calls that this node has accepted.
     operator_calls: Mutex<ReplayCache>,
     /// The number of refused calls, by end and rule.
     refused: [[Refused; Rule::ALL.len()]; 2],
@@ -96,7 +96,7 @@ impl CallAuthorizer {
         }
     }
 
-    /// How many calls were refused: on which end, by which rule.
+    /// The number of refused calls, by end and rule.
     pub(crate) fn counts(&self) -> Vec<(&'static str, &'static str, u64)> {
         let ends = [End::Out, End::In].into_iter().zip(&self.refused);
         ends.flat_map(|(end, refused)| {
@@ -107,7 +107,7 @@ impl CallAuthorizer {
         .collect()
     }
 
-    /// Counts a refused call, tells of it, and makes the error.
+    /// Counts and logs a refused call, and returns the error.
     pub(super) fn denied(
         &self,
         end: End,
@@ -125,7 +125,7 @@ impl CallAuthorizer {
             refused.count.fetch_add(1, Ordering::Relaxed);
             let now = u64::try_from(self.state.uptime().as_millis()).unwrap_or(u64::MAX).max(1);
             let told = refused.told.load(Ordering::Relaxed);
-            // A flood of refusals must not be one of log lines.
+            // A flood of refusals must not flood the log.
             if told == 0 || now.saturating_sub(told) >= LOG_INTERVAL_MILLIS {
                 refused.told.store(now, Ordering::Relaxed);
                 tracing::warn!(end = end.name(), rule = denial.rule.name(), message, "refused");
@@ -135,7 +135,7 @@ impl CallAuthorizer {
             }
         }
         let error = CallError::new(ErrorKind::NotAllowed, message);
-        // What arrives is recorded where it is known which node it has come from.
+        // Incoming calls are audited where their origin node is known.
         if end == End::Out {
             self.note_denied(source, None, &target.to_string(), &error);
         }
@@ -147,8 +147,8 @@ impl CallAuthorizer {
         self.denied(end, &route.source, what, denial)
     }
 
-    /// Takes the first of `links` of the component `of` that grants the call, and counts it there;
-    /// `from` is the node that the call has come from, `None` where it leaves.
+    /// Charges the call to the first of `links` of the component `of` that grants it. `from` is the origin node of an
+    /// incoming call, and `None` for an outgoing one.
     fn spend<'t>(
         &self,
         from: Option<NodeId>,
@@ -166,8 +166,7 @@ impl CallAuthorizer {
 }
 
 impl CallAuthorizer {
-    /// The import of `source` for `contract`; that there is none is a call that was not granted, and is written
-    /// down as one.
+    /// The import of `source` for `contract`. A missing import is recorded as a refused call.
     pub(super) fn import<'t>(
         &self,
         desired: &'t DesiredState,
@@ -205,8 +204,7 @@ impl CallAuthorizer {
             .map_err(|denial| self.deny_egress(leaving, target, &denial))
     }
 
-    /// Counts an operation on a store that leaves, and gives back the link that grants it; `None` where no link leads to
-    /// the store.
+    /// Counts an outgoing store operation, and returns the link that grants it; `None` if no link leads to the store.
     pub(super) fn authorize_store_egress<'t>(
         &self,
         desired: &'t DesiredState,
@@ -235,8 +233,8 @@ impl CallAuthorizer {
         self.deny_egress(&leaving, store, &Denial::new(Rule::Contract, "no link grants it"))
     }
 
-    /// Writes down that `caller`, on the node `from` or on this one, was not allowed to call
-    /// `target`; any other failure of a call is none of the audit log's business.
+    /// Records in the audit log that `caller`, on the node `from` or on this one, was not allowed to call `target`.
+    /// Other call failures are not audited.
     pub(crate) fn note_denied(
         &self,
         caller: &Source,

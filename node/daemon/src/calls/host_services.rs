@@ -1,4 +1,4 @@
-//! What this node's components reach beyond themselves, bound while they run.
+//! The host services of this node's components, bound at run time.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -30,12 +30,11 @@ use crate::providers::without_home;
 use crate::state::upgrade;
 use crate::telemetry::{call_spans, end_span, trace_context};
 
-/// Another node has so much longer for a request than the component that makes it: were it late itself, that would be its
-/// fault, and not that of a silent host.
+/// Extra time that another node gets for a request, beyond the component's timeout. This tells a slow node apart from
+/// an unresponsive host.
 const REMOTE_GRACE_TIME: Duration = Duration::from_secs(1);
 
-/// The way out of every component on this node. Holds the router weakly: the router holds the
-/// components.
+/// The host services of every component on this node. Holds the router weakly, since the router holds the components.
 #[derive(Clone)]
 pub(crate) struct NodeHostServices {
     pub(super) router: Weak<CallRouter>,
@@ -104,7 +103,7 @@ impl HostServices for NodeHostServices {
         router.logs.push(source, trace, level, context, message);
     }
 
-    /// The time at which these files were last brought in by a version of the app: the same on all replicas.
+    /// The time at which a version of the app last introduced these files. It is the same on all replicas.
     fn files_modified(&self, source: &ComponentId, files: &Digest) -> Option<Duration> {
         let versions = self.router.upgrade()?.state.mesh()?.records().versions(&source.app);
         let has_files = |version: &&AppVersion| {
@@ -125,7 +124,7 @@ impl HostServices for NodeHostServices {
         contract: &ContractId,
         function: &str,
     ) -> Option<LocalSpan> {
-        // Asked with each call: most are not recorded, and need no node to know that.
+        // Runs for each call. Most are not traced, which can be checked without the node.
         if !context.trace.is_recorded() {
             return None;
         }
@@ -175,7 +174,7 @@ impl HostServices for NodeHostServices {
             let router = upgrade(&self.router)?;
             let (context, span) =
                 router.tracer.span_of_part(&context, || call_spans::http_out(&request));
-            // A component that passes on what it was told has said it already.
+            // A component that propagates the trace header has already set it.
             if span.is_some() && !trace_context::is_in(request.headers()) {
                 trace_context::put(request.headers_mut(), &context.trace);
             }
@@ -264,7 +263,7 @@ impl CallRouter {
         let response = sent.map_err(|error| {
             http_message::failure_of_host(&error, &route).unwrap_or_else(|| error.into())
         })?;
-        // Nodes of version 0.1 don't know of this time-out.
+        // Nodes of version 0.1 don't know this timeout.
         Ok(http_client::in_pace(response?, timeouts.between_bytes))
     }
 }

@@ -1,4 +1,4 @@
-//! HTTP requests to what is in the mesh: answered here if it is here, else by another node.
+//! HTTP requests to components of the mesh, served locally or by another node.
 
 use std::sync::{Arc, LazyLock};
 
@@ -18,7 +18,7 @@ use super::selection::UNCONSTRAINED;
 use super::sleeping::in_turn;
 use crate::peers::{call_header, contract};
 
-/// [`INCOMING`], read once.
+/// [`INCOMING`], parsed once.
 static INCOMING_CONTRACT: LazyLock<Result<ContractId, CallError>> =
     LazyLock::new(|| contract(INCOMING));
 
@@ -44,7 +44,7 @@ impl CallRouter {
         }
         let contract = INCOMING_CONTRACT.as_ref().map_err(Clone::clone)?;
         let header = call_header(&context, target, contract, "handle", Encoding::Message);
-        // In a box, as most requests are answered here, and their futures need no room for this.
+        // Boxed, since most requests are served locally and their futures should stay small.
         let sent = self.http_over_mesh(&UNCONSTRAINED, header, request, HttpTimeouts::default());
         Box::pin(sent).await?.map_err(|HttpFailure { code, detail }| {
             let message = format!("`{target}` gave no response: {code} {detail}");
@@ -52,8 +52,8 @@ impl CallRouter {
         })
     }
 
-    /// Sends `request` to a node that serves the header's target, as a link wants it. The time that is left counts
-    /// from when its body last moved. What fails on a host outside of the mesh is no failure of the call.
+    /// Sends `request` to a node that serves the header's target, according to the link's options. The deadline
+    /// restarts whenever the body makes progress. A failure of a host outside the mesh is not a failure of the call.
     pub(super) async fn http_over_mesh(
         &self,
         options: &LinkOptions,

@@ -1,9 +1,8 @@
-//! The way of one imported function of a component: found along its link, and remembered until the
-//! links, the components of this node or the other nodes change.
+//! The route of one imported function, resolved through its link and cached until the links, the local components or
+//! the other nodes change.
 //!
-//! Links change while components run, so every call asks. But between two changes the answer is
-//! the same, and finding it (two lookups by name, all nodes that serve the target, the call's
-//! header) took a third of this node's part of a call.
+//! Links change while components run, so every call checks the cache. Resolving the route (two lookups by name, all
+//! nodes that serve the target, the call's header) took a third of this node's share of a call.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -37,7 +36,7 @@ pub(super) struct LinkedImport {
     found: Mutex<Option<Found>>,
 }
 
-/// Where the last call went, and while what stays as it is the next one goes there too.
+/// The cached destination, with the state for which it is valid.
 struct Found {
     desired: Weak<DesiredState>,
     changes: u64,
@@ -45,7 +44,7 @@ struct Found {
 }
 
 enum To {
-    /// With the link, where calls along it are counted.
+    /// Includes the link if its calls are counted.
     Here(Weak<Actor>, Option<Box<(ContractId, Link)>>),
     Elsewhere(Arc<Elsewhere>),
 }
@@ -92,7 +91,7 @@ impl LinkedImport {
 impl ImportRoute for LinkedImport {
     fn destination(&self) -> Result<Destination, CallError> {
         let router = upgrade(&self.router)?;
-        // Before it is looked what runs: what changes meanwhile is then seen by the next call.
+        // Read before the running components, so that the next call sees any concurrent change.
         let (desired, changes) = (router.state.desired(), router.running.changes());
         let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(found) = &*found
@@ -127,7 +126,7 @@ impl ImportRoute for LinkedImport {
             link => link?,
         };
         let here = router.running.actor(&link.to).filter(|_| router.answers(&desired, link));
-        // What would be refused here goes to another node, as long as that is so.
+        // While the local replica would refuse calls, they go to another node.
         let is_passed_on = here.as_ref().is_some_and(|actor| actor.is_full())
             && (router.is_callable_elsewhere(&desired, &link.to, &link.options)
                 // Its retry finds the component here, and joins the backlog.
@@ -138,7 +137,7 @@ impl ImportRoute for LinkedImport {
                 let counted = link.options.grant.is_metered();
                 let counted = counted.then(|| Box::new((import.contract().clone(), link.clone())));
                 if counted.is_some() {
-                    // What passes no wire is not recorded, and has no length.
+                    // A local call is not encoded, so it has no size.
                     router.authorizer.authorize_egress(
                         &self.egress_call(),
                         &link.to,
@@ -159,7 +158,7 @@ impl ImportRoute for LinkedImport {
                 (Destination::Remote(elsewhere.clone()), To::Elsewhere(elsewhere))
             }
         };
-        // Where there is a choice, each call makes its own.
+        // If there is a choice of targets, each call chooses anew.
         if import.targets().len() == 1 && !link.options.chooses_nodes() && !is_passed_on {
             *found = Some(Found { desired: Arc::downgrade(&desired), changes, to });
         }
@@ -167,13 +166,12 @@ impl ImportRoute for LinkedImport {
     }
 }
 
-/// Whether `link` leads to a provider of models. (A component in the place of one is called as any other is.)
+/// Whether `link` leads to an inference provider. (A component that replaces one is called like any other.)
 fn leads_to_models(desired: &DesiredState, link: &Link) -> bool {
     matches!(desired.target(&link.to), Ok(Target::Provider(spec)) if spec.kind.is_inference())
 }
 
-/// Whether `known` is `now`. A weak reference keeps the place in memory, so no other can have
-/// taken it.
+/// Whether `known` points to `now`. The weak reference keeps the allocation, so its address can't have been reused.
 pub(super) fn is<T>(known: &Weak<T>, now: &Arc<T>) -> bool {
     std::ptr::eq(known.as_ptr(), Arc::as_ptr(now))
 }
@@ -190,7 +188,7 @@ struct Elsewhere {
     serving: Mutex<Option<Serving>>,
 }
 
-/// The nodes that could answer, by what this node knew then.
+/// The nodes that could serve the call when the route was resolved.
 struct Serving {
     view: Weak<View>,
     desired: Weak<DesiredState>,
@@ -246,7 +244,7 @@ impl Remote for Elsewhere {
             let header = header_along(&context, Arc::clone(&self.route));
             let call = RetryableCall::new(header.clone(), arguments.clone(), None);
             let (to, outcome) = if self.repeats {
-                // In a box of its own: every call's future would else have room for this one's.
+                // Boxed to keep every call's future small.
                 (None, Box::pin(router.send_again(options, header, arguments)).await)
             } else {
                 match self.choose(&router) {

@@ -50,7 +50,7 @@ impl CallRouter {
             Encoding::Values => {
                 actor.call(context_of(header), contract, function, &payload).await.map(Reply::new)
             }
-            // In a box: calls between components would have room for all of it.
+            // Boxed to keep the futures of component calls small.
             _ => Box::pin(self.serve_otherwise(actor, header, payload, body)).await,
         }
     }
@@ -60,7 +60,7 @@ impl CallRouter {
         let target = &header.route.target;
         let actor = match self.running.actor(target) {
             Some(actor) => Some(actor),
-            // In a box: it is rare.
+            // Boxed, since it is rare.
             None => Box::pin(self.wake_here(target, Instant::now() + header.time_left)).await,
         };
         actor.ok_or_else(|| {
@@ -98,7 +98,7 @@ impl CallRouter {
             _ if let Some(provided) = Provided::by(&header.route) => {
                 let mut header = header.clone();
                 let authorized = self.authorizer.admit(self.state.id(), &mut header).await?;
-                // In a box, as above.
+                // Boxed, as above.
                 Box::pin(self.serve_as_provider(provided, &authorized, header, (payload, body)))
                     .await
             }

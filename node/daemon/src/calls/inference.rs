@@ -70,7 +70,7 @@ impl Remote for LinkedModels {
         arguments: Vec<u8>,
     ) -> BoxFuture<'a, Result<Vec<u8>, CallError>> {
         Box::pin(async move {
-            // On this node, too: a component must not notice where its models are.
+            // Enforced locally too, so that the behavior does not depend on where the models are.
             let (size, most) = (arguments.len(), MAX_PAYLOAD);
             if size > most {
                 let why = format!(
@@ -89,7 +89,7 @@ impl Remote for LinkedModels {
     }
 }
 
-/// In the place of models that no link grants.
+/// A stub for models that no link grants.
 pub(super) struct NoModels(pub(super) CallError);
 
 impl Remote for NoModels {

@@ -44,8 +44,7 @@ pub(super) fn open(
     let desired = router.state.desired();
     let contract = CONTRACT.clone();
     let import = router.authorizer.import(&desired, source, &contract)?;
-    // Of several stores, the bucket's name says which: a store that is another one with each
-    // call would be none.
+    // The bucket's name selects among several stores, since a store must not change from call to call.
     let Some(link) = import.named(bucket) else {
         return Err(CallError::new(ErrorKind::Internal, "an import without any link"));
     };
@@ -81,7 +80,7 @@ struct LinkedStore {
     provider: ComponentId,
     /// As it was declared when the bucket was opened.
     spec: ProviderSpec,
-    /// The provider that answers in its place, once that is known.
+    /// The provider that this store was switched to, once that is known.
     switched_to: OnceLock<ComponentId>,
 }
 
@@ -94,9 +93,9 @@ impl LinkedStore {
     ) -> Result<KeyValueReply, KeyValueError> {
         let router = upgrade(&self.router)?;
         let request = KeyValueRequest { bucket: bucket.into(), operation };
-        // The store asks the same. What is too much is not recorded and sent first.
+        // The store checks this too. Checking early avoids encoding and sending an oversized request.
         request.check().map_err(|why| KeyValueError::Other(why.to_string()))?;
-        // Asked again each time: a bucket may be open for longer than its link is there.
+        // Checked on each operation: an open bucket may outlive its link.
         let before = router.state.desired();
         let after;
         let (source, provider) = (&self.source, &self.provider);
@@ -133,7 +132,7 @@ impl LinkedStore {
                 }
             }
         };
-        // In a box, as are all ways to other nodes: each operation's future would have room for them.
+        // Boxed, like all remote paths, to keep each operation's future small.
         let reply = Box::pin(router.forward_to_store(to, link, context, &request)).await?;
         Ok(granted(reply, &link.options.grant))
     }
@@ -143,7 +142,7 @@ impl LinkedStore {
         if let Some(known) = self.switched_to.get() {
             return Some(known);
         }
-        // In a box: hardly any call comes by here.
+        // Boxed, since few calls get here.
         let to = Box::pin(find_switched(
             &router.state,
             &router.providers,
@@ -163,7 +162,7 @@ impl KeyValue for LinkedStore {
         operation: Op,
     ) -> BoxFuture<'a, Result<KeyValueReply, KeyValueError>> {
         match operation {
-            // Buckets are made by their first key, so there is nothing to ask the home for.
+            // A bucket is created by its first key, so opening needs no request to the home.
             Op::Open => Box::pin(ready(Ok(KeyValueReply::Done))),
             operation => Box::pin(self.ask(context, bucket, operation)),
         }
@@ -252,7 +251,7 @@ struct TracedStore {
     store: Arc<dyn KeyValue>,
 }
 
-/// `store`, with spans where anybody takes them.
+/// Wraps `store` in spans if tracing is enabled.
 pub(super) fn traced(router: &Weak<CallRouter>, store: Arc<dyn KeyValue>) -> Arc<dyn KeyValue> {
     match router.upgrade().is_some_and(|router| router.tracer.is_on()) {
         true => Arc::new(TracedStore { router: Weak::clone(router), store }),

@@ -1,6 +1,5 @@
-//! `wattle:messaging` for components: what they publish goes to the outbox of the node that they
-//! run on, if their link lets them, and from there to subscribers or to a broker; what they
-//! subscribe to comes from an outbox.
+//! `wattle:messaging` for components. If its link allows, a published message goes to the outbox of the component's
+//! node, and from there to subscribers or a broker. Subscribers receive their messages from an outbox.
 
 use std::sync::{LazyLock, Weak};
 
@@ -24,7 +23,7 @@ pub(super) static PRODUCER: LazyLock<ContractId> =
 /// The contract that a subscriber exports.
 pub(crate) const HANDLER: &str = "wattle:messaging/incoming-handler";
 
-/// How long the handling of one message may take, where its component has no shorter limit.
+/// Timeout for handling one message, unless its component has a shorter limit.
 const HANDLER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(240);
 
 /// A message to be published.
@@ -32,7 +31,7 @@ pub(crate) struct Publication {
     pub(crate) subject: String,
     pub(crate) body: Vec<u8>,
     pub(crate) durable: bool,
-    /// What becomes of it belongs to this trace.
+    /// The trace that its delivery belongs to.
     pub(crate) trace: TraceContext,
 }
 
@@ -65,7 +64,7 @@ impl CallRouter {
             MessageSink::Component => {
                 let Publication { body, durable, .. } = publication;
                 let request = PublishRequest { subject, body, durable };
-                // In a box: each message's future would have room for it.
+                // Boxed to keep each message's future small.
                 return Box::pin(self.publish_by_component(context, link, request)).await;
             }
             MessageSink::Broker => MessageOrigin::Component(target.clone()),

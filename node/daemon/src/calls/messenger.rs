@@ -11,7 +11,7 @@ use wattle_node_storage::state::MessageTables;
 use super::CallRouter;
 use super::messaging::LocalHandlers;
 
-/// Takes up the messages on disk, and delivers them until `stop`.
+/// Loads the messages on disk, and delivers them until `stop`.
 pub(crate) fn start(
     router: &Arc<CallRouter>,
     mesh: &Mesh,

@@ -31,7 +31,7 @@ impl CallRouter {
         }
         let mesh = self.state.mesh_started()?.mesh_id();
         match self.wait_for_node(target, &UNCONSTRAINED, Instant::now() + WAIT_TO_SIGN).await {
-            // It runs here in the meantime.
+            // It has started here in the meantime.
             Err(_) if self.running.actor(target).is_some() => Ok(None),
             chosen => Ok(Some((mesh, chosen?))),
         }
@@ -62,9 +62,9 @@ impl CallRouter {
         called
     }
 
-    /// Calls a function with arguments in WAVE text, and returns its result so. `function` is
-    /// `name`, or `contract#name` where several contracts have one of that name. Where there are
-    /// operators, another node only answers what one of them has signed for it.
+    /// Calls a function with arguments in WAVE text, and returns its result as WAVE. `function` is `name`, or
+    /// `contract#name` if several contracts have that name. In a mesh with operators, another node only serves calls
+    /// that an operator has signed for it.
     async fn wave(
         self: &Arc<Self>,
         context: CallContext,
@@ -97,7 +97,7 @@ impl CallRouter {
             .map_err(|_| CallError::new(ErrorKind::Internal, "the result is not valid UTF-8"))
     }
 
-    /// Refuses a call to another node that nobody has signed, where there are operators.
+    /// Refuses an unsigned call to another node in a mesh with operators.
     pub(super) fn check_unsigned(
         &self,
         context: &CallContext,
@@ -119,10 +119,10 @@ impl CallRouter {
     }
 }
 
-/// Who is to sign a call waits so long for a node that answers it.
+/// Maximum wait for a serving node when a call is to be signed.
 pub(super) const WAIT_TO_SIGN: Duration = Duration::from_secs(10);
 
-/// What is missing where nobody has signed a call to another node.
+/// The error for an unsigned call to another node.
 const UNSIGNED: &str = "it runs on another node, and in a mesh with operators such a call must be signed: provide an \
      operator's key (--operator-key, or operator.key in the data folder)";
 

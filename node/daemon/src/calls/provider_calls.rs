@@ -65,7 +65,7 @@ impl LocalNode for Caller<'_> {
     }
 }
 
-/// The contracts whose requests are no calls with values.
+/// The contracts whose requests are not plain calls with values.
 #[derive(Clone, Copy)]
 pub(crate) enum Provided {
     Store,
@@ -75,7 +75,7 @@ pub(crate) enum Provided {
 }
 
 impl Provided {
-    /// The one whose request a call brings.
+    /// The contract that a call's request belongs to.
     pub(crate) fn by(route: &CallRoute) -> Option<Self> {
         match &route.contract {
             _ if route.encoding != Encoding::Message => None,
@@ -90,7 +90,7 @@ impl Provided {
     }
 }
 
-/// The context for a component of this node that the one of `context` calls.
+/// The context of a nested call to a local component.
 pub(super) fn nested(context: &CallContext) -> CallContext {
     CallContext { depth: context.depth.saturating_add(1), ..context.clone() }
 }

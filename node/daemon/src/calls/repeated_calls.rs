@@ -1,5 +1,4 @@
-//! Calls that a link allows to be made more than once: again elsewhere when no answer comes, or
-//! twice when it comes late.
+//! Calls that a link allows to be repeated: retried on another node if no response arrives, or hedged if it is late.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +20,7 @@ use wattle_mesh_net::{Reply, View};
 
 use super::CallRouter;
 
-/// What repeated calls share.
+/// The shared budgets and counters of retries and hedges.
 pub(crate) struct Repeats {
     state: Mutex<(Budgets, SmallRng)>,
     retried: AtomicU64,
@@ -34,7 +33,7 @@ impl Repeats {
         Self { state, retried: AtomicU64::new(0), hedged: AtomicU64::new(0) }
     }
 
-    /// How many calls were made again, each with its name and what it counts.
+    /// The counters of repeated calls: name, help text and value.
     pub(crate) fn counts(&self) -> [(&'static str, &'static str, u64); 2] {
         [
             ("calls_retried", "Calls retried because no response arrived", &self.retried),
@@ -115,7 +114,7 @@ impl CallRouter {
                     match (verdict, outcome) {
                         (Verdict::GoesOn, Err(error)) => failed = Some(error),
                         (_, outcome) => {
-                            // What else is under way is given up with this.
+                            // Returning cancels the other attempts.
                             if outcome.is_ok() {
                                 self.peers.lost_hedge(call.waiting());
                             }

@@ -8,7 +8,8 @@ use futures::StreamExt as _;
 use wattle_contracts::call::CallError;
 use wattle_mesh_net::BodyStream;
 
-/// How much of a body is kept, in bytes: the window of a stream, which is sent before the callee reads any.
+/// Maximum buffered size of a body, in bytes. It equals a stream's window, which is sent before the callee reads
+/// anything.
 const MAX_KEPT_BYTES: usize = 256 * 1024;
 
 /// A body that can be read from its beginning again, until more than [`MAX_KEPT_BYTES`] was read of

@@ -35,17 +35,17 @@ pub(super) struct RetryableCall {
     http: Option<HttpCall>,
 }
 
-/// What an HTTP request has besides.
+/// The additional state of an HTTP request.
 struct HttpCall {
-    /// Counts instead of the call's.
+    /// Replaces the call's deadline.
     deadline: Arc<MovingDeadline>,
     older: ForOlderNodes,
 }
 
-/// What an HTTP request is for nodes of version 0.1.
+/// The form of an HTTP request for nodes of version 0.1.
 pub(super) struct ForOlderNodes {
     pub(super) request: OlderRequest,
-    /// The longest time until the response begins: they know no time-outs of components.
+    /// Timeout until the response begins. These nodes don't know the timeouts of components.
     pub(super) longest: Option<Duration>,
 }
 
@@ -55,7 +55,7 @@ impl RetryableCall {
         Self { header, payload, body: body.map(ReplayBuffer::new), deadline, http: None }
     }
 
-    /// The same as an HTTP request that ends by `deadline`.
+    /// Turns the call into an HTTP request that ends by `deadline`.
     pub(super) fn http(self, deadline: Arc<MovingDeadline>, older: ForOlderNodes) -> Self {
         Self { http: Some(HttpCall { deadline, older }), ..self }
     }
@@ -90,11 +90,11 @@ impl CallRouter {
                 None => sent.await,
             };
         }
-        // Both nodes see for themselves how long nothing moves.
+        // Each node enforces the idle timeout itself.
         header.time_left = CallHeader::MAX_TIME_LEFT;
         let (route, mesh) = (Arc::clone(&header.route), self.state.mesh_started()?);
         let span = self.tracer.span_out(to, &mut header);
-        // In a box, as in `send_to`.
+        // Boxed, as in `send_to`.
         let sent = Box::pin(mesh.call(to, header, call.payload.clone(), body));
         let in_time = async { http.deadline.limit(sent).await.unwrap_or_else(|_| Err(too_late())) };
         let outcome = self.peers.answered(to, &route, in_time).await;
@@ -112,7 +112,7 @@ impl CallRouter {
         outcome: Result<Reply, CallError>,
     ) -> Result<Reply, CallError> {
         match outcome {
-            // In a box of its own: it is rare, and every call's future would else have room for it.
+            // Boxed, since retries are rare and every call's future should stay small.
             Err(error) if may_retry(&error) => {
                 Box::pin(self.retry_unprocessed(options, call, Retry::new(error, asked))).await
             }
@@ -205,8 +205,8 @@ impl CallRouter {
         )
     }
 
-    /// Calls the target on the best of the nodes that a link wants called; on the next best, or a moment
-    /// later, where that one has not begun it.
+    /// Calls the target on the best node that the link allows. If that node did not process the call, retries on the
+    /// next best or a moment later.
     pub(super) async fn send_along(
         &self,
         options: &LinkOptions,

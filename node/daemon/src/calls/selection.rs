@@ -13,7 +13,7 @@ use wattle_mesh_net::View;
 
 use super::CallRouter;
 
-/// What is asked of a node that answers a call along no link: nothing.
+/// The options of a call without a link, which any node may serve.
 pub(super) static UNCONSTRAINED: LinkOptions = LinkOptions::ONCE;
 
 impl CallRouter {
@@ -39,7 +39,7 @@ impl CallRouter {
         self.selector(desired, &self.view_or_empty()).choose_link(&links, runs, draw)
     }
 
-    /// Whether `link` lets this node answer, which serves its target.
+    /// Whether `link` allows this node, which serves its target, to handle the call.
     pub(super) fn answers(&self, desired: &DesiredState, link: &Link) -> bool {
         let Link { to, options, .. } = link;
         let runs = |id: &ComponentId| self.running.actor(id).is_some();
@@ -48,8 +48,8 @@ impl CallRouter {
             || self.selector(desired, &self.view_or_empty()).may_answer(to, options, runs)
     }
 
-    /// Whether another node can be called for `target` along a link with `options`. Asked where the component here has as many
-    /// calls as it takes, and would refuse one more.
+    /// Whether another node can be called for `target` along a link with `options`. Used when the local replica is at
+    /// its concurrency limit.
     pub(super) fn is_callable_elsewhere(
         &self,
         desired: &DesiredState,
@@ -59,7 +59,7 @@ impl CallRouter {
         self.selector(desired, &self.view_or_empty()).is_callable_elsewhere(target, options)
     }
 
-    /// Refuses where `home`, which alone can serve it, is none of the nodes that `link` requires.
+    /// Checks that `home`, the only node that can serve the call, is one that `link` requires.
     pub(super) fn check_home(&self, link: &Link, home: NodeId) -> Result<(), CallError> {
         if link.options.require.is_empty() {
             return Ok(());
@@ -71,7 +71,7 @@ impl CallRouter {
         self.state.mesh().map(|mesh| mesh.view()).unwrap_or_default()
     }
 
-    /// The best node that serves `target`, but for those in `tried`.
+    /// The best node that serves `target`, except those in `tried`.
     pub(super) fn choose(
         &self,
         target: &ComponentId,

@@ -1,4 +1,4 @@
-//! Components that run nowhere while nobody calls them: a call wakes one, and waits for it where it is started.
+//! Scale to zero: a call wakes a sleeping component, and waits for it on the node where it starts.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const MAX_BACKLOG_WAIT: Duration = Duration::from_secs(30);
 const BACKLOG_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 impl CallRouter {
-    /// `target`, which does not run here, once it does, if this node is the one that starts it when it is called.
+    /// Wakes `target` and waits until it runs, if this node is the one that starts it on demand.
     pub(super) async fn wake_here(
         &self,
         target: &ComponentId,
@@ -39,7 +39,7 @@ impl CallRouter {
             if let Some(actor) = self.running.actor(target) {
                 return Some(actor);
             }
-            // The caller hears of it, and tries the next one.
+            // The caller learns of the failure, and tries the next node.
             let has_failed = matches!(self.running.status(target), Some(Status::Failed(_)));
             // A new version that fails gives way to the previous one.
             if (has_failed && !self.state.desired().is_on_trial(target))
@@ -50,7 +50,7 @@ impl CallRouter {
         }
     }
 
-    /// Has `target` started, where the load decides how often it runs, until what is returned is dropped.
+    /// Requests a replica of the autoscaled `target` until the returned guard is dropped.
     pub(super) fn wait_for_replica(
         &self,
         desired: &DesiredState,

@@ -28,7 +28,7 @@ use crate::providers::ProviderHost;
 use crate::state::upgrade;
 use crate::telemetry::{SYSTEM, SpanError, SpanKind, SpanStart, end_span};
 
-/// So many requests of other nodes are read at once that are too long for one frame.
+/// Limits the concurrent requests from other nodes that are too long for one frame.
 static LARGE_REQUESTS: Semaphore = Semaphore::const_new(4);
 
 /// Opens the database `name` that `source` is linked to.
@@ -41,7 +41,7 @@ pub(super) fn open(
     let desired = router.state.desired();
     let contract = CONTRACT.clone();
     let import = router.authorizer.import(&desired, source, &contract)?;
-    // As with stores: of several providers, the name says which.
+    // As with stores, the name selects among several providers.
     let Some(link) = import.named(name) else {
         return Err(CallError::new(ErrorKind::Internal, "an import without any link"));
     };
@@ -84,7 +84,7 @@ impl DatabaseLink for LinkedDatabase {
         at: Option<NodeId>,
     ) -> Result<SqlReply, SqlError> {
         let request = SqlRequest { database: self.database.clone(), operation };
-        // Who serves it asks the same. What is too much is not recorded and sent first.
+        // The serving node checks this too. Checking early avoids encoding and sending an oversized request.
         request.check()?;
         let router = upgrade(&self.router).map_err(failed)?;
         let (context, span) = router.tracer.span_of_part(context, || span_of(&request));
@@ -107,11 +107,11 @@ impl LinkedDatabase {
     ) -> Result<SqlReply, CallError> {
         let (desired, function) = (router.state.desired(), request.function());
         let (provider, sql) = (&self.provider, &*CONTRACT);
-        // Asked each time: a database may be open for longer than its link is there.
+        // Checked on each operation: an open database may outlive its link.
         let mut links =
             desired.links_between(&self.source, sql, provider, router.state.now()).peekable();
         let link = match request.operation {
-            // Who may begin a transaction may end it, however much has been done.
+            // Ending a transaction is always allowed, regardless of the grant's usage.
             Op::Commit(_) | Op::RollBack(_) => links.peek().map(|(_, link)| *link),
             Op::Run(_) | Op::Begin | Op::RunIn(..) => None,
         };
@@ -189,7 +189,7 @@ impl CallRouter {
     }
 }
 
-/// The span of an operation. Its text may have what people have typed, and is left out.
+/// The span of an operation. The statement is omitted, since it may contain user input.
 fn span_of(request: &SqlRequest) -> SpanStart {
     let (name, database) = (request.function(), request.database.as_str());
     SpanStart::new(SpanKind::Client, format!("{name} {database}"))
@@ -213,7 +213,7 @@ impl SpanError for SqlError {
         }
     }
 
-    /// A server may have put values of the statement into its words.
+    /// A server's error message may contain values of the statement.
     fn why(&self) -> String {
         self.kind_name().into()
     }

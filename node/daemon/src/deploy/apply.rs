@@ -1,4 +1,4 @@
-//! Declaring an app: checking that it can work, and choosing what must be chosen once.
+//! Declaring an app: validation, and the choices that are made only once.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,7 +31,7 @@ pub(crate) enum ApplyError {
     /// The manifest is wrong.
     #[error(transparent)]
     Manifest(#[from] ManifestError),
-    /// It is right in itself, and can't work.
+    /// The manifest is valid, but a component can't work.
     #[error("{}component `{component}`: {why}", Reason::InManifest { file, line: *line, column: *column })]
     Component { file: String, line: usize, column: usize, component: LocalName, why: String },
     /// No node could serve a provider as it is declared.
@@ -51,7 +51,7 @@ pub(crate) enum ApplyError {
     /// It would cut an app off from its data.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// It is at another version than its operator has seen.
+    /// The app is not at the version that the operator expected.
     #[error(
         "`{app}` is not at version {expected}, so nothing was changed: {now}. To see the changes: \
          wattle history {app}"
@@ -60,7 +60,7 @@ pub(crate) enum ApplyError {
         app: AppName,
         /// The version that was asked for; 0 for none.
         expected: u64,
-        /// Who changed it, and when.
+        /// The author and time of the last change.
         now: String,
     },
     /// There are no versions to compare.
@@ -235,7 +235,7 @@ impl Deployer {
             }
             _ => None,
         });
-        // Which of two links counts does not depend on their versions.
+        // Precedence between links does not depend on their versions.
         let unsigned = Version { at: Hlc::default(), writer: self.state.id() };
         Links::new([(app, unsigned)], overrides)
     }
@@ -332,7 +332,7 @@ impl Deployer {
                 ));
             }
         }
-        // The runtime knows best what else it can't bind.
+        // The runtime reports any other import that it can't bind.
         let config = ActorConfig { id, config: spec.config.clone(), limits: limits(spec) };
         let host_services = Arc::new(self.host_services.clone());
         Actor::new(component, config, host_services).map(drop).map_err(|error| error.to_string())
@@ -356,7 +356,7 @@ impl Deployer {
     }
 }
 
-/// So many nodes are named in an error.
+/// Maximum number of nodes named in an error.
 const MAX_NAMED_NODES: usize = 8;
 
 pub(super) fn listed(nodes: &[NodeId]) -> String {
@@ -368,7 +368,7 @@ pub(super) fn listed(nodes: &[NodeId]) -> String {
     }
 }
 
-/// Whether no route of an app is one that another app has, unless this one has taken it over already.
+/// Checks that no route of an app belongs to another app, unless this one has already taken it over.
 fn check_routes(desired: &DesiredState, manifest: &Manifest) -> Result<(), ApplyError> {
     let has = |app: &App, route: &HttpRoute| app.http.iter().any(|other| other.is_same_as(route));
     let before = desired.app(&manifest.app);
@@ -385,7 +385,7 @@ fn check_routes(desired: &DesiredState, manifest: &Manifest) -> Result<(), Apply
     Ok(())
 }
 
-/// What an app has, for an error.
+/// Lists an app's components and providers for an error message.
 pub(super) fn offers(app: &App) -> String {
     let components = app.components.iter().map(|(name, spec)| {
         let exports: Vec<String> = spec.exports.iter().map(|e| format!("`{e}`")).collect();

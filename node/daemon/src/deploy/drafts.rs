@@ -1,11 +1,11 @@
-//! What an operator asks for and the node does not sign: the node works out what is to be declared,
-//! and gives it back for the operator's own key. That key is never in the node.
+//! Drafts: the node computes the records for an operator's request, and returns them for the operator to sign. The
+//! operator's key never reaches the node.
 
 use std::cell::RefCell;
 
 use wattle_node_api::Draft;
 
-/// What is drafted for one client.
+/// The drafts for one client.
 struct Drafts {
     all: RefCell<Vec<Draft>>,
     with_versions: bool,
@@ -16,8 +16,8 @@ tokio::task_local! {
     static DRAFTS: Drafts;
 }
 
-/// Does `work`, whose declarations are drafted and not made. Gives back what it gives, and the
-/// drafts. The earlier versions of apps are among them if the client signs those as well.
+/// Runs `work`, drafting its declarations instead of writing them. Returns its result and the drafts. These include
+/// earlier versions of apps if the client signs those too.
 pub(crate) async fn drafting<T>(
     with_versions: bool,
     with_pinned: bool,
@@ -37,7 +37,7 @@ pub(crate) fn is_drafting() -> bool {
     DRAFTS.try_with(|_| ()).is_ok()
 }
 
-/// Whether who signs here signs earlier versions of apps: this node does, and clients since version 0.2.
+/// Whether the signer signs earlier versions of apps: this node does, and clients since version 0.2.
 pub(super) fn takes_versions() -> bool {
     DRAFTS.try_with(|drafts| drafts.with_versions).unwrap_or(true)
 }
@@ -47,7 +47,7 @@ pub(super) fn takes_pinned() -> bool {
     DRAFTS.try_with(|drafts| drafts.with_pinned).unwrap_or(true)
 }
 
-/// Takes note of a draft.
+/// Records a draft.
 pub(super) fn note(draft: Draft) {
     let _ = DRAFTS.try_with(|drafts| drafts.all.borrow_mut().push(draft));
 }

@@ -1,8 +1,8 @@
-//! Overrides: one link or one configuration value changed, without declaring its app again.
+//! Overrides: a change of one link or configuration value, without declaring its app again.
 //!
-//! What names something that this node does not know is refused with what there is: it is a typo
-//! nearly always. But an app may have been declared on the far side of a partition, so
-//! a request with `ahead` is accepted, and its caller told what is missing.
+//! A reference to something unknown is nearly always a typo, so it is refused with a list of the alternatives. But the
+//! app may have been declared on the other side of a partition, so a request with `ahead` is accepted with a note
+//! about what is missing.
 
 use wattle_contracts::id::{AppName, ComponentId, ConfigName, ContractId};
 use wattle_contracts::record::{
@@ -18,7 +18,7 @@ use super::apply::{ApplyError, offers};
 use crate::apps::{ChangeError, Notes, is_built_in, link_check};
 
 impl Deployer {
-    /// Makes the link `key` a record of its own.
+    /// Creates or replaces the link override `key`.
     pub(crate) async fn put_link(
         &self,
         key: LinkKey,
@@ -67,7 +67,7 @@ impl Deployer {
         Ok(notes)
     }
 
-    /// Removes the link `key`, where it is a record of its own.
+    /// Removes the link override `key`.
     pub(crate) async fn remove_link(&self, key: LinkKey) -> Result<Notes, ChangeError> {
         let desired = self.refresher.fresh_desired_state();
         let LinkKey { from, contract, name } = &key;
@@ -102,8 +102,8 @@ impl Deployer {
         Ok(notes)
     }
 
-    /// Makes configuration values of `component` records of their own, or takes such back. All is
-    /// checked before the first is changed; each is a record by itself.
+    /// Sets or removes configuration overrides of `component`. All are validated before the first is written; each is
+    /// a separate record.
     pub(crate) async fn put_config(
         &self,
         component: ComponentId,
@@ -172,7 +172,7 @@ impl Deployer {
     }
 }
 
-/// Problems are an error, unless what they miss is said to come.
+/// Turns `problems` into an error, or into notes if unknown references are allowed.
 fn expected(problems: Vec<String>, ahead: bool) -> Result<Notes, ChangeError> {
     if problems.is_empty() {
         return Ok(Vec::new());
@@ -225,7 +225,7 @@ fn check_target(
     }
 }
 
-/// What does not fit between the components that the link `key` joins, as far as they are known.
+/// Validates the link `key` against its components, as far as they are known.
 fn fits(
     desired: &DesiredState,
     key: &LinkKey,
@@ -240,7 +240,7 @@ fn fits(
     let covered = link_check::covered(&source.imports, contract);
     let mut problems = Vec::new();
     if let Ok(Target::Component(target)) = desired.target(to) {
-        // What a more exact link takes does not go along this one.
+        // Imports that a more specific link covers don't use this one.
         let exact: Vec<&ContractId> = desired.links().more_exact(from, contract).collect();
         let taken = |import: &ImportSpec| exact.iter().any(|link| link.covers(&import.contract));
         let own: Vec<_> = covered.iter().copied().filter(|import| !taken(import)).collect();

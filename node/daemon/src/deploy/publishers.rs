@@ -29,7 +29,7 @@ impl Deployer {
         Ok(self.now_refused())
     }
 
-    /// Trusts a publisher no more.
+    /// Stops trusting a publisher.
     pub(crate) async fn remove_publisher(
         &self,
         key: PublisherKey,
@@ -46,7 +46,7 @@ impl Deployer {
         Ok(self.now_refused())
     }
 
-    /// What is declared and may not run here, for the operator who has changed the publishers.
+    /// Notes about the declared components that may no longer run here after a change of publishers.
     fn now_refused(&self) -> Vec<String> {
         let desired = self.state.desired();
         let refused = desired.apps().flat_map(|app| {

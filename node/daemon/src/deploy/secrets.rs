@@ -9,7 +9,7 @@ use crate::apps::{ChangeError, Notes};
 use crate::secrets::{owner, secret_in};
 
 impl Deployer {
-    /// To whom a secret of `component` is to be sealed.
+    /// The nodes to which a secret of `component` must be sealed.
     pub(crate) fn secret_nodes(&self, component: &ComponentId) -> Result<Vec<NodeId>, ChangeError> {
         let desired = self.refresher.fresh_desired_state();
         if owner(&desired, component).is_err() {
@@ -27,7 +27,7 @@ impl Deployer {
         }
     }
 
-    /// Puts a sealed secret, or takes one back.
+    /// Sets or removes a sealed secret.
     pub(crate) async fn put_secret(
         &self,
         about: ConfigKey,

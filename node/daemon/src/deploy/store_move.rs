@@ -12,7 +12,7 @@ use crate::apps::ChangeError;
 use crate::stores::{check_takes_part, no_move};
 
 impl Deployer {
-    /// Checks that a store can move, and drafts the record that makes `to` its home for who signs that.
+    /// Checks that a store can move, and drafts the record that makes `to` its home.
     pub(crate) async fn plan_move(
         &self,
         store: &ComponentId,

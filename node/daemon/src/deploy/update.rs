@@ -11,7 +11,7 @@ use super::apply::{ApplyError, listed};
 use super::{Deployer, counts_versions, drafts};
 use crate::updates::placed;
 
-/// Room in a record for its key, its signature and what it says of its past, in bytes.
+/// Space reserved in a record for its key, signature and history, in bytes.
 const ROOM_AROUND_APP: usize = 16 * 1024;
 
 /// The maximum size of both versions of an app together, in bytes.

@@ -1,4 +1,4 @@
-//! Earlier versions of apps: kept before something else takes their place, and the way back to one.
+//! The version history of apps: a version is saved before it is replaced, so that it can be reverted to.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use super::apply::ApplyError;
 use super::{Deployer, drafts};
 use crate::apps::signer;
 
-/// How long a node that has just joined may take to say which version it runs.
+/// Maximum wait for a node that has just joined to report its version.
 const FIRST_WORD_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Deployer {
-    /// Keeps what `app` says, if that is to be replaced by something else than `next`. Where a member of the mesh can't read
-    /// versions, there are none, and apps are declared as before.
+    /// Saves the current version of `app` if `next` differs from it. If a member of the mesh can't read versions, none
+    /// are saved, and apps are declared without them.
     pub(super) async fn keep_version(&self, app: &AppName, next: Option<&App>) {
         let Some(mesh) = self.state.mesh().filter(|_| drafts::takes_versions()) else { return };
         let versions = mesh.records().versions(app);
@@ -67,7 +67,8 @@ impl Deployer {
         })
     }
 
-    /// Whether `app` is at the version `expected`, if one is; else who has changed it, and when.
+    /// Checks that `app` is at the version `expected`, if one is given. The error names the author and time of the
+    /// last change.
     pub(super) async fn check_version(
         &self,
         app: &AppName,
@@ -97,13 +98,13 @@ impl Deployer {
     }
 }
 
-/// The members that can't read versions, because of which there are none.
+/// The members that can't read versions, and so prevent the history.
 fn unread_by(mesh: &Mesh) -> Vec<NodeId> {
     mesh.behind(OPEN_RECORDS, WallClock::default().now())
 }
 
-/// Whether versions are kept and counted: all members can read them. One that has just joined may have said nothing yet, and is
-/// waited for.
+/// Whether versions are tracked, which requires that all members can read them. Waits for a member that has just
+/// joined and not reported yet.
 pub(crate) async fn counts_versions(mesh: &Mesh) -> bool {
     let mut view = mesh.watch_view();
     let said = async {

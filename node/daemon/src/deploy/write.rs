@@ -1,4 +1,4 @@
-//! Writing records for an operator. When one of these returns, what it wrote is durable, and this node goes by it.
+//! Writing records for an operator. When these functions return, the records are durable and in effect on this node.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use wattle_contracts::record::{Record, RecordBody, RecordKey};
@@ -8,7 +8,7 @@ use wattle_node_api::Draft;
 use super::apply::ApplyError;
 use super::{Deployer, drafts};
 
-/// So many records are written at once: they share a write to the disk.
+/// Maximum number of records in one disk write.
 const RECORDS_PER_WRITE: usize = 64;
 
 impl Deployer {
@@ -34,7 +34,7 @@ impl Deployer {
         self.write(mesh, puts.collect()).await
     }
 
-    /// Takes a record that an operator, or the mesh's authority, has signed.
+    /// Accepts a record that an operator, or the mesh's authority, has signed.
     pub(crate) async fn take(&self, record: Record) -> Result<(), ApplyError> {
         let _one_by_one = match &record.key {
             RecordKey::App(name) => {
@@ -50,7 +50,7 @@ impl Deployer {
         self.take_all(vec![record]).await
     }
 
-    /// The same with several, of which none is an app's.
+    /// Accepts several signed records, none of which may be an app.
     pub(crate) async fn take_all(&self, records: Vec<Record>) -> Result<(), ApplyError> {
         let mesh = self.mesh_to_write()?;
         self.write(mesh, records.into_iter().map(|record| mesh.take_record(record)).collect()).await
@@ -63,7 +63,7 @@ impl Deployer {
     ) -> Result<(), ApplyError> {
         let written: Result<Vec<_>, _> =
             stream::iter(writes).buffered(RECORDS_PER_WRITE).try_collect().await;
-        // The next caller of this node sees what it was just told, also if that was only a part.
+        // The next request must see these records, even if only some were accepted.
         self.refresher.refresh_desired_state(mesh);
         self.state.wake_scheduler();
         written.map(drop).map_err(not_written)

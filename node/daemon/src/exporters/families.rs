@@ -1,4 +1,4 @@
-//! What is counted and measured on a node: one list for `wattle metrics`, for Prometheus and for collectors.
+//! The metrics of a node: one list for `wattle metrics`, Prometheus and collectors.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -29,15 +29,15 @@ pub(crate) struct MetricSources {
     pub(crate) telemetry: Telemetry,
 }
 
-/// One thing that is counted or measured, with all its labels.
+/// One metric, with all its label sets.
 #[derive(Debug)]
 pub(crate) struct Family {
     pub(super) name: Cow<'static, str>,
     pub(super) kind: Kind,
-    /// What it says, in a sentence.
+    /// A one-sentence description.
     pub(super) help: &'static str,
     pub(super) samples: Vec<Sample>,
-    /// Whether `wattle metrics` has the sum, and of the labels only those that have counted anything.
+    /// Whether `wattle metrics` shows the sum, and only the label sets with a non-zero count.
     is_summed: bool,
 }
 
@@ -65,7 +65,7 @@ pub(super) enum Value {
     Latency(LatencyHistogram),
 }
 
-/// Everything that is counted and measured on this node now.
+/// The current values of all metrics of this node.
 pub(crate) fn families(sources: &MetricSources) -> Vec<Family> {
     let running = &sources.running;
     let components = running.ids().into_iter().filter_map(|id| {
@@ -112,7 +112,7 @@ pub(crate) fn counters(families: &[Family]) -> BTreeMap<String, u64> {
     counters
 }
 
-/// What the parts of a node have counted.
+/// A snapshot of the node's counters.
 struct Counted {
     node: NodeId,
     /// In seconds.
@@ -124,13 +124,13 @@ struct Counted {
     /// None while the node is still starting, as are the messages.
     mesh: Option<MetricsSnapshot>,
     repeats: [(&'static str, &'static str, u64); 2],
-    /// On which end, by which rule.
+    /// By end and rule.
     denied: Vec<(&'static str, &'static str, u64)>,
     messages: Option<MessageCounts>,
     /// By provider and reason.
     broker_drops: Vec<(ComponentId, &'static str, u64)>,
     groups: Vec<GroupStatus>,
-    /// By kind, how many a collector has taken and how many are gone.
+    /// The numbers of sent and lost items, by signal.
     exported: Vec<(&'static str, (u64, u64))>,
     components: Vec<Component>,
 }
@@ -139,7 +139,7 @@ struct Component {
     id: ComponentId,
     /// Its counters begin at zero with each start.
     since: SystemTime,
-    /// How many calls run in it now.
+    /// The number of calls in flight.
     running: usize,
     measures: Measures,
 }
@@ -212,7 +212,7 @@ fn broker_drops(counts: &[(ComponentId, &'static str, u64)]) -> Family {
     })
 }
 
-/// What waits in the outbox, for whom.
+/// The outbox backlog, by group.
 fn waiting(groups: &[GroupStatus]) -> [Family; 4] {
     type Read = fn(&GroupStatus) -> Value;
     let all: [(_, _, Read); 4] = [
@@ -333,7 +333,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// Everything that there is, for one component.
+    /// All metric families, with one component.
     pub(in crate::exporters) fn all() -> Vec<Family> {
         let latency = LatencyHistogram {
             buckets: vec![(Duration::from_micros(50), 1), (Duration::from_millis(1), 2)],

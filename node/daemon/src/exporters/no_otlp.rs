@@ -1,4 +1,4 @@
-//! In the place of the exporter, where it was left out of the program.
+//! A stub for the exporter in builds without OTLP.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::OtlpSettings;
 use super::families::MetricSources;
 use crate::telemetry::{Logs, Telemetry};
 
-/// Nothing that there could be one of.
+/// Uninhabited: this build has no exporter.
 pub(crate) enum Exporter {}
 
 impl Exporter {

@@ -1,7 +1,7 @@
-//! Traces, metrics and logs by OTLP over HTTP, for any collector that takes that.
+//! Exports traces, metrics and logs by OTLP over HTTP.
 //!
-//! The messages are those of the protocol, and a task for each kind sends them. OpenTelemetry's own SDK would count
-//! everything a second time (docs/decisions/0033).
+//! This uses the protocol's messages directly, with one task per signal. OpenTelemetry's SDK would count everything a
+//! second time (docs/decisions/0033).
 
 mod collector;
 mod messages;
@@ -24,13 +24,13 @@ use super::families::{self, MetricSources};
 use super::otlp_settings::Destination;
 use crate::telemetry::{Logs, NodeLogExport, NodeLogLine, Outlet, Span, Telemetry, Tracer};
 
-/// So many spans may wait, and as many lines of each log: some megabytes, where names are long.
+/// Queue capacity for spans, and for the lines of each log: a few megabytes with long names.
 const MAX_WAITING: usize = 4096;
 
-/// So many are sent at once.
+/// Maximum batch size.
 const MAX_BATCH: usize = 512;
 
-/// After the first one, so long is waited for more.
+/// Time to wait for more items after the first of a batch.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 
 /// Sends the node's telemetry to its collectors. A signal that is not exported is `None`.
@@ -122,7 +122,7 @@ impl Exporter {
     }
 }
 
-/// Sends what comes out of a queue, until `stop`.
+/// Exports the items of a queue until `stop`.
 async fn export<T>(
     queue: Option<Queue<T>>,
     stop: &CancellationToken,
@@ -141,7 +141,7 @@ async fn export<T>(
     }
 }
 
-/// What has come, once anything has; and whether that is all.
+/// Waits for the next batch. Also returns whether it is the last.
 async fn next_batch<T>(queue: &mut Receiver<T>, stop: &CancellationToken) -> (Vec<T>, bool) {
     let mut batch = Vec::new();
     let mut until = None;

@@ -163,7 +163,7 @@ impl OtlpHeaders {
     }
 }
 
-/// Nothing of what may be a password is in an error.
+/// Errors omit anything that may be a password.
 fn headers(pairs: impl Iterator<Item = String>) -> Result<HeaderMap> {
     let mut headers = HeaderMap::new();
     for (place, pair) in pairs.enumerate() {

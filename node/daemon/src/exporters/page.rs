@@ -1,4 +1,4 @@
-//! The page for Prometheus on an address of its own, without a token.
+//! The Prometheus endpoint on its own address, without a token.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -24,22 +24,22 @@ use wattle_contracts::record::is_loopback_target;
 use super::families::{self, MetricSources};
 use super::prometheus;
 
-/// Connections at once: a few servers read it every some seconds.
+/// Maximum number of connections: enough for a few servers that scrape every few seconds.
 const MAX_CONNECTIONS: usize = 16;
 
-/// A client has so long for the head of each request; a connection on which none comes ends.
+/// Timeout for the head of each request. It also closes idle connections.
 const REQUEST_HEAD_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Serves the page.
+/// The server of the metrics endpoint.
 pub(crate) struct MetricsPage {
     listener: TcpListener,
     address: SocketAddr,
 }
 
 impl MetricsPage {
-    /// Listens on `address`, with the threads of `work`.
+    /// Listens on `address`, on the runtime `work`.
     pub(crate) async fn bind(work: &Handle, address: SocketAddr) -> Result<Self> {
-        // A socket belongs to the threads that it was made on.
+        // A socket is bound to the runtime that created it.
         let listener = work.spawn(TcpListener::bind(address)).await?.with_context(|| {
             format!("can't serve metrics on {address}; choose another address with --metrics")
         })?;
@@ -47,7 +47,7 @@ impl MetricsPage {
         Ok(Self { listener, address })
     }
 
-    /// Where it is.
+    /// The listen address.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
@@ -108,7 +108,7 @@ fn answer<B>(
     page: impl FnOnce() -> String,
 ) -> Response<Full<Bytes>> {
     let (status, text) = if is_local && !names_this_machine(request.headers()) {
-        // A page in a browser could else read it under a name that it lets point here (DNS rebinding).
+        // Otherwise a web page could read the metrics through DNS rebinding.
         (
             StatusCode::MISDIRECTED_REQUEST,
             "these metrics are only served to this machine: use localhost\n".into(),

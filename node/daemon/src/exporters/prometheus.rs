@@ -1,4 +1,4 @@
-//! The text that Prometheus reads (its exposition format, version 0.0.4).
+//! Prometheus's text exposition format, version 0.0.4.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use wattle_runtime::LatencyHistogram;
 
 use super::families::{Family, Kind, Sample, Value};
 
-/// What the page is served as.
+/// The content type of the page.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The page with all of `families`.
@@ -20,7 +20,7 @@ pub(crate) fn page(families: &[Family]) -> String {
         };
         let name = format!("wattle_{name}{end}");
         let help = help.replace('\\', r"\\").replace('\n', r"\n");
-        // Text takes what it is given.
+        // Writing to a string can't fail.
         _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} {kind}");
         samples.iter().for_each(|sample| add(&mut page, &name, sample));
     }
@@ -41,7 +41,7 @@ fn add_histogram(
     own: &[(&'static str, String)],
     latency: &LatencyHistogram,
 ) {
-    // Each bucket has those before it, too.
+    // Buckets are cumulative.
     let mut count = 0;
     let limits =
         latency.buckets.iter().map(|(limit, calls)| (limit.as_secs_f64().to_string(), calls));
@@ -54,7 +54,7 @@ fn add_histogram(
     _ = writeln!(page, "{name}_count{} {count}", labels(own));
 }
 
-/// Labels as they stand after a name; nothing where there are none. Their values may be any text.
+/// Formats labels to follow a metric name; empty if there are none. Values may be any text.
 pub(super) fn labels(labels: &[(&'static str, String)]) -> String {
     if labels.is_empty() {
         return String::new();

@@ -1,4 +1,4 @@
-//! The certificate of the HTTPS server and its private key, as files have them.
+//! The certificate and private key files of the HTTPS server.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,22 +16,22 @@ use wattle_node_local::timestamp;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
-/// No file with certificates or a key is larger, in bytes.
+/// Maximum size of a certificate or key file, in bytes.
 const MAX_FILE: usize = 1 << 20;
 
-/// A certificate is to be replaced when so much of its time is left, or a fifth of it where that is less.
+/// A certificate is due for replacement when this much time is left, or a fifth of its lifetime if that is less.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
 
-/// Where the certificate is, and its key. Both are PEM.
+/// The paths of the certificate and its key. Both are PEM.
 #[derive(Debug, Clone)]
 pub struct CertificateFiles {
-    /// The certificate, and after it those that lead to its issuer.
+    /// The certificate, followed by its chain.
     pub certificate: PathBuf,
     /// The private key of the first certificate.
     pub key: PathBuf,
 }
 
-/// What the files have in them.
+/// The contents of the files.
 #[derive(PartialEq, Eq)]
 pub(super) struct Contents {
     certificate: Vec<u8>,
@@ -56,7 +56,7 @@ impl CertificateFiles {
         Ok(Contents { certificate, key: Zeroizing::new(key) })
     }
 
-    /// The certificate that `contents`, read from these files, are.
+    /// Parses `contents`, which was read from these files.
     pub(super) fn parse(
         &self,
         contents: &Contents,
@@ -102,7 +102,7 @@ impl CertificateFiles {
 }
 
 impl Certificate {
-    /// What clients refuse it for at `now`, or will soon.
+    /// The reason why clients reject the certificate at `now`, or soon will.
     pub(super) fn complaint(&self, now: SystemTime) -> Option<String> {
         let Ok(lifetime) = self.ends.duration_since(self.begins) else {
             return Some("its validity ends before it begins".into());
@@ -124,7 +124,7 @@ impl Certificate {
     }
 }
 
-/// Only from a file: a pipe would have something else to say each time, or nothing.
+/// Reads only regular files: a pipe would yield different data on each read, or none.
 fn read(path: &Path) -> Result<Vec<u8>> {
     ensure!(fs::metadata(path)?.is_file(), "it is not a file");
     Ok(read_file(path, MAX_FILE)?)
@@ -133,7 +133,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 fn validity(certificate: &CertificateDer<'_>) -> Result<(SystemTime, SystemTime)> {
     let (_, parsed) = X509Certificate::from_der(certificate).context("malformed certificate")?;
     let validity = parsed.validity();
-    // One that began before 1970 did so long ago.
+    // Dates before 1970 are simply in the past.
     let moment =
         |seconds: i64| UNIX_EPOCH.checked_add(Duration::from_secs(seconds.try_into().unwrap_or(0)));
     let begins = moment(validity.not_before.timestamp());

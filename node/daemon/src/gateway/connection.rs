@@ -28,14 +28,14 @@ use super::requests::Requests;
 use super::socket::{Socket, SocketView};
 use super::tls::Tls;
 
-/// A client has so long for the head of its request.
+/// Timeout for the head of a request.
 const REQUEST_HEAD_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// And before that so long for the TLS handshake.
+/// Timeout of the TLS handshake.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest head of a request by HTTP/2, in bytes: many requests at once share a connection, so each has less than one by
-/// HTTP/1. Proxies pass on 32 KiB, and browsers send less.
+/// Maximum size of an HTTP/2 request head, in bytes. It is lower than for HTTP/1, since many requests share a
+/// connection. Proxies forward 32 KiB, and browsers send less.
 const MAX_HEAD: u32 = 64 * 1024;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -52,7 +52,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Connections end after `stop`, when their requests have.
+    /// After `stop`, each connection closes once its requests have finished.
     pub(super) fn new(
         handler: Arc<RequestHandler>,
         timeout: Duration,
@@ -60,15 +60,15 @@ impl Server {
         proxies: Arc<Proxies>,
         stop: CancellationToken,
     ) -> Self {
-        // It runs from the last answer on. The first request has less time: see `silent`.
+        // The idle timeout starts at the last response. The first request has less time: see `silent`.
         let idle = idle.max(REQUEST_HEAD_TIMEOUT);
         let mut https = auto::Builder::new(TokioExecutor::new());
         https.http1().timer(TokioTimer::new()).header_read_timeout(idle);
         let mut http2 = https.http2();
         http2.timer(TokioTimer::new()).keep_alive_interval(Some(Duration::from_secs(20)));
-        // Extended CONNECT is refused with a reason; who is not told of it could only be cut off.
+        // Advertise extended CONNECT so that it can be refused with a reason, instead of a reset.
         http2.max_header_list_size(MAX_HEAD).enable_connect_protocol();
-        // Who has no more to send may still read, but not so inside of TLS.
+        // Allow half-close, except over TLS.
         let mut http = https.clone();
         http.http1().half_close(true);
         Self { handler, timeout, idle, proxies, http, https, stop }
@@ -82,7 +82,7 @@ impl Server {
         address: IpAddr,
         tls: Option<(Tls, Client)>,
     ) -> Result<(), Error> {
-        // Small answers must not wait for more to send with them.
+        // Disable Nagle's algorithm, which delays small responses.
         stream.set_nodelay(true)?;
         let socket = Socket::new(stream);
         let view = socket.view();
@@ -156,15 +156,15 @@ impl Server {
     }
 }
 
-/// How a connection ends before its client ends it.
+/// The ways in which the server closes a connection.
 enum End {
-    /// With the request that is under way.
+    /// Immediately, aborting any request in flight.
     AtOnce(Error),
-    /// What is under way is finished, and the client knows what was not begun.
+    /// Gracefully: requests in flight finish, and the client learns which were not started.
     AfterRequests,
 }
 
-/// Ends when a client has had its time and has asked for nothing: hyper has no clock before it knows which HTTP is spoken.
+/// Completes if a client sends no request in time. Hyper has no timeout until it knows the HTTP version.
 async fn silent(requests: &Requests) {
     sleep(REQUEST_HEAD_TIMEOUT).await;
     if requests.last().is_some() {
@@ -172,8 +172,8 @@ async fn silent(requests: &Requests) {
     }
 }
 
-/// Ends when a client of HTTP/2 has asked for nothing new for so long. HTTP/1 has a clock of its own, from the end of an
-/// answer on: there a request could cross the end of the connection.
+/// Completes when an HTTP/2 client has sent no new request for `limit`. HTTP/1 has its own timeout, from the end of a
+/// response: there a request could race with the close.
 async fn idle(requests: &Requests, limit: Duration) {
     let mut until = Instant::now() + limit;
     loop {

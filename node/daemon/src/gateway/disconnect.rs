@@ -1,11 +1,10 @@
-//! Detects that a client which waits for an answer has disconnected, so that its request is cancelled.
+//! Detects that a client has disconnected while waiting for a response, so that its request is cancelled.
 //!
-//! A client that closes its connection and one that only has nothing more to send (`printf … | nc`) look alike: both end
-//! their side. They differ in what comes of the next bytes that are sent to them. So such a client is sent an interim
-//! response (102, which every client of HTTP/1.1 has to skip: RFC 9110, section 15.2): if it has gone, its system answers
-//! with a reset.
+//! A closed connection looks the same as a half-closed one (`printf … | nc`) until more bytes are sent to it. So such
+//! a client is sent an interim response (102, which every HTTP/1.1 client must skip: RFC 9110, section 15.2). If the
+//! client is gone, its system replies with a reset.
 //!
-//! Inside of TLS nothing can be sent in between, and clients don't end one side alone: there the end of it is the end.
+//! Over TLS no bytes can be interjected, and clients don't half-close, so the end of the stream means a disconnect.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,10 +14,10 @@ use http::Version;
 use super::requests::Requests;
 use super::socket::{ClientSide, SocketView};
 
-/// It is looked whether a client is there so often. Most requests are answered before the first look.
+/// Interval between checks for a disconnect. Most requests finish before the first check.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// One that has no more to send is asked at least so often.
+/// Maximum interval between probes of a half-closed client.
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 const INTERIM: &[u8] = b"HTTP/1.1 102 Processing\r\n\r\n";
@@ -35,8 +34,8 @@ impl fmt::Display for ClientDisconnected {
 
 impl std::error::Error for ClientDisconnected {}
 
-/// Ends once a client is gone that waits for the answer to its request. There is one for a connection, and not for each
-/// request: a timer that begins and ends with each costs a tenth of what a small answer does.
+/// Completes when a client disconnects while waiting for a response. This runs once per connection, since a timer per
+/// request costs a tenth of a small response.
 pub(super) async fn client_disconnected(
     socket: SocketView,
     requests: &Requests,
@@ -44,7 +43,7 @@ pub(super) async fn client_disconnected(
 ) -> ClientDisconnected {
     loop {
         if requests.next_waiting().await == Version::HTTP_2 {
-            // The connection itself tells.
+            // The connection reports this itself.
             return std::future::pending().await;
         }
         let mut pause = CHECK_INTERVAL;
@@ -57,7 +56,7 @@ pub(super) async fn client_disconnected(
                 ClientSide::Ended if is_tls => return ClientDisconnected,
                 // HTTP/1.0 knows no interim responses: such a request runs to its end.
                 ClientSide::Ended if version == Version::HTTP_10 => {}
-                // One that is there may show what it has to skip: so it is asked less and less often.
+                // A live client may display the interim responses, so back off.
                 ClientSide::Ended if socket.interject(INTERIM).is_ok() => {
                     pause = (2 * pause).min(MAX_PROBE_INTERVAL);
                 }
@@ -83,7 +82,7 @@ mod tests {
         (client, Socket::new(server))
     }
 
-    /// Whether the client of a request is taken for gone within some looks.
+    /// Whether the client of a request is detected as gone within a few checks.
     async fn is_gone(socket: &Socket, version: Version, is_tls: bool) -> bool {
         let requests = Requests::default();
         requests.begin(version);
@@ -119,7 +118,7 @@ mod tests {
         requests.answer();
         assert!(timeout(2 * CHECK_INTERVAL, gone.as_mut()).await.is_err());
         requests.begin(Version::HTTP_11);
-        // Its system is asked first whether it only has no more to send.
+        // A probe first rules out a half-close.
         assert!(timeout(4 * CHECK_INTERVAL, gone).await.is_ok());
     }
 

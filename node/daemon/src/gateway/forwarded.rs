@@ -1,6 +1,5 @@
-//! Who asks, as components read it in the head of a request: `forwarded` (RFC 7239), and the fields that were there
-//! before it. What a client says there of itself is taken out; what a trusted proxy says of its client is kept, and the
-//! proxy added.
+//! Forwarding headers, which identify the client to components: `forwarded` (RFC 7239) and its predecessors. Values
+//! sent by a client are removed. Values from a trusted proxy are kept, and the proxy is appended.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -36,8 +35,7 @@ impl Proxies {
         self.0.iter().any(|network| network.contains(&address.to_canonical()))
     }
 
-    /// Whether what has this address can be a proxy that speaks for its clients: one that was named, or one on this
-    /// machine.
+    /// Whether `address` is a trusted proxy: a configured one, or one on this machine.
     pub(super) fn may_speak(&self, address: IpAddr) -> bool {
         address.is_loopback() || self.is_named(address)
     }
@@ -52,7 +50,7 @@ impl Proxies {
             return peer.is_loopback();
         }
         let headers = request.headers_mut();
-        // What runs on the same machine could reach the node in other ways, too.
+        // A process on the same machine has other ways to reach the node anyway.
         if !self.may_speak(peer) {
             FIELDS.iter().for_each(|name| _ = headers.remove(name));
         }
@@ -77,7 +75,7 @@ impl Proxies {
         addresses.push(peer.to_string());
         if elements.is_empty() {
             elements = addresses.iter().map(element).collect();
-            // Of the client, and so with the first of them.
+            // These describe the client, so they belong in the first element.
             if let Some(client) = elements.first_mut() {
                 for (name, value) in [("host", &host), ("proto", &proto)] {
                     let value = value.as_ref().and_then(|value| value.to_str().ok());
@@ -95,13 +93,13 @@ impl Proxies {
     }
 }
 
-/// How the client has asked, as [`Proxies::tell`] leaves it.
+/// The client's scheme, after [`Proxies::tell`] has run.
 pub(super) fn scheme<B>(request: &Request<B>) -> Scheme {
     if let Some(client) = request.extensions().get::<DirectClient>() {
         return if client.is_https { Scheme::HTTPS } else { Scheme::HTTP };
     }
     let proto = request.headers().get(&PROTO).and_then(|proto| proto.to_str().ok());
-    // Some proxies add what they were asked by to what the one before them was.
+    // Some proxies append their own scheme to that of the previous hop.
     let first = proto.unwrap_or_default().split(',').next().unwrap_or_default();
     match first.trim().eq_ignore_ascii_case("https") {
         true => Scheme::HTTPS,
@@ -148,7 +146,7 @@ mod tests {
         DirectClient { address: address.parse::<IpAddr>().unwrap().to_canonical(), is_https }
     }
 
-    /// What a component reads of a request with these fields that has come from `peer`.
+    /// The forwarding headers that a component sees for a request with these fields from `peer`.
     fn told(peer: &str, fields: &[(&'static str, &str)]) -> [String; 4] {
         let proxies = Proxies::new(vec!["192.0.2.0/24".parse().unwrap()]);
         let mut headers = HeaderMap::new();

@@ -1,4 +1,4 @@
-//! One request from outside: to the component that its host and path belong to, or why not.
+//! Routes one external request to the component for its host and path, or returns an error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +24,7 @@ use crate::calls::CallRouter;
 use crate::state::NodeState;
 use crate::telemetry::{ActiveSpan, SpanKind, SpanStart, Tracer, http_method, trace_context};
 
-/// A node that has just started may not know what is declared: so long after its start, a request
-/// waits for its route.
+/// Time after the start during which a request waits for its route, since the node may not have the declarations yet.
 const STARTUP_ROUTE_WAIT: Duration = Duration::from_secs(3);
 
 /// The handles with which the gateway answers a request.
@@ -50,7 +49,7 @@ pub(super) async fn handle(
     traced.end(status);
     let has_no_body =
         is_head || [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&status);
-    // Components may send one nevertheless. By HTTP/1 hyper leaves it out; by HTTP/2 the client would break off.
+    // Components may send a body anyway. Hyper drops it for HTTP/1, but an HTTP/2 client would abort.
     if has_no_body && version == Version::HTTP_2 {
         *response.body_mut() = HttpBody::empty();
         if status == StatusCode::NO_CONTENT {
@@ -93,7 +92,7 @@ async fn respond(
             tracing::debug!(%error, "a request failed");
             return error_response(&error);
         }
-        // Remote clients don't learn what runs here, and why it fails.
+        // Hide from remote clients what runs here and why it fails.
         let id = format!("{:08x}", SmallRng::from_os_rng().random::<u32>());
         let trace_id = traced.id();
         match error.kind {
@@ -133,11 +132,11 @@ async fn route(
     handler.router.http(context, target, request).await
 }
 
-/// Lets a client send its body that waits until it may (`expect: 100-continue`). Hyper says so when the body is first
-/// asked for, but no more once the answer has begun, and some components begin with that.
+/// Triggers the `100 Continue` response for `expect: 100-continue`. Hyper sends it when the body is first polled, but
+/// not once the response has begun, and some components respond first.
 async fn invite(mut body: Incoming) -> HttpBody {
     let first = body.frame().now_or_never();
-    // The connection has its turn before the component, which may answer at once.
+    // Let the connection run before the component, which may respond at once.
     tokio::task::yield_now().await;
     match first {
         None => HttpBody::new(body),
@@ -149,16 +148,16 @@ async fn invite(mut body: Incoming) -> HttpBody {
     }
 }
 
-/// What is recorded of one request.
+/// The trace of one request.
 #[derive(Debug)]
 struct TracedRequest {
-    /// For the calls that are made for it.
+    /// The context of the calls that are made for it.
     context: TraceContext,
     span: Option<ActiveSpan>,
 }
 
 impl TracedRequest {
-    /// Decides whether the request is recorded. The component reads in its headers what it belongs to.
+    /// Decides whether the request is sampled, and passes the trace to the component in the headers.
     fn begin<B>(
         tracer: &Tracer,
         proxies: &Proxies,
@@ -166,7 +165,7 @@ impl TracedRequest {
         client: DirectClient,
     ) -> Self {
         let mut said = trace_context::of(request.headers());
-        // Whoever can send a request could else have all of theirs recorded.
+        // Otherwise any client could have all of its requests sampled.
         if !tracer.follows_proxies() || !proxies.may_speak(client.address) {
             said.is_sampled = None;
         }
@@ -175,7 +174,7 @@ impl TracedRequest {
         Self { context, span }
     }
 
-    /// Notes who answers it.
+    /// Records the component that serves the request.
     fn leads_to(&mut self, component: &ComponentId) {
         if let Some(span) = &mut self.span {
             span.set("wattle.app", component.app.to_string());
@@ -189,7 +188,7 @@ impl TracedRequest {
         (id != 0).then(|| format!("{id:032x}"))
     }
 
-    /// The head of the answer is there.
+    /// Ends the span when the response head is ready.
     fn end(self, status: StatusCode) {
         let Some(mut span) = self.span else { return };
         span.set("http.response.status_code", status.as_u16());
@@ -200,7 +199,7 @@ impl TracedRequest {
     }
 }
 
-/// What stands after the path may be secret, and is left out.
+/// Starts the span of a request. The query is omitted, since it may contain secrets.
 fn span_start<B>(request: &Request<B>, client: DirectClient) -> SpanStart {
     let method = http_method(request.method());
     let start = SpanStart::new(SpanKind::Server, method)

@@ -1,11 +1,11 @@
-//! The head of a request: what of it the gateway answers itself, and how components read the rest.
+//! Request heads: the requests that the gateway answers itself, and the normalization of the rest for components.
 
 use http::header::{COOKIE, HOST};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, Version, header};
 use hyper::ext::Protocol;
 
-/// What the gateway answers itself.
+/// A response from the gateway itself.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) status: StatusCode,
@@ -18,9 +18,9 @@ const NO_WEBSOCKET: &str = "WebSocket is not supported here: components receive 
 
 /// The answer to a request that no component could be given.
 pub(super) fn answer<B>(request: &Request<B>) -> Option<Answer> {
-    // A method or protocol that a server does not implement is 501 (RFC 9110, section 9.1; RFC 9220, section 3, for
-    // extended CONNECT). The server could also ignore `upgrade`, but a page in the place of a WebSocket explains
-    // nothing, and 426 asks for an upgrade instead of refusing one.
+    // An unimplemented method or protocol is 501 (RFC 9110, section 9.1; RFC 9220, section 3, for extended CONNECT).
+    // The server could ignore `upgrade`, but a page instead of a WebSocket explains nothing, and 426 requests an
+    // upgrade instead of refusing one.
     let no = |text| Some(Answer { status: StatusCode::NOT_IMPLEMENTED, text });
     let bad = |text| Some(Answer { status: StatusCode::BAD_REQUEST, text });
     if let Err(why) = check_host(request) {
@@ -43,8 +43,8 @@ pub(super) fn answer<B>(request: &Request<B>) -> Option<Answer> {
     }
 }
 
-/// Whether a client wants to go on with WebSocket (RFC 6455, section 4.1). Other upgrades, such as curl's to HTTP/2, are
-/// offers that a server may ignore.
+/// Whether a client requests a WebSocket upgrade (RFC 6455, section 4.1). Other upgrades, such as curl's to HTTP/2,
+/// are offers that a server may ignore.
 fn wants_websocket(headers: &HeaderMap) -> bool {
     let lists = |name, token: &str| {
         let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
@@ -53,7 +53,7 @@ fn wants_websocket(headers: &HeaderMap) -> bool {
     lists(header::UPGRADE, "websocket") && lists(header::CONNECTION, "upgrade")
 }
 
-/// Whether a request says which host it is for, and only once (RFC 9112, section 3.2); why not, if it does not.
+/// Checks that a request names exactly one valid host (RFC 9112, section 3.2).
 fn check_host<B>(request: &Request<B>) -> Result<(), &'static str> {
     let mut hosts = request.headers().get_all(HOST).iter();
     let is_host = |host: &HeaderValue| {
@@ -89,7 +89,7 @@ pub(super) fn normalize<B>(request: &mut Request<B>) {
     }
 }
 
-/// The whole target, as `wasi:http` wants it: HTTP/1 sends the host apart.
+/// The absolute target URI that `wasi:http` needs. HTTP/1 sends the host separately.
 pub(super) fn target<B>(request: &Request<B>, scheme: Scheme) -> Result<Uri, http::Error> {
     let host = request.headers().get(HOST).map_or(&b"localhost"[..], HeaderValue::as_bytes);
     let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str);

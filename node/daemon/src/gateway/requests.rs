@@ -1,5 +1,5 @@
-//! The requests of one connection, for those who watch over it: when the last one began, by which HTTP, and whether its
-//! client still waits.
+//! Tracks the requests of one connection for its watchdogs: the last one's start time and HTTP version, and whether
+//! its client still waits.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -7,7 +7,7 @@ use http::Version;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// What is known of a connection's requests.
+/// The state of a connection's requests.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     last: Mutex<Option<LastRequest>>,
@@ -22,14 +22,14 @@ pub(super) struct LastRequest {
 }
 
 impl Requests {
-    /// One has come.
+    /// Records the start of a request.
     pub(super) fn begin(&self, version: Version) {
         let last = LastRequest { begun: Instant::now(), version, is_answered: false };
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(last);
         self.begun.notify_waiters();
     }
 
-    /// Its answer has begun. By HTTP/2 it may be that of another one.
+    /// Records the start of a response. With HTTP/2 it may belong to another request.
     pub(super) fn answer(&self) {
         if let Some(last) = &mut *self.last.lock().unwrap_or_else(PoisonError::into_inner) {
             last.is_answered = true;
@@ -40,15 +40,15 @@ impl Requests {
         *self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// By which HTTP the client has asked that waits for an answer, if one does.
+    /// The HTTP version of the request that waits for a response, if any.
     pub(super) fn waiting(&self) -> Option<Version> {
         self.last().filter(|last| !last.is_answered).map(|last| last.version)
     }
 
-    /// The same, once one does.
+    /// Waits until a request is pending, and returns its HTTP version.
     pub(super) async fn next_waiting(&self) -> Version {
         loop {
-            // Before it is looked, so that none comes in between.
+            // Subscribe before checking, so that no request is missed.
             let begun = self.begun.notified();
             if let Some(version) = self.waiting() {
                 return version;

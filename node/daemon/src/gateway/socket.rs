@@ -1,4 +1,4 @@
-//! The socket of a client, which can be looked at while another task reads and writes it.
+//! A client's socket, which can be inspected while another task reads and writes it.
 
 use std::io;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 #[derive(Debug, Clone)]
 pub(super) struct Socket(Arc<Mutex<Shared>>);
 
-/// Looks at a [`Socket`] without keeping it open.
+/// Inspects a [`Socket`] without keeping it open.
 #[derive(Debug, Clone)]
 pub(super) struct SocketView(Weak<Mutex<Shared>>);
 
@@ -25,13 +25,13 @@ struct Shared {
     is_flushed: bool,
 }
 
-/// What the client has done with its side of the connection.
+/// The state of the client's side of the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClientSide {
     Open,
     /// It sends nothing more. It may still read, or be gone.
     Ended,
-    /// The connection is no more.
+    /// The connection is closed.
     Closed,
 }
 
@@ -46,7 +46,7 @@ impl Socket {
 }
 
 impl SocketView {
-    /// What the system knows of the client, also while bytes of it wait to be read.
+    /// The client's state according to the operating system, even while unread bytes remain.
     pub(super) fn client_side(&self) -> ClientSide {
         let Some(shared) = self.0.upgrade() else { return ClientSide::Closed };
         let shared = lock(&shared);
@@ -68,7 +68,7 @@ impl SocketView {
         }
         match shared.stream.try_write(bytes) {
             Ok(written) if written == bytes.len() => Ok(()),
-            // What the owner writes next would come in the middle of it.
+            // After a partial write, the owner's next bytes would corrupt the message.
             Ok(_) => Err(io::ErrorKind::WriteZero.into()),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
             Err(error) => Err(error),
@@ -123,7 +123,7 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// Nobody holds it for longer than one system call takes.
+/// The lock is never held for longer than one system call.
 fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -16,13 +16,13 @@ use tokio_rustls::server::TlsStream;
 use super::certificate::{Certificate, CertificateFiles, Contents};
 use super::socket::Socket;
 
-/// The files are read again so often. Their dates would not tell: what changes may be a link to their folder.
+/// Interval at which the files are reloaded. Modification times are not enough: a symlink to their folder may change.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The interval between two warnings that a certificate expires.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Speaks TLS with clients.
+/// Accepts TLS connections from clients.
 #[derive(Clone)]
 pub(super) struct Tls(TlsAcceptor);
 
@@ -33,7 +33,7 @@ pub(super) struct Renewal {
     served: Arc<Served>,
     contents: Contents,
     certificate: Certificate,
-    /// Why what is in the files now can't be served, and how often that was seen.
+    /// The reason why the current files can't be served, and the number of times it was seen.
     failure: Option<(String, u32)>,
     reminded: Option<Instant>,
 }
@@ -43,7 +43,7 @@ pub(super) struct Renewal {
 struct Served(RwLock<Arc<CertifiedKey>>);
 
 impl Tls {
-    /// Reads the certificate, which must be good now.
+    /// Reads the certificate, which must be usable now.
     pub(super) fn load(files: CertificateFiles) -> Result<(Self, Renewal)> {
         let provider = Arc::new(ring::default_provider());
         let contents = files.read()?;
@@ -79,7 +79,7 @@ impl Renewal {
             self.remind();
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let files = self.files.clone();
-            // A panic in there is one of the file system's, and the next look may go well.
+            // A panic there comes from the file system, and the next attempt may succeed.
             let Ok(seen) = tokio::task::spawn_blocking(move || files.read()).await else {
                 continue;
             };
@@ -94,7 +94,7 @@ impl Renewal {
         }
     }
 
-    /// Takes what was `seen` in the files, if it is good. Returns what to warn of.
+    /// Installs the certificate that was `seen` in the files, if it is usable. Returns a warning, if any.
     fn look(&mut self, seen: Result<Contents>) -> Option<String> {
         let parsed = match seen {
             Ok(contents) if contents == self.contents => {

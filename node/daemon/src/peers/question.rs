@@ -9,14 +9,14 @@ use wattle_contracts::id::ComponentId;
 /// The package of the contract of questions: namespace and name.
 const PACKAGE: (&str, &str) = ("wattle", "node");
 
-/// What an operator wants to know.
+/// An operator's query.
 #[derive(Debug, Clone)]
 pub(crate) struct Question {
-    /// The component or provider that it is about. Its app decides who may ask.
+    /// The component or provider that it is about. Its app determines who may ask.
     pub(crate) target: ComponentId,
-    /// Which question.
+    /// The name of the query.
     pub(crate) name: String,
-    /// What else belongs to the question: JSON, as the operator has signed it.
+    /// The arguments, as the JSON that the operator has signed.
     pub(crate) arguments: String,
 }
 

@@ -1,5 +1,5 @@
-//! How a node comes by its certificate: from the mesh's key, from an invitation, from a file, from
-//! a mesh that is made on the spot, or from its own folder.
+//! Obtains a node's certificate: from the mesh key, an invitation, a file, a newly created mesh, or its own data
+//! folder.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use wattle_node_local::timestamp::rfc3339;
 
 use super::lifecycle::UpOptions;
 
-/// What a node needs to belong to its mesh.
+/// The credentials that make a node a member of its mesh.
 pub(super) struct NodeCredentials {
     pub(super) certificate: NodeCertificate,
-    /// The key of a mesh that was made just now, for this node alone. It is kept nowhere.
+    /// The key of a mesh that was just created for this node alone. It is never stored.
     pub(super) throw_away: Option<SigningKey>,
 }
 
@@ -28,7 +28,7 @@ impl From<NodeCertificate> for NodeCredentials {
     }
 }
 
-/// Gives a node that does not run its certificate, as `options` say.
+/// Gives a stopped node its certificate, according to `options`.
 pub fn admit(options: &mut UpOptions) -> Result<NodeCertificate> {
     let data_dir = DataDir::open(&options.data)?;
     let _lock = data_dir.lock()?;
@@ -43,8 +43,8 @@ pub fn admit(options: &mut UpOptions) -> Result<NodeCertificate> {
     Ok(belonging.certificate)
 }
 
-/// The node's certificate: a new one if it is told how to come by it, else the one it has. What an
-/// invitation says of where to begin and of what the node is goes into `options`.
+/// The node's certificate: a new one if the options name a source, otherwise the stored one. An invitation's join
+/// addresses and node attributes are written to `options`.
 pub(super) fn load_credentials(
     data_dir: &DataDir,
     options: &mut UpOptions,
@@ -125,8 +125,8 @@ fn by_invitation(
     if invitation.body.invited != Invited::Node {
         bail!("this invitation is for an operator, not for a node: wattle operator accept TOKEN");
     }
-    // The same flags on every start: who has come is there already, also with what the authority gave it
-    // since.
+    // The same flags on every start: a node that has joined keeps its certificate, including any that the authority
+    // has issued since.
     let by_this =
         |certificate: &NodeCertificate| certificate.invite_key() == Some(invitation.body.key);
     let kept = data_dir.certificate()?.filter(by_this);
@@ -150,7 +150,7 @@ fn kept_or(
     }
 }
 
-/// What is wrong with an invitation by which no certificate can be made now.
+/// Explains why an invitation can't be used to create a certificate now.
 fn unusable(invitation: &InvitationBody, now: UnixMillis) -> String {
     let at = |time: UnixMillis| rfc3339(time.0);
     let here = format!("by this machine's clock, it is {} (is the clock right?)", at(now));
@@ -166,8 +166,7 @@ fn unusable(invitation: &InvitationBody, now: UnixMillis) -> String {
     }
 }
 
-/// Keeps a certificate for the next start, unless it is of another mesh than the one that the
-/// folder is for.
+/// Saves a certificate for the next start, unless the folder belongs to another mesh.
 fn keep(data_dir: &DataDir, certificate: &NodeCertificate, what: &str) -> Result<NodeCertificate> {
     if let Some(old) = data_dir.certificate()?
         && old.body.mesh != certificate.body.mesh
@@ -194,8 +193,7 @@ fn prove(certificate: &NodeCertificate, id: NodeId) -> Result<()> {
     Ok(certificate.prove(certificate.body.mesh, id)?)
 }
 
-/// A node says of itself what its invitation says. To say something else is a mistake: the others
-/// would go by the invitation.
+/// Applies the invitation's labels. A conflicting label is an error, since other nodes would use the invitation's.
 fn bind(certificate: &NodeCertificate, labels: &mut Labels) -> Result<()> {
     let bound = certificate.invitation.as_ref().map(|invitation| &invitation.body.labels);
     for (key, value) in bound.into_iter().flatten() {
@@ -229,7 +227,7 @@ pub(super) async fn make_admin(
     Ok(())
 }
 
-/// Keeps every newer certificate of this node.
+/// Saves each renewed certificate of this node.
 pub(super) async fn keep_renewed(data_dir: DataDir, mesh: Mesh, stop: CancellationToken) {
     let mut certificate = mesh.watch_certificate();
     // One that is not on the disk yet may have come with the records.
@@ -255,7 +253,7 @@ pub(super) async fn keep_renewed(data_dir: DataDir, mesh: Mesh, stop: Cancellati
     }
 }
 
-/// Says what a mesh of one is.
+/// Reports that this is a single-node development mesh.
 pub(super) fn announce_dev(data_dir: &DataDir, key: &Arc<SigningKey>) {
     tracing::warn!(
         node = %data_dir::node_id(key),

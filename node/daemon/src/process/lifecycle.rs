@@ -41,7 +41,7 @@ use crate::inbound::NodeService;
 use crate::node::{Node, NodeSettings};
 use crate::telemetry::Telemetry;
 
-/// What `wattle up` is told.
+/// The options of `wattle up`.
 #[derive(Debug, Clone)]
 pub struct UpOptions {
     /// The data folder.
@@ -52,7 +52,7 @@ pub struct UpOptions {
     pub certificate: Option<PathBuf>,
     /// The mesh's key, to sign this node's own certificate with.
     pub mesh_key: Option<PathBuf>,
-    /// The invitation by which the node comes.
+    /// The invitation with which the node joins.
     pub invite: Option<Token>,
     /// Whether this is a mesh of one, for development.
     pub dev: bool,
@@ -70,9 +70,9 @@ pub struct UpOptions {
     pub labels: Labels,
     /// The publishers that it trusts, in addition to those declared in the mesh.
     pub trust: Vec<PublisherKey>,
-    /// How long compiling one component may take.
+    /// Timeout for compiling one component.
     pub compile_time: Duration,
-    /// How much memory that may take, in bytes, where it is not what is free.
+    /// Memory limit for compiling, in bytes. The default is the free memory.
     pub compile_memory: Option<u64>,
     /// The publishers whose programs it starts for providers that are processes.
     pub process_publishers: Vec<PublisherKey>,
@@ -80,21 +80,21 @@ pub struct UpOptions {
     pub remote_operators: bool,
     /// The values that it has for components.
     pub values: ValueSources,
-    /// Where the API is served over the network.
+    /// The network address of the API.
     pub api: Option<SocketAddr>,
-    /// What it is called there.
+    /// The host names that the API accepts.
     pub api_hosts: Vec<api::HostName>,
     /// The settings of its HTTP server.
     pub gateway: GatewayOptions,
-    /// Where the page for Prometheus is served without a token.
+    /// The address of the Prometheus endpoint, which needs no token.
     pub metrics: Option<SocketAddr>,
-    /// Where traces, metrics and logs go.
+    /// The destinations of traces, metrics and logs.
     pub otlp: Option<OtlpSettings>,
-    /// How long calls under way may take to finish when the node stops.
+    /// Time for calls in flight to finish when the node stops.
     pub drain: Duration,
-    /// How much of the audit log is kept, in bytes.
+    /// Size limit of the audit log, in bytes.
     pub audit_limit: u64,
-    /// How much the outbox keeps, and for how long.
+    /// The size and retention limits of the outbox.
     pub outbox: OutboxConfig,
 }
 
@@ -155,8 +155,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
         telemetry,
     };
     let (node, records, kept) = Node::new(work.clone(), &data_dir, &key, settings, audit.clone())?;
-    // Secrets are opened in memory: nothing of it goes to a file when the process crashes, and no
-    // other process of this user reads it.
+    // Secrets are decrypted in memory, so disable core dumps and keep other processes of this user from reading it.
     if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
         tracing::warn!(%error, "a crash of this node may write its memory to a file");
     }
@@ -180,7 +179,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
     let about = About {
         labels,
         version: env!("CARGO_PKG_VERSION").into(),
-        // One address is told, and by it the others know that this node is a gateway.
+        // One address is announced, which tells other nodes that this is a gateway.
         http: http
             .map(|address| address.to_string())
             .or(https.map(|address| format!("https://{address}"))),
@@ -234,7 +233,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
     systemd::stopping(options.drain);
     audit.note(AuditEvent::Stopped { by: signal.into() });
     node.state.stopping().cancel();
-    // From outside in: no new requests and messages, then no new calls, then nothing.
+    // Stop from the outside in: first new requests and messages, then new calls, then everything.
     messenger.stop();
     let requests = async {
         gateway_stop.cancel();
@@ -243,7 +242,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
         }
     };
     let finish = async { tokio::join!(requests, messenger.stopped(), timers) };
-    // The whole stop ends with the drain: service managers kill what takes longer.
+    // The drain time bounds the whole shutdown, since service managers kill a slower process.
     let (begun, drain) = (Instant::now(), local_work_timeout(options.drain));
     let rest = || options.drain.saturating_sub(begun.elapsed());
     tokio::select! {
@@ -314,7 +313,7 @@ async fn start_mesh(
     started.context("can't join the mesh")
 }
 
-/// The port on which a node listens where nothing else is said.
+/// The default listen port.
 pub const DEFAULT_PORT: u16 = 4747;
 
 fn on_port(port: u16) -> Vec<Multiaddr> {
@@ -363,7 +362,7 @@ impl RecordStore for DiskRecords {
     }
 
     fn persist(&self, writes: &[Write]) -> Result<(), StoreError> {
-        // Wattle 0.1 would take what it can't read for damaged.
+        // Wattle 0.1 would treat records that it can't read as damaged.
         let is_newer = |write: &Write| match write {
             Write::Current(record) | Write::Lost(record) => record.needs() > wire::VERSION,
             Write::CurrentGone(_) | Write::LostGone(..) => false,
@@ -386,8 +385,8 @@ fn ignores_hangup() -> bool {
     ignored.is_some_and(|mask| mask & 1 == 1)
 }
 
-/// Each connection is a file, and the usual limit of 1,024 is less than what the gateway may take: as many as the
-/// system gives.
+/// Raises the limit of open files to the maximum. Each connection is a file, and the gateway may need more than the
+/// usual 1,024.
 fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);

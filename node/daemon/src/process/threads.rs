@@ -1,9 +1,8 @@
 //! The threads of a node.
 //!
-//! The mesh, its calls and the API share **one** thread: a short call comes in, runs and is
-//! answered without waking another, which costs more than the call itself (docs/decisions/0007).
-//! Requests from outside, and whatever turns out to compute, go to as many threads as there are
-//! cores, so that the one stays free for the mesh.
+//! The mesh, its calls and the API share **one** thread, so a short call is received, run and answered without waking
+//! another, which costs more than the call itself (docs/decisions/0007). External requests and long computations go to
+//! a pool with one thread per core, which keeps the mesh thread free.
 
 use std::io;
 use std::thread::{self, JoinHandle};
@@ -18,8 +17,8 @@ pub(super) struct Threads {
     work: Runtime,
 }
 
-/// A thread that runs its tasks in the order in which they were woken. A worker of tokio's other scheduler runs the one that
-/// was woken last: the writer of a socket, once for each call, where it could write those of all calls together.
+/// A thread that runs its tasks in the order in which they were woken. A worker of tokio's multi-thread scheduler runs
+/// the most recently woken task first, so a socket's writer would run once per call instead of batching.
 struct NetworkThread {
     handle: Handle,
     stop: CancellationToken,

@@ -1,4 +1,4 @@
-//! Back ends of providers, on the nodes that may reach them or have their data.
+//! The backends of providers, on the nodes that may reach them or hold their data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl BackendSource for ProviderHost {
         provider: &ComponentId,
         backend: &Backend,
     ) -> Result<Service, BackendError> {
-        // Each operation comes by here, and mostly nothing has changed since the last one.
+        // The fast path of each operation: usually nothing has changed since the last one.
         let records = self
             .state
             .mesh_started()
@@ -36,7 +36,7 @@ impl BackendSource for ProviderHost {
         if let Some(open) = self.backends.unchanged(provider, backend, &records) {
             return Ok(open);
         }
-        // In a box: each operation's future would have room for it.
+        // Boxed to keep each operation's future small.
         Box::pin(self.open_changed_backend(provider, backend, records)).await
     }
 }
@@ -51,7 +51,7 @@ impl ProviderHost {
         in_time(async { self.open_backend(provider, backend).await?.check().await }).await
     }
 
-    /// [`Self::open_backend`], where `records` are others than the last time.
+    /// The slow path of [`Self::open_backend`], for when `records` have changed.
     async fn open_changed_backend(
         &self,
         provider: &ComponentId,
@@ -65,7 +65,7 @@ impl ProviderHost {
         };
         let from_node = match self.values_for(provider, backend, &secrets).await {
             Ok(values) => values,
-            // It goes on with the values that it has.
+            // The backend keeps its current values.
             Err(why) => {
                 let mut open = self.backends.made_of_values().into_iter();
                 let is_same = |of: &MadeOf| of.backend == *backend && of.secrets == secrets;
@@ -155,7 +155,7 @@ impl ProviderHost {
         }
     }
 
-    /// The secrets of `provider` that are values of this node, without those that were put in their place.
+    /// The secrets of `provider` that are node values, except those overridden by a secret that was put.
     async fn values_for(
         &self,
         provider: &ComponentId,
@@ -175,7 +175,8 @@ impl ProviderHost {
         })?
     }
 
-    /// Leaves the back ends alone whose secrets were replaced on this node: the next request connects with the new ones.
+    /// Drops the backends whose secrets were replaced on this node, so that the next request connects with the new
+    /// ones.
     pub(crate) async fn leave_replaced_backends(&self) {
         for (provider, of) in self.backends.made_of_values() {
             let now = self.values_for(&provider, &of.backend, &of.secrets).await;
@@ -186,8 +187,7 @@ impl ProviderHost {
         }
     }
 
-    /// What does not answer of the back ends that `app` uses, as far as this node may reach them: for the operator who has
-    /// declared it.
+    /// Notes for the operator about the unresponsive backends of `app`, among those that this node may reach.
     pub(crate) async fn silent_backends(&self, app: &App) -> Vec<String> {
         let backends = app.providers.iter().filter_map(|(name, spec)| match &spec.kind {
             // Checking an embedded store would create it, although the app may yet be refused or rolled back.
@@ -204,7 +204,7 @@ impl ProviderHost {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Ends all back ends, and waits for those that are processes: they finish what they have begun.
+    /// Stops all backends, and waits for those that are processes to finish their work.
     pub(crate) async fn stop_processes(&self, patience: Duration) {
         self.backends.retain(|_| false);
         self.processes.ended(patience).await;
@@ -248,7 +248,7 @@ impl ProviderHost {
         Ok(self.processes.start(program))
     }
 
-    /// Takes the lines of a provider's process.
+    /// The log sink for the output of a provider's process.
     fn log_of(&self, provider: &ComponentId) -> Log {
         let (logs, provider) = (Arc::clone(&self.logs), provider.clone());
         Arc::new(move |level: &str, context: &str, line: &str| {

@@ -1,5 +1,5 @@
-//! Brokers of messages, on the nodes that may reach them: who of these is connected for a provider, what goes to the
-//! broker, and what comes from it.
+//! Message brokers, on the nodes that may reach them: the choice of the connected node for a provider, and outgoing
+//! and incoming messages.
 
 mod history;
 mod intake;
@@ -79,7 +79,7 @@ impl Brokers {
         self.locked().insert(provider.clone(), State::Connected(broker));
     }
 
-    /// Notes that there is no connection. Returns whether that, or its reason, is news.
+    /// Records that there is no connection. Returns whether that, or its reason, has changed.
     fn note_away(&self, provider: &ComponentId, now: UnixMillis, why: String) -> bool {
         let mut states = self.locked();
         let known = match states.get(provider) {

@@ -1,11 +1,11 @@
-//! A server outside of the mesh that does not answer this node.
+//! An outage of a server outside the mesh, as this node sees it.
 
 use std::fmt;
 
 use wattle_contracts::trust::UnixMillis;
 use wattle_node_local::timestamp::rfc3339;
 
-/// Since when, and the latest reason.
+/// The start of an outage, and its latest reason.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Outage {
     since: UnixMillis,
@@ -13,7 +13,7 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    /// A failure at `now`, which goes on with the outage that is `known`, if there is one.
+    /// Records a failure at `now`, continuing the `known` outage if there is one.
     pub(super) fn after(known: Option<&Self>, now: UnixMillis, why: String) -> Self {
         Self { since: known.map_or(now, |known| known.since), why }
     }

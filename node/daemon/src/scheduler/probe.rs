@@ -1,4 +1,4 @@
-//! Tries a new version of a component out before it takes the place of the one that serves.
+//! Probes a new version of a component before it replaces the serving one.
 
 use http::header::HOST;
 use http::{HeaderValue, Request};
@@ -7,7 +7,8 @@ use wattle_contracts::call::Source;
 use wattle_mesh_core::rollout::{ProbeError, StartupProbe};
 use wattle_runtime::{Actor, CallContext, HttpBody};
 
-/// Has `actor` do what it has to before it serves. A request comes to it as from the gateway, with all that it is linked to.
+/// Runs the startup probe against `actor`. The request looks like one from the gateway, and the component can use all
+/// its links.
 pub(super) async fn probe(probe: &StartupProbe, actor: &Actor) -> Result<(), ProbeError> {
     let context = CallContext::new(Source::Gateway, Instant::now() + StartupProbe::TIMEOUT);
     let asked = match probe {

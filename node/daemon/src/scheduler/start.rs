@@ -198,8 +198,8 @@ impl Starter {
     }
 }
 
-/// The configuration with which a component starts, once this node has all values for it, secrets among them. Until then
-/// the operators, and the other nodes, are told which one is missing: these run the component, if they have it.
+/// Waits until this node has all values for a component, including secrets, and returns its configuration. Meanwhile
+/// the missing value is reported to operators and to other nodes, which run the component if they have the value.
 async fn wait_for_config(
     starter: &Arc<Starter>,
     id: &ComponentId,

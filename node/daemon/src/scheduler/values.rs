@@ -10,10 +10,10 @@ use crate::apps::{NodeValues, Running};
 use crate::providers::ProviderHost;
 use crate::state::NodeState;
 
-/// The values are read again so often. Their dates would not tell: what changes may be a link to their folder.
+/// Interval at which the values are reloaded. Modification times are not enough: a symlink to their folder may change.
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Has components started again, and back ends connected to, whose values were replaced, until `stop`.
+/// Restarts components and reconnects backends whose values were replaced, until `stop`.
 pub(crate) async fn follow_values(
     state: Arc<NodeState>,
     running: Arc<Running>,
@@ -40,7 +40,7 @@ pub(crate) async fn follow_values(
             }
             is_news
         });
-        // A panic in there is one of the file system's, and the next look may go well.
+        // A panic there comes from the file system, and the next attempt may succeed.
         if is_news.await.unwrap_or_default() {
             state.wake_scheduler();
         }

@@ -1,4 +1,4 @@
-//! What opens secrets on this node: its keys, and what other nodes have re-sealed to it.
+//! This node's keys for opening secrets, and the secrets that other nodes have re-sealed to it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,12 +9,12 @@ use wattle_contracts::record::{ConfigKey, Secret, Version};
 use wattle_contracts::secret::{self, SecretError};
 use zeroize::Zeroizing;
 
-/// How many secrets that were re-sealed by others are kept, sealed to this node, in memory only.
+/// Maximum number of re-sealed secrets that are cached. They stay sealed, and in memory only.
 const MAX_RESEALED: usize = 1024;
 
-/// What opens secrets on this node.
+/// Opens secrets on this node.
 pub(crate) struct Secrets {
-    /// The node's own, and those that it had before.
+    /// The node's current and previous keys.
     keys: Vec<Arc<SigningKey>>,
     /// Those that others sealed to this node, by name and version.
     resealed: Mutex<BTreeMap<ConfigKey, (Version, Secret)>>,
@@ -25,7 +25,7 @@ impl Secrets {
         Self { keys, resealed: Mutex::default() }
     }
 
-    /// What was re-sealed to this node, if it is of this version.
+    /// The cached re-sealed secret, if it has this version.
     pub(crate) fn resealed(&self, about: &ConfigKey, version: Version) -> Option<Secret> {
         let resealed = self.resealed.lock().unwrap_or_else(PoisonError::into_inner);
         resealed.get(about).filter(|(of, _)| *of == version).map(|(_, secret)| secret.clone())
@@ -47,7 +47,7 @@ impl Secrets {
         self.with_own(|key| secret::open(about, secret, key))
     }
 
-    /// The same secret, for `node`.
+    /// Re-seals a secret to `node`.
     pub(crate) fn seal_on(
         &self,
         about: &ConfigKey,
@@ -57,7 +57,7 @@ impl Secrets {
         self.with_own(|key| secret::seal_on(about, secret, key, &[node]))
     }
 
-    /// What comes of the first of this node's keys to which a secret is sealed.
+    /// The result of `attempt` with the first of this node's keys to which the secret is sealed.
     fn with_own<T>(
         &self,
         attempt: impl Fn(&SigningKey) -> Result<T, SecretError>,

@@ -1,7 +1,7 @@
-//! Copying a store to another provider, embedded or outside of the mesh, and having the apps go on there.
+//! Copies a store to another provider, embedded or external, and optionally switches the apps to it.
 //!
-//! An operator asks two nodes: the one that serves the second store to let the other one use it, and the one that serves the
-//! first store to copy.
+//! The operator sends two requests: one to the destination's node, to grant access, and one to the source's node, to
+//! run the copy.
 
 mod batches;
 mod ends;

@@ -1,5 +1,4 @@
-//! Where the data of a store is that no app declares here: of one that was removed before this node joined, only others
-//! know.
+//! Finds the home of an undeclared store. If it was removed before this node joined, only other nodes know it.
 
 use std::time::Duration;
 
@@ -16,21 +15,21 @@ use crate::apps::home_in;
 use crate::providers::ProviderHost;
 use crate::state::{NodeState, homes};
 
-/// How long each node is waited for.
+/// Timeout of the request to each node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// So many nodes are asked whether they can be the home of an empty store.
+/// Maximum number of nodes tried as the home of an empty store.
 const MAX_TRIED: usize = 8;
 
-/// So many are asked at once.
+/// Maximum number of concurrent requests.
 const ASKED_AT_ONCE: usize = 64;
 
 impl StoreAdmin {
-    /// The node that has the data of `store`, or had it last. If this node does not know, those say it that can be
-    /// reached; those of version 0.1 are not asked.
+    /// The node that has the data of `store`, or had it last. If this node does not know, it asks the reachable nodes,
+    /// except those of version 0.1.
     pub(crate) async fn find_home(&self, store: &ComponentId) -> Option<NodeId> {
         if let Some(home) = self.knows_home(store).await.ok().flatten() {
-            // It may have moved on, and its former home knows where to.
+            // The store may have moved again, and its previous home knows where.
             let is_there = home != self.state.id() && answers_transfers(&self.state, home);
             let next = if is_there { self.ask_for_home(home, store).await } else { None };
             return Some(next.unwrap_or(home));
@@ -44,11 +43,11 @@ impl StoreAdmin {
         };
         let answers = stream::iter(others).map(ask).buffer_unordered(ASKED_AT_ONCE);
         let answers: Vec<(bool, NodeId)> = answers.filter_map(std::future::ready).collect().await;
-        // Who is the home itself knows best.
+        // Prefer the answer of the home itself.
         answers.into_iter().max().map(|(_, home)| home)
     }
 
-    /// Chooses the home of a store that is empty: not one with values that it had at another time.
+    /// Chooses the home of an empty store, avoiding nodes that hold old data of it.
     pub(crate) async fn new_home(&self, store: &ComponentId, on: &Labels) -> Option<NodeId> {
         let first = self.choose_home(store, on, &[])?;
         let (mut home, mut tried) = (first, Vec::new());
@@ -71,8 +70,8 @@ impl StoreAdmin {
         Some(first)
     }
 
-    /// Whether there is nothing of `store` on this node. That the store has moved away from here is forgotten: who asks
-    /// for an empty one gives up what has moved.
+    /// Whether this node has no data of `store`. Forgets that the store has moved away: requesting an empty store
+    /// gives up the moved data.
     pub(super) async fn can_start_empty(&self, store: &ComponentId) -> anyhow::Result<bool> {
         let (tables, name) = (&self.keyvalue, store.to_string());
         let home = home_in(&self.refresher.fresh_desired_state(), store);
@@ -115,7 +114,7 @@ impl StoreAdmin {
         }
     }
 
-    /// The node that shall hold the state of a provider, chosen when its app is declared; none of `but`.
+    /// Chooses the home of a provider when its app is declared, excluding the nodes in `but`.
     fn choose_home(&self, provider: &ComponentId, on: &Labels, but: &[NodeId]) -> Option<NodeId> {
         let view = self.state.mesh()?.view();
         let mut homes = homes(&view);
@@ -132,8 +131,8 @@ fn answers_transfers(state: &NodeState, other: NodeId) -> bool {
     })
 }
 
-/// The provider that answers in the place of `store`, as its home says; `None` where it was not switched, or does not
-/// answer.
+/// The provider that `store` was switched to, according to its home; `None` if it was not switched or the home does
+/// not respond.
 pub(crate) async fn find_switched(
     state: &NodeState,
     providers: &ProviderHost,

@@ -1,4 +1,4 @@
-//! What this node has of stores.
+//! Lists the stores on this node.
 
 use anyhow::Result;
 use wattle_contracts::id::ComponentId;
@@ -11,7 +11,7 @@ use super::StoreAdmin;
 use crate::apps::home_in;
 
 impl StoreAdmin {
-    /// The stores of which something is on this node, of those that `wanted` names.
+    /// The `wanted` stores that have data on this node.
     pub(super) async fn stores_here(
         &self,
         wanted: impl Fn(&ComponentId) -> bool,
@@ -35,7 +35,7 @@ impl StoreAdmin {
                 {
                     StoreState::Disputed
                 }
-                // Only the note is left that it has moved.
+                // Only the record of its move is left.
                 (Some(Handoff::Moved { .. }), _) if size == StoreSize::default() && !damaged => {
                     continue;
                 }

@@ -1,5 +1,4 @@
-//! Ends what a crash or a partition has left of moves: publishes a record that was not published
-//! yet, and deletes copies that nobody needs.
+//! Completes moves that a crash or partition interrupted: publishes pending records, and deletes unneeded copies.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,18 +19,18 @@ use super::transfer_protocol::{Answer, Transfer, ask_node};
 use crate::apps::home_in;
 use crate::state::NodeState;
 
-/// How often it is looked whether there is something to do.
+/// Interval between checks for unfinished moves.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How often it is tried to delete a store that has just moved, and how long it is waited in between.
+/// Number of attempts to delete a store that has just moved, and the delay between them.
 const MAX_DELETE_ATTEMPTS: u32 = 10;
 const DELETE_ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Looks after the moves that are on this node's disk, until `stop`.
+/// Completes the moves that are recorded on this node's disk, until `stop`.
 pub(crate) async fn look_after_stores(stores: Arc<StoreAdmin>, stop: CancellationToken) {
     let mut interval = tokio::time::interval(CHECK_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    // What has moved away and is deleted here: its row stays, and there is nothing more to do.
+    // Stores that have moved away and are deleted here. Their rows stay, but need no further work.
     let mut settled = BTreeSet::new();
     loop {
         tokio::select! {
@@ -79,7 +78,7 @@ async fn forget_if_unused(stores: &StoreAdmin, store: &ComponentId) {
     }
 }
 
-/// Deletes what has moved away, as soon as the new home has heard that it is that.
+/// Deletes a store that has moved away, as soon as the new home knows that it is the home.
 pub(super) fn delete_soon<'a>(
     stores: &'a Arc<StoreAdmin>,
     store: &'a ComponentId,
@@ -95,7 +94,7 @@ pub(super) fn delete_soon<'a>(
     })
 }
 
-/// Whether there is nothing more to do for it.
+/// Advances the cleanup of one store. Returns whether it is finished.
 async fn look_after(
     stores: &Arc<StoreAdmin>,
     store: &ComponentId,
@@ -113,7 +112,7 @@ async fn look_after(
             Ok(false)
         }
         Handoff::Moved { to, attempt, record: None } if is_home => {
-            // Another change of the app has won. If the other node has not served the store yet, it is here again.
+            // A concurrent change of the app has won. The store returns here if the other node has not served it yet.
             let to = present(&stores.state, to)?;
             if ask_node(&stores.state, to, store, &Transfer::GiveBack { attempt }).await?
                 == Answer::Done
@@ -131,7 +130,7 @@ async fn look_after(
             }
             Ok(serves)
         }
-        // It answers for its callers as long as there are any.
+        // A switched store keeps forwarding for as long as it has callers.
         Handoff::Switched { .. } => Ok(true),
         Handoff::Received { .. } if is_home => tables.adopt(&name).await.map(|()| false),
         Handoff::Receiving { from } | Handoff::Received { from } => {

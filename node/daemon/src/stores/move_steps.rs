@@ -1,29 +1,29 @@
-//! The move of a store, as its old home goes through it.
+//! The state machine of a store move, on the old home.
 //!
-//! Up to [`Step::Leave`] nothing has happened but that the new home has a copy which is no store. That step is the
-//! moment of the move: it is on the old home's disk, with the record that names the new one, and is not undone by a
-//! crash. From then on the old home answers nobody, so nobody reads an old value or writes one that is lost.
+//! Before [`Step::Leave`], the new home only has an inactive copy. That step is the commit point: it is written to the
+//! old home's disk, with the record that names the new home, and survives a crash. From then on the old home serves no
+//! requests, so no read is stale and no write is lost.
 
-/// With so few rows written during the last round, the rest is copied while writes wait.
+/// If a round copied at most this many rows, writes are paused and the rest is copied.
 const FEW_ROWS: usize = 500;
 
-/// After so many rounds writes wait, however many there are.
+/// Maximum number of rounds before writes are paused regardless.
 const MAX_ROUNDS: u32 = 8;
 
-/// What is to be done next.
+/// The next step of a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The new home makes ready for a copy.
+    /// The new home prepares to receive a copy.
     Prepare,
     /// All values are sent to it, while the store is in use.
     CopyAll,
-    /// What was written meanwhile is sent.
+    /// The changes since the previous round are sent.
     CopyChanges,
-    /// The rest is sent, and writes wait from now on.
+    /// Writes are paused, and the remaining changes are sent.
     CopyRest,
-    /// The new home stores that it has everything.
+    /// The new home records that its copy is complete.
     Finish,
-    /// This node stores that it is the home no more.
+    /// This node records that it is no longer the home.
     Leave,
     /// The record that names the new home is published.
     Publish,
@@ -31,18 +31,18 @@ pub(super) enum Step {
     Discard,
     /// Another record has won. The new home is asked for the store, which it gives back if it has not served it.
     TakeBack,
-    /// This node stores that it is the home.
+    /// This node records that it is the home.
     Stay,
-    /// Nothing.
+    /// The move has ended.
     Over(End),
 }
 
-/// How a move has ended.
+/// The outcome of a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     /// The new home serves the store.
     Moved,
-    /// The old one does.
+    /// The old home still serves the store.
     Stayed,
     /// The old home has left, and could not publish the record yet: it goes on trying.
     Unpublished,
@@ -50,10 +50,10 @@ pub(super) enum End {
     Disputed,
 }
 
-/// What came of a step.
+/// The result of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Event {
-    /// It is done, and so many rows were sent.
+    /// The step succeeded, and sent this many rows.
     Done { rows: usize },
     /// The record is published, and another one has won.
     Superseded,
@@ -61,19 +61,19 @@ pub(super) enum Event {
     Failed,
 }
 
-/// Says what to do, step by step.
+/// The state machine of a move.
 #[derive(Debug)]
 pub(super) struct Mover {
     step: Step,
     rounds: Rounds,
 }
 
-/// Counts the rounds in which is copied what was written meanwhile.
+/// Counts the catch-up rounds.
 #[derive(Debug, Default)]
 pub(super) struct Rounds(u32);
 
 impl Rounds {
-    /// Whether the rest is to be copied while writes wait, after a round with so many rows.
+    /// Whether to pause writes and copy the rest, after a round that copied `rows` rows.
     pub(super) fn are_enough(&mut self, rows: usize) -> bool {
         self.0 += 1;
         rows <= FEW_ROWS || self.0 >= MAX_ROUNDS
@@ -86,7 +86,7 @@ impl Mover {
         Self::at(Step::Prepare)
     }
 
-    /// One that was interrupted after this node had left the store.
+    /// Resumes a move that was interrupted after this node had left the store.
     pub(super) fn resumed(is_published: bool) -> Self {
         Self::at(if is_published { Step::TakeBack } else { Step::Publish })
     }
@@ -99,13 +99,13 @@ impl Mover {
         self.step
     }
 
-    /// Whether the operator who asked for the move may still call it off.
+    /// Whether the operator can still cancel the move.
     pub(super) fn can_be_called_off(&self) -> bool {
         use Step::*;
         matches!(self.step, Prepare | CopyAll | CopyChanges | CopyRest | Finish)
     }
 
-    /// Goes on after the present step.
+    /// Advances past the current step.
     pub(super) fn handle(&mut self, event: Event) {
         use Step::*;
         let sent = match event {

@@ -1,4 +1,4 @@
-//! Moving a store from this node, its home, to another one: does what [`Mover`] says.
+//! Executes the steps of [`Mover`] to move a store from this node to a new home.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,16 +19,16 @@ use super::transfer_protocol::{Answer, Transfer};
 use super::{StoreAdmin, move_recovery};
 use crate::apps::home_in;
 
-/// Writes to a store wait so long at the most until the last of it is copied.
+/// Maximum time for which writes are paused while the last changes are copied.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(8);
 
-/// So many changed keys are looked up at a time.
+/// Maximum number of changed keys that are looked up at once.
 const CHANGES_AT_ONCE: usize = 4096;
 
-/// How many bytes of a store one message has, unless a single value has more.
+/// Size of one message in bytes, unless a single value is larger.
 const MESSAGE_BYTES: u64 = 512 << 10;
 
-/// So many messages are on their way at a time: else each would wait for the disk of the other node by itself.
+/// Maximum number of messages in flight. Pipelining lets them share the other node's disk syncs.
 const MESSAGES_AT_ONCE: usize = 4;
 
 /// One move.
@@ -45,7 +45,7 @@ pub(super) struct Move {
     sent: StoreSize,
     of: StoreSize,
     status: mpsc::Sender<MoveStatus>,
-    /// What went wrong first.
+    /// The first error.
     why: Option<String>,
 }
 
@@ -78,7 +78,7 @@ impl Move {
         }
     }
 
-    /// Takes it to its end.
+    /// Runs the move to completion.
     pub(super) async fn run(mut self, mut mover: Mover) -> End {
         let status = self.status.clone();
         let end = loop {
@@ -198,7 +198,7 @@ impl Move {
             home.map(|home| mesh.present(home)) == Some(mesh.present(self.to))
         };
         if !is_moved() {
-            // If it is refused, another one holds.
+            // A refusal means that another record takes precedence.
             let taken = mesh.take_record(self.record.clone()).await;
             if let Err(error @ (PutError::Store(_) | PutError::Stopped)) = taken {
                 bail!("the record can't be written: {error}");
@@ -228,11 +228,11 @@ impl Move {
     async fn send(&mut self, rows: Vec<Row>) -> Result<()> {
         self.sent.entries += rows.len() as u64;
         self.sent.bytes += rows.iter().map(Row::stored).sum::<u64>();
-        // Each key is in one of them: their order does not matter.
+        // Each key is in only one message, so their order does not matter.
         let messages = messages(rows).into_iter().map(|rows| self.send_message(rows));
         let messages: Vec<_> = messages.collect();
         stream::iter(messages).buffer_unordered(MESSAGES_AT_ONCE).try_collect::<()>().await?;
-        // A slow reader misses some of it.
+        // A slow reader misses some progress updates.
         let _ = self.status.try_send(MoveStatus::Copying { sent: self.sent, of: self.of });
         Ok(())
     }
@@ -241,7 +241,7 @@ impl Move {
         self.ask(&Transfer::Rows { attempt: self.attempt, rows }).await
     }
 
-    /// Asks the other node, again if the question can't have reached it.
+    /// Sends a request to the other node, and retries if it can't have been delivered.
     async fn ask(&self, what: &Transfer) -> Result<()> {
         match self.stores.ask_node_again(self.to, &self.store, what).await? {
             Answer::Done => Ok(()),

@@ -1,4 +1,4 @@
-//! What operators ask a node about stores.
+//! Operators' queries about a node's stores.
 
 use std::future::{pending, ready};
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use super::StoreAdmin;
 use crate::peers::{Question, json_line};
 
 impl StoreAdmin {
-    /// What this node has of the stores of an app, or of all apps for [`STORES_OF_ALL`].
+    /// Lists this node's stores of an app, or of all apps for [`STORES_OF_ALL`].
     pub(crate) fn answer_stores(self: &Arc<Self>, question: &Question) -> BodyStream {
         let (stores, target) = (Arc::clone(self), question.target.clone());
         let is_all = target.to_string() == STORES_OF_ALL;
         let wanted = move |store: &ComponentId| is_all || store.app == target.app;
-        // Counting takes its time, and the answer must have begun by then.
+        // Counting is slow, and the response must begin before it ends.
         lines(stream::once(async move { stores.stores_here(wanted).await }).flat_map(|stores| {
             let lines = match stores {
                 Ok(stores) => stores.into_iter().map(Ok).collect(),
@@ -46,7 +46,7 @@ impl StoreAdmin {
         lines(stream::once(async move { Ok(CheckStatus::from(stores.repair_store(store).await)) }))
     }
 
-    /// Moves a store, and tells how far that is.
+    /// Moves a store, and streams the progress.
     pub(crate) async fn answer_move(
         self: &Arc<Self>,
         question: &Question,
@@ -80,7 +80,7 @@ impl StoreAdmin {
         })))
     }
 
-    /// Copies a store, and tells how far that is.
+    /// Copies a store, and streams the progress.
     pub(crate) fn answer_copy(
         self: &Arc<Self>,
         question: &Question,
@@ -94,7 +94,7 @@ impl StoreAdmin {
         })
     }
 
-    /// Deletes what this node has of a store.
+    /// Deletes this node's data of a store.
     pub(crate) fn answer_delete(
         self: &Arc<Self>,
         question: &Question,
@@ -111,7 +111,7 @@ impl StoreAdmin {
     }
 }
 
-/// What a task tells, until it has ended.
+/// Streams the status updates of a task until it ends.
 fn told<T>(status: mpsc::Receiver<T>) -> impl Stream<Item = Result<T, CallError>> {
     stream::unfold(status, async |mut status| {
         let line = status.recv().await?;

@@ -1,4 +1,4 @@
-//! What operators ask to have done with a store.
+//! Operators' requests to move or delete a store.
 
 use std::sync::Arc;
 
@@ -21,12 +21,12 @@ use super::move_task::Move;
 use super::transfer_protocol::{Answer, Transfer, ask_node};
 use crate::apps::home_in;
 
-/// How many lines about a move or a copy may wait for a slow reader.
+/// Maximum number of status lines that are buffered for a slow reader.
 pub(super) const STATUS_LINES: usize = 16;
 
 impl StoreAdmin {
-    /// Moves a store of this node. The move goes on as long as its caller listens, and to its end
-    /// once nothing can be undone back any more.
+    /// Moves a store of this node. The move is cancelled if the caller disconnects before the commit point, and runs
+    /// to completion after it.
     pub(super) async fn move_store(
         self: &Arc<Self>,
         store: &ComponentId,
@@ -79,8 +79,7 @@ impl StoreAdmin {
         Ok(mesh.causal_context(key.clone()).await?.sign(&self.key, key, body)?)
     }
 
-    /// The record must say what is declared now, but for the home: its signer may not have known of
-    /// a change.
+    /// Checks that the record equals the current declaration except for the home. Its signer may have missed a change.
     fn check_move(&self, record: &Record, store: &ComponentId, to: NodeId) -> Result<()> {
         let mesh = self.state.mesh_started()?;
         record.verify()?;
@@ -97,7 +96,7 @@ impl StoreAdmin {
         Ok(())
     }
 
-    /// Deletes what this node has of a store that no app declares, or a copy that its home does not need.
+    /// Deletes this node's data of an undeclared store, or a copy that its home does not need.
     pub(super) async fn delete_store(
         &self,
         store: &ComponentId,

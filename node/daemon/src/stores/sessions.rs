@@ -1,4 +1,4 @@
-//! Stores of this node into which an operator has something copied: the node that does so may use them meanwhile.
+//! Sessions that let another node write to a store of this node during an operator's copy.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{ComponentId, NodeId};
 
-/// So many may be open at once.
+/// Maximum number of open sessions.
 const MAX_SESSIONS: usize = 64;
 
 /// The sessions that are open, by their number.
@@ -21,13 +21,13 @@ pub(crate) struct StoreSession {
 }
 
 impl StoreSessions {
-    /// Lets `node` use `store`; `None` where too many do already.
+    /// Lets `node` use `store`; `None` if there are too many sessions.
     pub(crate) fn open(self: &Arc<Self>, store: ComponentId, node: NodeId) -> Option<StoreSession> {
         let mut open = self.locked();
         if open.len() >= MAX_SESSIONS {
             return None;
         }
-        // Nobody guesses it: who knows it was told by the operator.
+        // The id is unguessable, so a node that knows it got it from the operator.
         let id = SmallRng::from_os_rng().random();
         open.insert(id, (store, node));
         Some(StoreSession { id, all: Arc::clone(self) })
@@ -38,7 +38,7 @@ impl StoreSessions {
         self.locked().get(&id).is_some_and(|(of, by)| of == store && *by == node)
     }
 
-    /// Whether something is copied into `store`.
+    /// Whether a copy into `store` is in progress.
     pub(crate) fn is_used(&self, store: &ComponentId) -> bool {
         self.locked().values().any(|(of, _)| of == store)
     }

@@ -1,7 +1,7 @@
-//! What two nodes say to each other of a store that moves between them, or into which one of them copies.
+//! The protocol between two nodes for moving a store, or copying into one.
 //!
-//! It travels as a call of the store by itself, so nothing on the way needs to know of it. A node of version 0.1 knows
-//! no link for such a call, and refuses it.
+//! A request travels as a call from the store to itself, so relays need not know the protocol. A node of version 0.1
+//! has no link for such a call, and refuses it.
 
 use std::time::Duration;
 
@@ -26,46 +26,46 @@ use crate::apps::home_in;
 use crate::peers::{call_header, contract};
 use crate::state::NodeState;
 
-/// The contract by which two nodes speak of a store that moves between them.
+/// The contract of store transfers.
 pub(crate) const STORE_TRANSFER: &str = "wattle:node/stores";
 
-/// How long one of these may take: it is a part of a store, or a word.
+/// Timeout of one request, which carries a part of a store or a control message.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A connection may break for so long before a move or a copy ends.
+/// Maximum connection outage that a move or copy survives.
 const MAX_OUTAGE: Duration = Duration::from_secs(5);
 
-/// So many parts of stores are taken at a time, each of which may hold a value of the largest size.
+/// Limits the parts of stores that are received at once. Each may hold a value of the largest size.
 static PARTS: Semaphore = Semaphore::const_new(4);
 
-/// What one node asks the other.
+/// A request of the transfer protocol.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Transfer {
-    /// To make ready for a copy, by the record that is to make it the home.
+    /// Prepare for a copy, given the record that will make the receiver the home.
     Prepare { attempt: u64, record: Box<Record>, size: StoreSize },
-    /// To write a part of it.
+    /// Write a part of the copy.
     Rows { attempt: u64, rows: Vec<Row> },
-    /// To store that it has everything.
+    /// Record that the copy is complete.
     Finish { attempt: u64 },
-    /// To leave the store to the asker.
+    /// Return the store to the requester.
     GiveBack { attempt: u64 },
-    /// Whether the store is its own: it serves it, or has done so until its app was removed.
+    /// Whether the receiver owns the store: it serves it, or did until its app was removed.
     Serves,
-    /// Whether it is sending the store to the asker.
+    /// Whether the receiver is sending the store to the requester.
     Sends { attempt: u64 },
-    /// Which node has the store, as far as it knows.
+    /// The store's home, as far as the receiver knows.
     Home,
-    /// Whether it can be the home of an empty store, which an operator has asked for.
+    /// Whether the receiver can be the home of an empty store that an operator has requested.
     StartEmpty,
-    /// Which provider answers in the place of the store.
+    /// The provider that the store was switched to.
     SwitchedTo,
-    /// To do something in the store, for a copy into it.
+    /// Execute an operation in the destination store of a copy.
     Operate { session: u64, request: KeyValueRequest },
-    /// Some of the keys in all its buckets, for the same.
+    /// List one page of the keys in all buckets of the destination store.
     Keys { session: u64, from: Option<String> },
 }
 
-/// What it answers.
+/// A response of the transfer protocol.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Answer {
     Done,
@@ -77,7 +77,7 @@ pub(super) enum Answer {
 }
 
 impl StoreAdmin {
-    /// The same, again if the question can't have reached the node.
+    /// Sends a request, and retries if it can't have been delivered.
     pub(super) async fn ask_node_again(
         &self,
         to: NodeId,
@@ -96,7 +96,7 @@ impl StoreAdmin {
         }
     }
 
-    /// Answers what `from` asks.
+    /// Serves a transfer request from `from`.
     pub(crate) async fn serve_transfer(
         &self,
         from: NodeId,

@@ -1,4 +1,4 @@
-//! The spans of calls: what each is called and says, by OpenTelemetry's semantic conventions.
+//! The spans of calls, with names and attributes that follow OpenTelemetry's semantic conventions.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use wattle_runtime::{CallContext, HttpOutError, KeyValueError, LocalSpan, Publis
 use super::span::{SpanKind, SpanStart};
 use super::tracer::{ActiveSpan, SpanError, Tracer, end_span};
 
-/// What runs calls, stores and messages, as conventions have a name for each such system.
+/// The system name in the spans of calls, stores and messages.
 pub(crate) const SYSTEM: &str = "wattle";
 
 impl Tracer {
@@ -54,7 +54,7 @@ impl Tracer {
         Some(LocalSpan { trace, end })
     }
 
-    /// A part of the call with this context: the context for what belongs to the part, and its span.
+    /// Begins a child span of the call. Returns the context for its work, and the span.
     pub(crate) fn span_of_part<'c>(
         &self,
         context: &'c CallContext,
@@ -77,7 +77,7 @@ fn rpc(kind: SpanKind, contract: &ContractId, function: &str, target: &Component
         .with("wattle.component", target.to_string())
 }
 
-/// An operation on a key-value store. Its keys are the app's own business.
+/// An operation on a key-value store. Its keys are private to the app, and are omitted.
 pub(crate) fn key_value(bucket: &str, operation: &Op) -> SpanStart {
     let name = match operation {
         Op::Open => "open",
@@ -105,7 +105,7 @@ pub(crate) fn blobs(function: &str, container: &str) -> SpanStart {
         .with("db.collection.name", container)
 }
 
-/// A request to a host outside of the mesh. What stands after its path may be secret, and is left out.
+/// A request to a host outside the mesh. The query is omitted, since it may contain secrets.
 pub(crate) fn http_out<B>(request: &Request<B>) -> SpanStart {
     let (method, uri) = (http_method(request.method()), request.uri());
     let (scheme, host) = (uri.scheme_str().unwrap_or("http"), uri.host().unwrap_or_default());
@@ -118,7 +118,7 @@ pub(crate) fn http_out<B>(request: &Request<B>) -> SpanStart {
         .with("server.port", port)
 }
 
-/// The method of a request, if it is one of HTTP's own: each one made up would else be a span of its own kind.
+/// The method of a request, if it is a standard one. Otherwise each invented method would create a new span name.
 pub(crate) fn http_method(method: &Method) -> &'static str {
     match *method {
         Method::GET => "GET",

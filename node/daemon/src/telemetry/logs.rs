@@ -1,4 +1,4 @@
-//! What components log, kept for a while for `wattle logs`.
+//! The logs of components, retained for `wattle logs`.
 
 mod buffer;
 mod file;
@@ -29,12 +29,12 @@ pub(crate) struct Logs {
     kept: Kept,
     /// The number of the last line.
     last: watch::Sender<u64>,
-    /// To a collector, if there is one.
+    /// The queue to the collector, if there is one.
     outlet: OnceLock<Outlet<Arc<LogLine>>>,
 }
 
 impl Logs {
-    /// Those that an earlier run has left in `folder`, and those to come.
+    /// Opens the logs, including the lines that an earlier run left in `folder`.
     pub(crate) fn open(folder: &Path) -> Self {
         let mut buffer = LogBuffer::default();
         for mut line in file::read(folder) {
@@ -52,9 +52,9 @@ impl Logs {
         Self { file, kept, last, outlet: OnceLock::new() }
     }
 
-    /// Passes on each line from now on.
+    /// Exports each line from now on.
     pub(crate) fn export(&self, outlet: Outlet<Arc<LogLine>>) {
-        // There is one node for each, which does this once.
+        // Each instance belongs to one node, which calls this once.
         _ = self.outlet.set(outlet);
     }
 

@@ -15,10 +15,10 @@ use super::outlet::Outlet;
 /// The longest text of one field, in bytes.
 const MAX_FIELD: usize = 8 * 1024;
 
-/// What the connection to the collector logs would be sent over it, and be a reason to log again.
+/// Log targets that are not exported: exporting the collector connection's own logs would cause a feedback loop.
 const TRANSPORT: [&str; 2] = ["hyper", "rustls"];
 
-/// Where lines go, once there is a collector. A process has one log, and runs one node.
+/// The queue to the collector, once there is one. A process has one log, and runs one node.
 static OUTLET: OnceLock<Outlet<NodeLogLine>> = OnceLock::new();
 
 /// A line that the node logged.
@@ -32,13 +32,13 @@ pub(crate) struct NodeLogLine {
     pub(crate) fields: Vec<(&'static str, String)>,
 }
 
-/// Passes on what the node logs.
+/// Exports the node's log.
 pub struct NodeLogExport;
 
 impl NodeLogExport {
-    /// From now on, to `outlet`.
+    /// Starts exporting to `outlet`.
     pub(crate) fn begin(outlet: Outlet<NodeLogLine>) {
-        // There is one already where a program starts two nodes: it stays.
+        // If a program starts two nodes, the first outlet stays.
         _ = OUTLET.set(outlet);
     }
 }
@@ -75,7 +75,7 @@ impl Visit for Fields {
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         let mut text = Bounded(String::new());
-        // Only what is too long is an error.
+        // The only possible error is truncation.
         _ = write!(text, "{value:?}");
         let text = redact(&text.0).into_owned();
         match field.name() {
@@ -85,7 +85,7 @@ impl Visit for Fields {
     }
 }
 
-/// Text that ends where it would become too long.
+/// Text that is truncated at a maximum length.
 struct Bounded(String);
 
 impl fmt::Write for Bounded {

@@ -1,18 +1,18 @@
-//! Where telemetry waits for its exporter. Who puts something in never waits: what finds no room is counted, and gone.
+//! The queue between telemetry and its exporter. Producers never block: items that don't fit are counted and dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
-/// The way in.
+/// The sending end of the queue.
 #[derive(Debug)]
 pub(crate) struct Outlet<T> {
     queue: Sender<T>,
     counts: Arc<ExportCounts>,
 }
 
-/// What has become of one kind of telemetry.
+/// The numbers of sent and lost items of one signal.
 #[derive(Debug, Default)]
 pub(crate) struct ExportCounts {
     sent: AtomicU64,
@@ -20,7 +20,7 @@ pub(crate) struct ExportCounts {
 }
 
 impl<T> Outlet<T> {
-    /// A queue for so many, and its other end.
+    /// Creates a queue with capacity `size`, and returns both ends.
     pub(crate) fn new(size: usize, counts: &Arc<ExportCounts>) -> (Self, Receiver<T>) {
         let (queue, received) = mpsc::channel(size);
         (Self { queue, counts: Arc::clone(counts) }, received)
@@ -34,17 +34,17 @@ impl<T> Outlet<T> {
 }
 
 impl ExportCounts {
-    /// So many, a collector has taken.
+    /// Counts items that a collector has accepted.
     pub(crate) fn add_sent(&self, count: u64) {
         self.sent.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// So many are gone.
+    /// Counts items that were lost.
     pub(crate) fn add_lost(&self, count: u64) {
         self.lost.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// How many were taken, and how many are gone.
+    /// The numbers of sent and lost items.
     pub(crate) fn read(&self) -> (u64, u64) {
         (self.sent.load(Ordering::Relaxed), self.lost.load(Ordering::Relaxed))
     }

@@ -1,4 +1,4 @@
-//! How many requests are recorded.
+//! The sampling rate of traces.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,14 +11,14 @@ impl SampledShare {
     pub(crate) const ALL: Self = Self(1.0);
     pub(crate) const NONE: Self = Self(0.0);
 
-    /// Whether a request is among them that has drawn this number between 0 and 1.
+    /// Whether a request is sampled, given its random number between 0 and 1.
     pub(super) fn covers(self, drawn: f64) -> bool {
         drawn < self.0
     }
 }
 
 impl Default for SampledShare {
-    /// Enough to see where time goes, at a cost that nobody sees.
+    /// Enough to see where time goes, at negligible cost.
     fn default() -> Self {
         Self(0.01)
     }
@@ -42,7 +42,7 @@ impl FromStr for SampledShare {
 
 impl fmt::Display for SampledShare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // In ten-thousandths, as not every share has an end in binary digits.
+        // Round to four decimals, since not every share is exact in binary.
         write!(f, "{}%", (self.0 * 1e6).round() / 1e4)
     }
 }

@@ -1,11 +1,11 @@
-//! One step of a request, as it is told to a collector.
+//! Spans, as they are exported to a collector.
 
 use std::time::{Duration, SystemTime};
 
-/// The longest text in a span, in bytes: names of subjects, hosts and paths are users' own.
+/// Maximum length of a text in a span, in bytes. Subjects, hosts and paths come from users.
 const MAX_TEXT: usize = 512;
 
-/// Which side of what a span is, in OpenTelemetry's words.
+/// OpenTelemetry's span kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SpanKind {
     Internal,
@@ -15,7 +15,7 @@ pub(crate) enum SpanKind {
     Consumer,
 }
 
-/// What is known when a span begins.
+/// The data that is known when a span begins.
 #[derive(Debug)]
 pub(crate) struct SpanStart {
     pub(super) kind: SpanKind,

@@ -1,32 +1,31 @@
-//! The trace that a request from outside belongs to, and that one to the outside is told (W3C Trace Context,
-//! section 3.2).
+//! Trace propagation in incoming and outgoing HTTP requests (W3C Trace Context, section 3.2).
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use wattle_contracts::call::TraceContext;
 
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// What a client says of the trace that its request belongs to.
+/// The trace context that a client has sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct ClientTrace {
-    /// The default where it says nothing.
+    /// The default if the client sent none.
     pub(crate) context: TraceContext,
     /// Whether it is recorded, where the client decides that.
     pub(crate) is_sampled: Option<bool>,
 }
 
-/// The trace that `headers` name; none where they name none, or badly.
+/// Parses the trace in `headers`. A missing or malformed header gives no trace.
 pub(crate) fn of(headers: &HeaderMap) -> ClientTrace {
     let value = headers.get(&TRACEPARENT).and_then(|value| value.to_str().ok());
     let Some((text, context)) = value.and_then(|text| Some((text, parse(text)?))) else {
         return ClientTrace::default();
     };
-    // The last bit of the flags. Whatever else stands there is for later versions.
+    // The last bit of the flags. The others are reserved for later versions.
     let flags = text.split('-').nth(3).and_then(|flags| u8::from_str_radix(flags, 16).ok());
     ClientTrace { context, is_sampled: flags.map(|flags| flags & 1 == 1) }
 }
 
-/// Says in `headers` that what they are sent with belongs to `trace`, if that is recorded.
+/// Writes `trace` to `headers`, if it is sampled.
 pub(crate) fn put(headers: &mut HeaderMap, trace: &TraceContext) {
     if !trace.is_recorded() {
         return;
@@ -104,7 +103,7 @@ mod tests {
             prop_assert_eq!(parse(&written(version, &context, rest)), Some(context));
         }
 
-        /// A client outside sends it: nothing in it is read that does not stand there.
+        /// The header is untrusted input: parsing must return only what it contains.
         #[test]
         fn no_header_is_misread(
             text in "[0-9a-fA-F+-]{0,8}-[0-9a-f]{30,34}-[0-9a-fg+]{14,18}(-.{0,4})?",

@@ -1,7 +1,7 @@
-//! Spans of requests: begun where a request comes to this node or leaves it, and never in a component.
+//! Spans of requests. They begin where a request enters or leaves this node, never inside a component.
 //!
-//! Whether a request is recorded is decided once, where it comes in from outside of the mesh. What travels with its
-//! calls says so ([`TraceContext::is_recorded`]), and all that the others cost is that this is looked at.
+//! Sampling is decided once, where a request enters the mesh. The decision travels with its calls
+//! ([`TraceContext::is_recorded`]), so an unsampled request costs only that check.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -17,7 +17,7 @@ use super::sampled_share::SampledShare;
 use super::span::{AttributeValue, Span, SpanStart, cut};
 use super::trace_context::ClientTrace;
 
-/// Takes the spans of this node, if anybody wants them.
+/// Records the spans of this node, if tracing is enabled.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tracer(Option<Arc<Recorder>>);
 
@@ -27,22 +27,22 @@ struct Recorder {
     spans: Outlet<Span>,
 }
 
-/// Which requests are recorded.
+/// The sampling policy.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Sampling {
-    /// So many of them.
+    /// The share of requests that are sampled.
     pub(crate) share: SampledShare,
-    /// Instead, those of which a proxy in front says that it records them.
+    /// Whether a trusted proxy's sampling decision takes precedence.
     pub(crate) follows_proxies: bool,
 }
 
 impl Tracer {
-    /// Records those requests.
+    /// A tracer that samples by `sampling`.
     pub(crate) fn new(sampling: Sampling, spans: Outlet<Span>) -> Self {
         Self(Some(Arc::new(Recorder { sampling, spans })))
     }
 
-    /// Whether it records any.
+    /// Whether tracing is enabled.
     pub(crate) fn is_on(&self) -> bool {
         self.0.is_some()
     }
@@ -52,8 +52,8 @@ impl Tracer {
         self.0.as_ref().is_some_and(|recorder| recorder.sampling.follows_proxies)
     }
 
-    /// Begins the trace of what comes from outside of the mesh, or continues that of its client. Its first span is there
-    /// if it is recorded.
+    /// Begins the trace of an external request, or continues its client's. Returns the first span if the trace is
+    /// sampled.
     pub(crate) fn begin_trace(
         &self,
         client: ClientTrace,
@@ -120,7 +120,7 @@ impl ActiveSpan {
         Self(Box::new(Active { recorder, begun: Instant::now(), span: Some(span) }))
     }
 
-    /// What travels with calls that are a part of it.
+    /// The context for the calls within this span.
     pub(crate) fn context(&self) -> TraceContext {
         let ids = self.0.span.as_ref().map(|span| (span.trace_id, span.id));
         let (trace_id, parent_span) = ids.unwrap_or_default();
@@ -163,7 +163,7 @@ impl Drop for ActiveSpan {
     }
 }
 
-/// Ends the span that there may be, with an error if there was one.
+/// Ends the span, if there is one, and records any error.
 pub(crate) fn end_span<T, E: SpanError>(span: Option<ActiveSpan>, outcome: &Result<T, E>) {
     let Some(mut span) = span else { return };
     if let Err(error) = outcome {
@@ -172,12 +172,12 @@ pub(crate) fn end_span<T, E: SpanError>(span: Option<ActiveSpan>, outcome: &Resu
     span.end();
 }
 
-/// An error as spans have it.
+/// An error that can be recorded in a span.
 pub(crate) trait SpanError: Display {
-    /// One of a few names.
+    /// A low-cardinality name of the error.
     fn kind_name(&self) -> &str;
 
-    /// What may be told of it.
+    /// The description that is safe to export.
     fn why(&self) -> String {
         self.to_string()
     }

@@ -1,4 +1,4 @@
-//! What operators read of timers: in the log, and in `wattle apps`.
+//! Reports about timers, for the log and for `wattle apps`.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub(crate) fn last_runs(records: &Records) -> BTreeMap<TimerId, LastRun> {
     last
 }
 
-/// Tells the log what the state machine reports. What it wants done is not for the log.
+/// Logs the state machine's reports. Its commands are not logged.
 pub(super) fn log(output: &Output) {
     match output {
         Output::Failed { firing, why, again } => {
@@ -67,7 +67,7 @@ pub(super) fn log(output: &Output) {
     }
 }
 
-/// A row of runs, in words.
+/// Describes a series of runs.
 fn row(run: &TimerRun) -> String {
     let last = rfc3339(run.planned.0);
     match run.count {

@@ -1,5 +1,5 @@
-//! The copy of the data folder. For the owner of the socket alone: it holds the node's key, and is
-//! written where the request says.
+//! Backups of the data folder. Restricted to the socket's owner: a backup contains the node's key, and is written to a
+//! path from the request.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -51,7 +51,7 @@ pub(super) async fn run(
     let context = CallContext::new(Source::Operator, deadline);
     let start = CommandStart::new(arguments, environment, &stdin);
     match router.run_command(context, &target, start, stdin.into(), signed).await {
-        // What breaks off on the way is the last line: the head of the answer is gone by then.
+        // The response head is already sent, so a later failure becomes the last line.
         Ok(lines) => ndjson(Body::from_stream(lines.map(|line| {
             Ok::<_, Infallible>(line.unwrap_or_else(|error| CommandLine::Failed(error).to_bytes()))
         }))),

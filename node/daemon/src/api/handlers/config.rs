@@ -42,7 +42,7 @@ pub(super) async fn change(
     }
 }
 
-/// Every value that a component reads, and those of components that nobody has declared (yet).
+/// Every value that a component reads, and those of components that are not declared (yet).
 fn all(state: &NodeState) -> ConfigReply {
     let desired = state.desired();
     let mut values: BTreeMap<(ComponentId, String), ConfigInfo> = BTreeMap::new();

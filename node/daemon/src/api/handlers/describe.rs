@@ -1,4 +1,4 @@
-//! The node's knowledge as the API tells it.
+//! Converts the node's state into API responses.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ fn describe_certificate(mesh: &Mesh, node: NodeId, now: UnixMillis) -> Option<Ce
     })
 }
 
-/// Where others see a node otherwise than `me`.
+/// The differences between other nodes' views of a node and the view of `me`.
 fn differences(view: &View, me: NodeId) -> Vec<Difference> {
     let Some(own) = view.node(me) else { return Vec::new() };
     let (Some(mine), cell) = (own.sees.as_ref(), &own.cell) else { return Vec::new() };
@@ -68,7 +68,7 @@ fn differences(view: &View, me: NodeId) -> Vec<Difference> {
     reports
         .flat_map(|(by, report)| {
             view.nodes.keys().filter(move |of| **of != by).filter_map(move |of| {
-                // Of another cell, most see nothing by themselves.
+                // Most nodes do not observe other cells directly.
                 if [by, *of].iter().any(|id| view.node(*id).is_none_or(|n| n.cell != *cell)) {
                     return None;
                 }
@@ -133,7 +133,7 @@ pub(super) fn apps(
     let runs = state.mesh().map(|mesh| last_runs(&mesh.records())).unwrap_or_default();
     let with_timers = |app: &App| {
         let update = desired.update(&app.name);
-        // While nodes run two versions, it is that which is to run everywhere.
+        // During a rollout, this is the target version.
         let new = update.filter(|update| update.outcome.is_mixed()).map(|update| &update.declared);
         let app = new.unwrap_or(app);
         AppInfo {
@@ -161,8 +161,9 @@ pub(super) fn apps(
     AppsReply { apps, compiling, clock_off, names: view.nodes.values().filter_map(named).collect() }
 }
 
-/// The other nodes that compile a component. They don't say so: it is where a node should run it,
-/// has fetched it, and neither runs it, nor says why not, nor waits for its turn in an update.
+/// The other nodes that are compiling a component. Nodes don't report this, so it is inferred: the node should run the
+/// component and has fetched it, but does not run it, reports no failure, and is not waiting for its turn in an
+/// update.
 fn compiling_elsewhere(component: &ComponentInfo, view: &View) -> Vec<CompilingInfo> {
     let compiles = |node: &&NodeId| {
         !component.running.contains(node)
@@ -275,14 +276,14 @@ fn describe_update(
     })
 }
 
-/// What nodes have written with short ids, with the names of these nodes before them.
+/// Prefixes the short node ids in `text` with the nodes' names.
 fn with_names(text: String, view: &View) -> String {
     let named = view.nodes.values().filter_map(|node| Some((node.id.short(), node.name.as_ref()?)));
     named.fold(text, |text, (short, name)| text.replace(&short, &format!("{name} {short}")))
 }
 
 fn describe_range(range: &ReplicaRange, id: &ComponentId, view: &View) -> RangeInfo {
-    // Nodes of other cells say nothing of their load.
+    // Nodes of other cells don't report their load.
     let runs = |node: &&NodeView| !node.from_summary && node.runs.components.contains_key(id);
     let busy = view.alive().filter(runs).map(|node| u32::from(node.load.of(id).busy_percent));
     let busy: Vec<u32> = busy.collect();
@@ -314,7 +315,7 @@ fn describe_timer(app: &App, spec: &TimerSpec, runs: &BTreeMap<TimerId, LastRun>
     }
 }
 
-/// The nodes that are alive and say that they serve `id` in a version that counts.
+/// The live nodes that report serving `id` in a version that is in force.
 pub(super) fn serving(view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
     let serves = |node: &&NodeView| {
         node.runs.components.get(id).is_some_and(|said| desired.accepts(id, said))
@@ -322,7 +323,7 @@ pub(super) fn serving(view: &View, desired: &DesiredState, id: &ComponentId) -> 
     view.alive().filter(serves).map(|node| node.id).collect()
 }
 
-/// The nodes that serve `id` in the version which is to run everywhere, and those that serve it in another.
+/// The nodes that serve the target version of `id`, and those that serve another version.
 fn by_version(view: &View, desired: &DesiredState, id: &ComponentId) -> (Vec<NodeId>, Vec<NodeId>) {
     let wanted = desired.wanted_declaration(id);
     let (mut current, mut others) = (Vec::new(), Vec::new());
@@ -336,7 +337,8 @@ fn by_version(view: &View, desired: &DesiredState, id: &ComponentId) -> (Vec<Nod
     (current, others)
 }
 
-/// Those that serve it in the version before. That a node has proven the new one may be known before it says what it runs.
+/// The nodes that serve the previous version. A node's verdict on the new version may arrive before its report of what
+/// it runs.
 fn former(updates: &Updates, view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
     let update = desired.update(&id.app).filter(|_| desired.is_on_trial(id));
     let Some(update) = update.and_then(AppUpdate::update) else { return Vec::new() };
@@ -347,8 +349,8 @@ fn former(updates: &Updates, view: &View, desired: &DesiredState, id: &Component
     view.alive().filter(waits).map(|other| other.id).collect()
 }
 
-/// The nodes that are alive and say that they can't run `id` as it is declared now, and why. What
-/// failed as it was declared before says nothing of it.
+/// The live nodes that report failing to run the current declaration of `id`, with the reasons. Failures of earlier
+/// declarations are ignored.
 fn failing(view: &View, desired: &DesiredState, id: &ComponentId) -> BTreeMap<NodeId, String> {
     let current = desired.wanted_declaration(id);
     let failed = |node: &NodeView| {

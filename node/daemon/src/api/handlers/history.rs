@@ -1,4 +1,4 @@
-//! What became of the changes of one key.
+//! The history of one record key.
 
 use wattle_contracts::record::{App, AppVersion, Record, RecordBody, RecordKey, VersionHealth};
 use wattle_mesh_core::app_versions::Versions;
@@ -14,7 +14,7 @@ pub(super) async fn history(
     key: &RecordKey,
 ) -> HistoryReply {
     let mesh = state.mesh();
-    // Before the records are looked at: it may have to wait.
+    // This may wait, so do it before reading the records.
     let has_versions = match mesh.filter(|_| matches!(key, RecordKey::App(_))) {
         Some(mesh) => counts_versions(mesh).await,
         None => false,
@@ -86,7 +86,7 @@ fn version_info(
     }
 }
 
-/// An app in one form for operators, whatever form it is signed in.
+/// An app in the canonical form for operators, regardless of its signed encoding.
 fn app_body(app: &App) -> Option<serde_json::Value> {
     serde_json::to_value(RecordBody::App(Box::new(app.clone()))).ok()
 }

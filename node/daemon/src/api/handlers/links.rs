@@ -16,7 +16,7 @@ use crate::apps::ChangeError;
 use crate::deploy::Deployer;
 use crate::state::NodeState;
 
-/// A link's place in the API: app, component, name, contract.
+/// The path parameters of a link: app, component, name, contract.
 type At = Path<(String, String, String, String)>;
 
 pub(super) async fn list(State(state): State<Arc<NodeState>>) -> Json<LinksReply> {

@@ -1,4 +1,4 @@
-//! Messages: publishing them, and what waits for whom.
+//! Messages: publishing, and the backlog of each group.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::calls::CallRouter;
 use crate::calls::messaging::Publication;
 use crate::state::NodeState;
 
-/// The paths of messages.
+/// The routes for messages.
 pub(super) fn routes() -> Router<Shared> {
     Router::new()
         .route("/v1/messages", post(publish))

@@ -1,4 +1,4 @@
-//! What operators ask about nodes: the answers are streamed, a JSON object on each line.
+//! Operators' queries about nodes. Responses are streamed, one JSON object per line.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::peers::Question;
 use crate::questions::QuestionService;
 use crate::telemetry::Logs;
 
-/// Asks any node, through this one.
+/// Queries any node through this one.
 pub(super) async fn ask(
     State(questions): State<Arc<QuestionService>>,
     Extension(caller): Extension<Caller>,
@@ -44,7 +44,7 @@ pub(super) async fn ask(
     }
 }
 
-/// Asks several nodes at once. Their lines come as they arrive, each with its node.
+/// Queries several nodes at once. Lines are streamed as they arrive, each tagged with its node.
 pub(super) async fn ask_all(
     State(questions): State<Arc<QuestionService>>,
     Extension(caller): Extension<Caller>,
@@ -84,7 +84,7 @@ async fn answer(
     questions.ask(to, Question { target, name: question, arguments }, proof).await
 }
 
-/// The lines with which one node answers, and one that ends them.
+/// The response lines of one node, followed by an end marker.
 fn lines_of(
     questions: Arc<QuestionService>,
     request: QuestionRequest,
@@ -95,7 +95,7 @@ fn lines_of(
         CallError::new(ErrorKind::Internal, format!("its response can't be read: {why}"))
     };
     let values = once(async move { answer(&questions, request).await }).flat_map(move |answer| {
-        // Read, and written again: what another node has sent must not pass for the answer of a third.
+        // Parse and serialize again, so that one node can't forge the response of another.
         match answer {
             Ok(answer) => json_lines::<Value, _>(answer, broken).boxed(),
             Err(error) => iter([Err(error)]).boxed(),
@@ -108,7 +108,7 @@ fn lines_of(
     lines.chain(iter([text(None, None)])).boxed()
 }
 
-/// [`LogQuery`], as a query writes it.
+/// [`LogQuery`] as URL query parameters.
 #[derive(Deserialize)]
 pub(super) struct LogsQuery {
     lines: Option<usize>,
@@ -119,7 +119,7 @@ pub(super) struct LogsQuery {
     of: Option<String>,
 }
 
-/// What the components of this node log.
+/// The logs of this node's components.
 pub(super) async fn logs(
     State(logs): State<Arc<Logs>>,
     State(stop): State<CancellationToken>,

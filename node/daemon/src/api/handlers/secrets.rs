@@ -1,4 +1,4 @@
-//! Secrets: `/v1/secrets`. Values come sealed, and never go out.
+//! Secrets: `/v1/secrets`. Values arrive sealed, and are never returned.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ async fn list(
     Json(SecretsReply { secrets: all })
 }
 
-/// The secrets that apps declare to be values of the nodes that they run on.
+/// The secrets that apps declare as node values.
 fn of_nodes(state: &NodeState) -> Vec<SecretInfo> {
     let desired = state.desired();
     let mut all = Vec::new();
@@ -81,7 +81,7 @@ fn of_nodes(state: &NodeState) -> Vec<SecretInfo> {
     all
 }
 
-/// To whom a secret of this component is to be sealed.
+/// The nodes to which a secret of this component must be sealed.
 async fn nodes(
     State(deployer): State<Arc<Deployer>>,
     Path((app, component)): Path<(String, String)>,

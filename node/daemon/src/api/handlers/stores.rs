@@ -1,5 +1,5 @@
-//! What is to be known and signed before a store moves or is copied: `/v1/stores`. That itself is asked of the nodes that
-//! serve the stores.
+//! Planning of store moves and copies: `/v1/stores`. The operation itself is requested from the nodes that serve the
+//! stores.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(super) async fn plan_copy(
     answer(stores.plan_copy(&store, &request))
 }
 
-/// The store that the path names, and what is asked about it.
+/// Extracts the store from the path, and the request from the body.
 fn asked<T>(
     Path((app, name)): Path<(String, String)>,
     request: Result<Json<T>, JsonRejection>,

@@ -1,4 +1,4 @@
-//! Which machines may fail, and what breaks if others do.
+//! Fault tolerance: the machines that may fail, and the effect of losing the others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::failure;
 use crate::refresh::StateRefresher;
 use crate::state::NodeState;
 
-/// So many machines are named in the first sentence.
+/// Maximum number of machines named in the summary.
 const MAX_NAMED: usize = 3;
 
 #[derive(Deserialize)]
@@ -53,7 +53,7 @@ fn describe(view: &View, desired: &DesiredState, only: Option<&AppName>) -> Surv
     });
     let members: Vec<Member<'_>> = members.collect();
     let holds = |node: NodeId, id: &ComponentId, digest: Digest| {
-        // Of those in other cells it is only known what they run.
+        // For nodes in other cells, only the running components are known.
         let holds = |node: &NodeView| {
             let runs = node.from_summary && node.runs.components.contains_key(id);
             runs || node.runs.artifacts.contains(&digest)
@@ -82,7 +82,7 @@ fn describe(view: &View, desired: &DesiredState, only: Option<&AppName>) -> Surv
     }
 }
 
-/// The answer in one sentence.
+/// A one-sentence summary.
 fn summary(tolerance: &FaultTolerance, machines: usize, names: &Names) -> String {
     let FaultTolerance { missing: lacking, single, pairs } = tolerance;
     let broken = match lacking.first() {
@@ -141,7 +141,7 @@ fn loss(need: &Need, why: String) -> Loss {
     Loss { kind: kind.into(), of, why }
 }
 
-/// Why something breaks with the machines that are `there`.
+/// Describes how `need` depends on the machines that `there` names.
 fn dependence(need: &Need, there: &str) -> String {
     match need {
         Need::Store(id) => format!("{}'s store {} is {there}", id.app, id.name),
@@ -152,7 +152,7 @@ fn dependence(need: &Need, there: &str) -> String {
     }
 }
 
-/// What is wrong where no machine has what is needed.
+/// Describes a need that no machine meets.
 fn missing(need: &Need) -> String {
     match need {
         Need::Store(id) => format!("the machine with {}'s store {} is unreachable", id.app, id.name),

@@ -28,7 +28,7 @@ use crate::api::caller::Caller;
 use crate::deploy::{ApplyError, Deployer, drafting};
 use crate::state::NodeState;
 
-/// The paths of trust.
+/// The routes for members and operators.
 pub(super) fn routes() -> Router<Shared> {
     Router::new()
         .route("/v1/records", post(take))
@@ -40,8 +40,8 @@ pub(super) fn routes() -> Router<Shared> {
         .route("/v1/papers/{node}", get(certificate_of))
 }
 
-/// A client that signs itself gets drafts of what it asks for, in the place of having it done. Over
-/// the network callers get nothing else: the node signs nothing for them.
+/// Returns drafts, instead of applying the change, to a client that signs its own records. Network callers always get
+/// drafts: the node signs nothing for them.
 pub(super) async fn draft(
     State(state): State<Arc<NodeState>>,
     request: Request,
@@ -84,7 +84,7 @@ pub(super) async fn draft(
     }
 }
 
-/// Takes a record that an operator signed beside this node.
+/// Accepts a record that an operator has signed outside the node.
 async fn take(
     State(deployer): State<Arc<Deployer>>,
     request: Result<Json<RecordRequest>, JsonRejection>,
@@ -104,7 +104,7 @@ async fn take(
     }
 }
 
-/// Takes many configuration values that an operator signed.
+/// Accepts a batch of configuration values that an operator has signed.
 async fn take_batch(
     State(deployer): State<Arc<Deployer>>,
     request: Result<Json<BatchRequest>, JsonRejection>,
@@ -117,7 +117,7 @@ async fn take_batch(
         Ok(records) => records,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    // An app is declared under a lock, and with its earlier version kept.
+    // Apps can't be batched: they are declared under a lock, and their previous version is kept.
     if let Some(other) = records.iter().find(|record| !matches!(record.key, RecordKey::Config(_))) {
         let why = format!("{} is not a configuration value: send it to /v1/records", other.key);
         return failure(StatusCode::BAD_REQUEST, why);
@@ -172,8 +172,8 @@ async fn causal_context(State(state): State<Arc<NodeState>>, Path(key): Path<Str
     }
 }
 
-/// What stays: when operators come, what nodes had declared; when a key is revoked, what it signed
-/// and who came by it, as far as this node knows.
+/// The fingerprints of the records to retain, as far as this node knows: those that nodes declared before operators
+/// were introduced, or those signed by a revoked key and the members that it admitted.
 async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> Response {
     let Some(mesh) = state.mesh() else { return starting() };
     let (records, mut former) = (mesh.records(), Vec::new());
@@ -183,7 +183,7 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
         (_, Ok(Revoked::Node(node))) => {
             let mut all = of_writer(&records, node);
             all.extend(of_renewer(&records, node));
-            // Who follows it stays, if it was the node's old key that is revoked.
+            // If a node's old key is revoked, its successor stays.
             let successor = mesh.rights().successor(node);
             all.extend(successor.map(|node| Fingerprint::of_member(node.as_bytes())));
             former = mesh.rights().before(node).map(|(node, _)| node).collect();
@@ -203,7 +203,7 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
     }
 }
 
-/// What the key signed that the authority has now, and what those signed whom it invited.
+/// The records signed by the authority's current key, and by those it invited.
 fn of_authority(mesh: &Mesh, records: &Records) -> BTreeSet<Fingerprint> {
     let (id, authority) = (mesh.mesh_id(), mesh.rights().authority());
     let mut all = of_writer(records, NodeId::from_bytes(*authority.as_bytes()));
@@ -320,14 +320,13 @@ async fn operators(State(state): State<Arc<NodeState>>) -> Response {
     .into_response()
 }
 
-/// The certificates that count of all members.
+/// The effective certificates of all members.
 async fn certificates(State(state): State<Arc<NodeState>>) -> Response {
     let Some(mesh) = state.mesh() else { return starting() };
     in_text(&mesh.certificates(WallClock::default().now()))
 }
 
-/// The certificate that counts of one node, whether it is good now or not; none if this node knows
-/// none.
+/// The effective certificate of one node, valid or not; none if this node knows none.
 async fn certificate_of(State(state): State<Arc<NodeState>>, Path(node): Path<String>) -> Response {
     let node: NodeId = match node.parse() {
         Ok(node) => node,
@@ -344,7 +343,7 @@ fn in_text(certificates: &[NodeCertificate]) -> Response {
     }
 }
 
-/// Hands a new certificate on to the node that it is for.
+/// Delivers a new certificate to the node that it is for.
 async fn certificate(
     State(state): State<Arc<NodeState>>,
     request: Result<Json<CertificateRequest>, JsonRejection>,

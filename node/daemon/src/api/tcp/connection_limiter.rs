@@ -1,4 +1,4 @@
-//! How many connections there are, by who and where they come from.
+//! Connection limits, by operator and by source address.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -12,21 +12,19 @@ use wattle_mesh_core::rate_limiter::{Config, ConnectionRateLimiter, RateLimited}
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::rate_limit_prefix;
 
-/// Connections at once that have shown no valid token yet: those of sixteen addresses that have as
-/// many as one may, so that it takes many to keep out who comes from another one.
+/// Maximum number of unauthenticated connections. It is sixteen times the limit per address, so that it takes many
+/// addresses to lock out other clients.
 const MAX_UNAUTHENTICATED: usize = 256;
 
-/// Connections at once that have; and how many of these with the tokens of one operator, so that it takes some
-/// to keep the others out.
+/// Maximum number of authenticated connections, in total and per operator. One operator can't lock out the others.
 const MAX_AUTHENTICATED: usize = 64;
 const OF_ONE_OPERATOR: usize = 16;
 
-/// How often one address may show a bad token in a row, and how long it waits for each one after
-/// that.
+/// Rate limit of invalid tokens per address: the burst size, and the delay for each further token.
 const MAX_BAD_TOKENS: u32 = 20;
 const BAD_TOKEN_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Counts who is there.
+/// Counts the open connections.
 pub(in crate::api) struct ConnectionLimiter {
     started: Instant,
     by_address: Mutex<ConnectionRateLimiter<IpAddr>>,
@@ -37,7 +35,7 @@ pub(in crate::api) struct ConnectionLimiter {
     operators: Mutex<BTreeMap<OperatorKey, usize>>,
 }
 
-/// One connection's place.
+/// The slot of one connection.
 pub(in crate::api) struct ConnectionSlot {
     limiter: Arc<ConnectionLimiter>,
     from: SocketAddr,
@@ -45,22 +43,22 @@ pub(in crate::api) struct ConnectionSlot {
 }
 
 enum Held {
-    /// By an unknown caller.
+    /// Held by an unauthenticated caller.
     Waiting { _permit: OwnedSemaphorePermit },
-    /// By an operator.
+    /// Held by an operator.
     Inside { _permit: OwnedSemaphorePermit, operator: OperatorKey },
 }
 
-/// Why a connection finds no place.
+/// The reason why a connection gets no slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(in crate::api) enum NoSlot {
-    /// Its address has enough of them, or comes too often.
+    /// Its address has too many connections, or connects too often.
     #[error(transparent)]
     RateLimited(#[from] RateLimited),
-    /// All are taken.
+    /// All slots are taken.
     #[error("too many connections to the API at once")]
     Full,
-    /// This operator has enough of them.
+    /// This operator has too many connections.
     #[error("this operator already has {OF_ONE_OPERATOR} connections to the API")]
     Operator,
 }
@@ -83,7 +81,7 @@ impl ConnectionLimiter {
         }
     }
 
-    /// A client connects.
+    /// Allocates a slot for a new connection.
     pub(super) fn check(self: &Arc<Self>, from: SocketAddr) -> Result<ConnectionSlot, NoSlot> {
         let mut by_address = lock(&self.by_address);
         let address = rate_limit_prefix(from.ip());
@@ -102,25 +100,25 @@ impl ConnectionLimiter {
 }
 
 impl ConnectionSlot {
-    /// Where the connection comes from.
+    /// The client's address.
     pub(in crate::api) fn from(&self) -> IpAddr {
         self.from.ip()
     }
 
-    /// Whether so many bad tokens came from there that none is looked at for now. Who is inside is
-    /// not kept out by others at the same address.
+    /// Whether the address is rate-limited because of invalid tokens. Authenticated connections from the same address
+    /// are not affected.
     pub(in crate::api) fn is_limited(&self) -> bool {
         let waits = matches!(*lock(&self.held), Held::Waiting { .. });
         waits && lock(&self.limiter.failed_tokens).is_limited(self.limiter.now(), &self.address())
     }
 
-    /// A token that came from there is not valid.
+    /// Counts an invalid token from this address.
     pub(in crate::api) fn lied(&self) {
-        // That it is one too many is seen when the next one comes.
+        // The limit is enforced when the next token arrives.
         let _ = lock(&self.limiter.failed_tokens).check(self.limiter.now(), self.address());
     }
 
-    /// This operator is at the other end.
+    /// Marks the connection as authenticated by `operator`.
     pub(in crate::api) fn come_in(&self, operator: OperatorKey) -> Result<(), NoSlot> {
         let mut held = lock(&self.held);
         if matches!(*held, Held::Inside { .. }) {
@@ -213,7 +211,7 @@ mod tests {
         assert_eq!(by_address.len(), MAX_UNAUTHENTICATED);
         assert_eq!(limiter.check(at("192.0.2.99:1")).err(), Some(NoSlot::Full));
         known.come_in(BOB).unwrap();
-        // Each place is given back once, by a client that leaves and by one that is authenticated.
+        // Each slot is released once, whether its client disconnects or authenticates.
         by_address[0].come_in(BOB).unwrap();
         drop(by_address);
         assert_eq!(limiter.unauthenticated.available_permits(), MAX_UNAUTHENTICATED);

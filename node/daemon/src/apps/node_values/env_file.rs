@@ -1,7 +1,7 @@
-//! Values in a file with a line `NAME=VALUE` for each, as service managers, containers and frameworks read them.
+//! Env files: one `NAME=VALUE` line per value, as service managers, containers and frameworks read them.
 //!
-//! These disagree on some lines, and such a line is refused where its value is asked for. Nothing is put in the place of
-//! `$NAME`: passwords have dollar signs.
+//! These tools disagree on some syntax, so an ambiguous line is rejected when its value is requested. `$NAME` is not
+//! expanded, since passwords contain dollar signs.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -16,7 +16,7 @@ use super::file::whole;
 /// The largest such file, in bytes.
 const MAX_FILE: usize = 1 << 20;
 
-/// The value `name` in the file at `path`, if that has one. A file that is not there has none.
+/// The value `name` in the file at `path`, if any. A missing file has no values.
 pub(super) fn read(
     path: &Path,
     name: &NodeValueName,
@@ -32,7 +32,7 @@ pub(super) fn read(
     Ok(value.map(|value| Zeroizing::new(value.as_bytes().to_vec())))
 }
 
-/// The last value of that name, which may stand there as variables are written.
+/// The last value with this name, which may also be spelled like an environment variable.
 fn find(text: &str, wanted: &NodeValueName) -> Result<Option<Zeroizing<String>>, FileError> {
     let variable = wanted.as_variable();
     let (mut found, mut rest, mut number) = (None, text, 0);
@@ -75,15 +75,15 @@ fn find(text: &str, wanted: &NodeValueName) -> Result<Option<Zeroizing<String>>,
     Ok(found)
 }
 
-/// How many ends of lines stand in a value in quotes.
+/// The number of line breaks in a quoted value.
 fn value_lines(quoted: &str, behind: &str) -> usize {
     let value = quoted.get(..quoted.len().saturating_sub(behind.len())).unwrap_or_default();
     value.matches('\n').count()
 }
 
-/// What stands before the closing quote, and what comes after that. Between double quotes, a backslash has a meaning.
+/// Splits `text` at the closing quote. Backslash escapes apply inside double quotes.
 fn unquoted(text: &str, quote: char) -> Option<(Zeroizing<String>, &str)> {
-    // Never longer than what is written: growing would leave copies behind.
+    // Allocate the full size up front: reallocating would leave copies in memory.
     let mut value = Zeroizing::new(String::with_capacity(text.len()));
     let mut chars = text.chars();
     loop {
@@ -142,7 +142,7 @@ mod tests {
             let error = value(text).unwrap_err().to_string();
             assert!(error.contains(part) && !error.contains("hush"), "{error}");
         }
-        // What others mean is up to them.
+        // Ambiguous lines for other names are ignored.
         assert_eq!(value("A=1 # one\nDB_HOST=x").unwrap().as_deref(), Some("x"));
     }
 

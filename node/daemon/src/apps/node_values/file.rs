@@ -13,10 +13,10 @@ use super::error::NotText;
 /// The largest file with a value, in bytes: that of a configuration value, with what editors add.
 const MAX_FILE: usize = Config::MAX_VALUE + 5;
 
-/// Where letters that are written from right to left end in Unicode, and other scripts begin.
+/// The code point below which UTF-16 is taken for alphabetic text.
 const ALPHABETS_END: u16 = 0x600;
 
-/// The value in a file. The end of its last line is taken off, and the mark that some editors put before text.
+/// Reads the value in a file, without its final line break and its byte order mark.
 pub(super) fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     let mut value = unmarked(whole(path, MAX_FILE)?);
     for end in [b'\n', b'\r'] {
@@ -30,14 +30,14 @@ pub(super) fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     }
 }
 
-/// All of a file, if that is at most `most` bytes. Whoever may read it besides is up to who mounts it.
+/// Reads a whole file of at most `most` bytes. Its permissions are not checked: they are up to whoever mounts it.
 pub(super) fn whole(path: &Path, most: usize) -> io::Result<Zeroizing<Vec<u8>>> {
     let about = fs::metadata(path)?;
-    // To open a pipe would wait for who writes to it.
+    // Opening a pipe would block until it has a writer.
     if !about.is_file() {
         return Err(io::Error::other("it is not a file"));
     }
-    // Room for all of it at once: growing would leave copies behind.
+    // Allocate the full size up front: reallocating would leave copies in memory.
     let size = usize::try_from(about.len()).unwrap_or(most).min(most);
     let mut bytes = Zeroizing::new(Vec::with_capacity(size + 1));
     File::open(path)?.take(most as u64 + 1).read_to_end(&mut bytes)?;
@@ -51,19 +51,19 @@ fn too_large(most: usize) -> io::Error {
     io::Error::other(format!("it has more than {most} bytes"))
 }
 
-/// A value as the text that a configuration value is.
+/// Decodes a value as the text of a configuration value.
 pub(super) fn text(value: &[u8]) -> Result<String, NotText> {
     // The error would show a part of the value.
     let text = decode("", value).map_err(|_| NotText)?;
-    // In UTF-16, the end of the last line is seen only now.
+    // In UTF-16, the final line break is only visible after decoding.
     let is_wide =
         value.contains(&0) || value.starts_with(&[0xFF, 0xFE]) || value.starts_with(&[0xFE, 0xFF]);
     let end = ["\r\n", "\n"].into_iter().find(|end| is_wide && text.ends_with(end));
     Ok(text.strip_suffix(end.unwrap_or_default()).unwrap_or(&text).to_owned())
 }
 
-/// Without the mark of an encoding. Of UTF-16, only alphabets are taken for text: a key that begins by chance as the mark
-/// does stays as it is.
+/// Removes the byte order mark. UTF-16 counts as text only if it is alphabetic, so a binary key that happens to start
+/// like the mark is unchanged.
 fn unmarked(bytes: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
     let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let units = rest.chunks(2).map(|pair| pair.try_into().ok().map(unit));
@@ -107,7 +107,7 @@ mod tests {
         ] {
             assert_eq!(saved(&bytes).unwrap(), "größe".as_bytes());
         }
-        // One line end is the file's, and all else the value's.
+        // Only one final line break is removed.
         for (bytes, value) in [("a\n\n", "a\n"), (" a \n", " a "), ("\n", ""), ("", "")] {
             assert_eq!(saved(bytes.as_bytes()).unwrap(), value.as_bytes());
         }
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn a_value_that_is_no_text_is_told_without_it() {
         assert_eq!(text("größe\n".as_bytes()).unwrap(), "größe\n");
-        // Scripts that could be a key, and editors that leave no mark.
+        // Scripts that look like a binary key, and editors that write no byte order mark.
         let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
         for written in ["\u{feff}価格\r\n", "price\n"] {
             let read = text(&saved(&wide(written)).unwrap()).unwrap();

@@ -1,13 +1,13 @@
-//! Which apps may read values of this node.
+//! Access rules for the values of this node.
 
 use std::str::FromStr;
 
 use wattle_contracts::id::{AppName, IdError, NodeValueName};
 
-/// The word for every app. No app can be called so.
+/// The keyword for every app. It is not a valid app name.
 const ALL: &str = "ALL";
 
-/// Who may read what: `shop` for all values, `shop=db-host,db-port` for some, `ALL` for every app.
+/// An access rule: `shop` for all values, `shop=db-host,db-port` for some, `ALL` for every app.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Readers {
     /// Every app, if none is named.
@@ -68,7 +68,7 @@ mod tests {
         assert!(may("shop", "shop", "db-host") && !may("shop", "bank", "db-host"));
         assert!(may("shop=a, b", "shop", "b") && !may("shop=a,b", "shop", "c"));
         assert!(may("ALL", "bank", "c") && may("ALL=a", "bank", "a") && !may("ALL=a", "bank", "b"));
-        // An app may be called so.
+        // In lower case, it is an ordinary app name.
         assert!(!may("all", "shop", "a"));
         for bad in ["", "*", "Shop", "shop=", "shop=../x", "=a"] {
             assert!(bad.parse::<Readers>().is_err(), "{bad}");

@@ -1,9 +1,8 @@
-//! Where a call arrives: whichever component it claims to come from, this node goes by what it
-//! knows itself.
+//! Authorization of incoming calls. This node relies on its own records, not on the caller's claims.
 //!
-//! The calls of one route are alike, and a stream names it once
-//! ([`wattle_contracts::wire::FrameEncoder`]). So what is decided of a route is remembered with it,
-//! until the records change, and for [`DECISION_LIFETIME`] as far as it depends on who runs where.
+//! All calls of one route are alike, and a stream names the route once ([`wattle_contracts::wire::FrameEncoder`]). So
+//! decisions are cached per route until the records change, and at most for [`DECISION_LIFETIME`] as far as they
+//! depend on placement.
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, Weak};
@@ -26,13 +25,13 @@ use crate::calls::provider_calls::Provided;
 use crate::peers::is_question;
 use crate::state::homes;
 
-/// How long a decision is gone by before it is asked again who runs what.
+/// Lifetime of a cached decision, after which placement is checked again.
 const DECISION_LIFETIME: Duration = Duration::from_secs(1);
 
-/// How many decisions are remembered.
+/// Maximum number of cached decisions.
 const MAX_REMEMBERED: usize = 4096;
 
-/// A call that may be answered.
+/// An authorized call.
 #[derive(Clone)]
 pub(crate) struct AuthorizedCall {
     pub(crate) desired: Arc<DesiredState>,
@@ -42,16 +41,16 @@ pub(crate) struct AuthorizedCall {
     links: Arc<[(ContractId, Link)]>,
 }
 
-/// What was decided.
+/// The cache of authorization decisions.
 #[derive(Default)]
 pub(super) struct DecisionCache {
-    /// By the node and the place of the route in memory.
+    /// Keyed by the node and the route's address in memory.
     routes: HashMap<(NodeId, usize), Decision>,
     callers: RecentCallers,
 }
 
 struct Decision {
-    /// Keeps the place from being another route's.
+    /// Keeps another route from reusing the address.
     route: Weak<CallRoute>,
     desired: Weak<DesiredState>,
     until: Instant,
@@ -59,9 +58,9 @@ struct Decision {
 }
 
 impl CallAuthorizer {
-    /// Lets a call in that `from` has passed on, or says which rule is missing. Its caller's node
-    /// may have heard of a link, or begun to run a component, just before this one heard of it: so
-    /// what is missing is [waited for](ingress::propagation_wait).
+    /// Authorizes a call received from `from`, or names the rule that refuses it. The caller's node may have learned
+    /// of a link, or started a component, just before this node hears of it, so missing facts are [waited
+    /// for](ingress::propagation_wait).
     pub(crate) async fn admit(
         &self,
         from: NodeId,
@@ -70,7 +69,7 @@ impl CallAuthorizer {
         let origin = header.origin(from);
         match self.known(origin, &header.route) {
             Some(authorized) => Ok(authorized),
-            // In a box: every call's future would have room for it.
+            // Boxed to keep every call's future small.
             None => Box::pin(self.admit_anew(origin, header)).await,
         }
     }
@@ -109,7 +108,7 @@ impl CallAuthorizer {
         outcome.map_err(|denial| self.denied_route(End::In, &route, &denial))
     }
 
-    /// What was decided of the same route of the same node, as long as it holds.
+    /// The cached decision for this route and node, if it is still valid.
     fn known(&self, origin: NodeId, route: &Arc<CallRoute>) -> Option<AuthorizedCall> {
         let desired = self.state.desired();
         let decisions = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
@@ -154,9 +153,9 @@ impl CallAuthorizer {
                 access.check(&desired, route)?;
                 Arc::default()
             }
-            // A node delivers messages by its messenger, and calls nothing else so.
+            // The messenger delivers messages; this source may call nothing else.
             Source::Messages => return Err(Denial::new(Rule::Contract, "a message delivery can't make this call")),
-            // Answered before it is looked for links.
+            // Re-seal requests are handled before links are looked up.
             Source::Secrets => {
                 return Err(Denial::new(Rule::Contract, "a re-seal request can't make this call"));
             }
@@ -172,7 +171,7 @@ impl CallAuthorizer {
             let now = Instant::now();
             decisions.routes.retain(|_, known| known.until > now && known.route.strong_count() > 0);
             if decisions.routes.len() >= MAX_REMEMBERED {
-                // More routes in a second than this: each is decided again.
+                // Too many routes within a second: drop the cache and decide each again.
                 decisions.routes.clear();
             }
         }
@@ -207,7 +206,7 @@ impl CallAuthorizer {
         decisions.callers.check(self.state.now(), origin, caller, runs)
     }
 
-    /// Whether `origin` has an HTTP server. What is known of a node of another cell does not say.
+    /// Checks that `origin` is a gateway. For nodes of other cells, that is unknown.
     fn check_gateway(&self, origin: NodeId) -> Result<(), Denial> {
         let view = self.state.view().map_err(|error| Denial::new(Rule::Route, error.message))?;
         if origin == self.state.id() {
@@ -218,12 +217,12 @@ impl CallAuthorizer {
         ingress::check_gateway_node(origin, node.map(|node| &node.about), from_summary)
     }
 
-    /// Whether operators may call this node's components who are not at its own socket.
+    /// Whether operators may call this node's components other than through its own socket.
     pub(in crate::calls) fn takes_remote_operators(&self) -> bool {
         self.remote_operators
     }
 
-    /// Counts a call of a component that has arrived, with so many bytes of arguments.
+    /// Counts an incoming component call and the size of its arguments.
     pub(crate) fn authorize_ingress(
         &self,
         authorized: &AuthorizedCall,
@@ -238,7 +237,7 @@ impl CallAuthorizer {
             .map_err(|denial| self.denied_route(End::In, route, &denial))
     }
 
-    /// Counts an operation on a store that has arrived, and gives back the link that grants it.
+    /// Counts an incoming store operation, and returns the link that grants it.
     pub(in crate::calls) fn authorize_store_ingress<'t>(
         &self,
         authorized: &'t AuthorizedCall,
@@ -263,13 +262,12 @@ impl CallAuthorizer {
         )
     }
 
-    /// Refuses a call that has come here for what its provider serves nobody.
+    /// Refuses an incoming call for something that its provider does not serve.
     pub(in crate::calls) fn deny_unserved(&self, route: &CallRoute, denial: &Denial) -> CallError {
         self.denied_route(End::In, route, denial)
     }
 
-    /// Counts an HTTP request that has arrived on its way out of the mesh, and gives back the link
-    /// that grants it.
+    /// Counts an incoming request for outgoing HTTP, and returns the link that grants it.
     pub(in crate::calls) fn authorize_request_ingress<'t>(
         &self,
         authorized: &'t AuthorizedCall,
@@ -296,7 +294,7 @@ fn component(source: &Source) -> Result<&ComponentId, CallError> {
     }
 }
 
-/// Whether there was news, and not the end.
+/// Waits for a change. Returns false if the sender is gone.
 async fn changed<T>(news: &mut watch::Receiver<T>) -> bool {
     news.changed().await.is_ok()
 }

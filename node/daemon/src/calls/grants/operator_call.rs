@@ -1,5 +1,5 @@
-//! Calls of operators, which their own keys have signed: whatever node brings them, this one goes
-//! by the records of who may what.
+//! Calls signed with an operator's own key. They are authorized by the operator records, regardless of the forwarding
+//! node.
 
 use std::sync::PoisonError;
 
@@ -11,7 +11,7 @@ use wattle_mesh_net::WallClock;
 use super::{CallAuthorizer, End};
 
 impl CallAuthorizer {
-    /// Takes a call that an operator has signed for this node, and gives back its arguments.
+    /// Verifies a call that an operator has signed for this node, and returns its arguments.
     pub(crate) fn authorize_operator_call<'p>(
         &self,
         route: &CallRoute,

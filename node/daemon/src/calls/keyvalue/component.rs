@@ -22,7 +22,7 @@ use crate::state::upgrade;
 /// A component as the store of another one.
 pub(super) struct ComponentStore {
     pub(super) router: Weak<CallRouter>,
-    /// Whose store it is.
+    /// The component that uses the store.
     pub(super) source: ComponentId,
     /// The component that exports the contract.
     pub(super) target: ComponentId,
@@ -37,7 +37,7 @@ impl ComponentStore {
     ) -> Result<KeyValueReply, KeyValueError> {
         let router = upgrade(&self.router)?;
         let request = KeyValueRequest { bucket: bucket.into(), operation };
-        // What is too much is not recorded and sent first.
+        // Avoid encoding and sending an oversized request.
         request.check().map_err(|why| KeyValueError::Other(why.to_string()))?;
         let desired = router.state.desired();
         let (source, target) = (&self.source, &self.target);
@@ -69,7 +69,7 @@ impl KeyValue for ComponentStore {
 }
 
 impl CallRouter {
-    /// Answers an operation that has come for the store that a component of this node is.
+    /// Serves an incoming operation on a store that a local component implements.
     pub(in crate::calls) async fn serve_component_store(
         &self,
         authorized: &AuthorizedCall,

@@ -1,4 +1,4 @@
-//! Requests to the collector: tried again while it is away, and given up after a while.
+//! Requests to the collector, with a bounded number of retries.
 
 use std::error::Error;
 use std::io::Write as _;
@@ -29,13 +29,13 @@ use crate::telemetry::ExportCounts;
 /// Timeout of a request once the node stops.
 const TIMEOUT_AT_STOP: Duration = Duration::from_millis(800);
 
-/// How often the same is sent, and how long is waited before the second time. Before each further one it is twice as
-/// long, or as long as the collector says, up to the last of these.
+/// Maximum number of attempts, and the delay before the first retry. The delay then doubles, or follows the
+/// collector's request, up to the maximum below.
 const MAX_ATTEMPTS: u32 = 6;
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-/// The longest answer that is read, in bytes.
+/// Maximum size of a response, in bytes.
 const MAX_ANSWER: usize = 64 << 10;
 
 /// The client of the collector of one signal.
@@ -49,10 +49,10 @@ pub(super) struct Collector {
     is_refused: AtomicBool,
 }
 
-/// Why it has not taken something.
+/// A failed export.
 struct Refusal {
     why: String,
-    /// Whether the same can be taken later; and when, if the collector says so.
+    /// Whether the request can be retried, and the delay that the collector requests, if any.
     again: Option<Option<Duration>>,
 }
 
@@ -121,7 +121,7 @@ impl Collector {
         counts.add_lost(count);
     }
 
-    /// Sends it once. Returns how much of it the collector has rejected.
+    /// Sends one request. Returns the number of items that the collector rejected.
     async fn post(&self, body: Bytes, encoding: Option<HeaderValue>) -> Result<u64, Refusal> {
         let unsent = |error: anyhow::Error| Refusal { why: format!("{error:#}"), again: None };
         let mut request = Request::post(&self.to.url.0)
@@ -137,12 +137,13 @@ impl Collector {
         let answer = Limited::new(response.into_body(), MAX_ANSWER).collect().await;
         let answer = answer.map(|body| body.to_bytes()).unwrap_or_default();
         if status.is_success() {
-            // All kinds of answers are built alike: how many were rejected, and why. What can't be read rejects nothing.
+            // All signals share one response layout: a rejected count and a reason. An unreadable response rejects
+            // nothing.
             let answer = ExportTraceServiceResponse::decode(answer).unwrap_or_default();
             let rejected = answer.partial_success.map(|partial| partial.rejected_spans);
             return Ok(rejected.and_then(|count| u64::try_from(count).ok()).unwrap_or_default());
         }
-        // Those that the protocol lets be tried again.
+        // The statuses that the protocol defines as retryable.
         let is_busy = matches!(
             status,
             StatusCode::TOO_MANY_REQUESTS
@@ -171,7 +172,7 @@ fn retry_after(response: &Response<Incoming>) -> Option<Duration> {
     Some(Duration::from_secs(after))
 }
 
-/// The error with what is behind it: by itself it only says that there was one.
+/// The error with its sources, since its own message has no detail.
 fn reason(error: &(dyn Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |&cause| cause.source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")

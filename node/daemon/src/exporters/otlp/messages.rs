@@ -52,7 +52,7 @@ pub(super) enum SentLine<'a> {
     Node(&'a NodeLogLine),
 }
 
-/// The request that brings these spans.
+/// Encodes the export request for these spans.
 pub(super) fn traces(resource: &NodeResource, spans: Vec<Span>) -> Vec<u8> {
     let spans = spans.into_iter().map(span_message).collect();
     let scope_spans = ScopeSpans { scope: Some(scope()), spans, ..ScopeSpans::default() };
@@ -64,7 +64,7 @@ pub(super) fn traces(resource: &NodeResource, spans: Vec<Span>) -> Vec<u8> {
     ExportTraceServiceRequest { resource_spans: vec![resource_spans] }.encode_to_vec()
 }
 
-/// The request that brings these lines.
+/// Encodes the export request for these lines.
 pub(super) fn logs<'a>(
     resource: &NodeResource,
     lines: impl Iterator<Item = SentLine<'a>>,
@@ -170,7 +170,7 @@ fn record(at: u64, severity: SeverityNumber, level: &str, message: &str) -> LogR
     }
 }
 
-/// An id as bytes; none where there is none.
+/// An id as bytes; empty if there is none.
 fn bytes_of(digits: Option<&str>) -> Vec<u8> {
     let digits = digits.unwrap_or_default();
     match digits.len() {

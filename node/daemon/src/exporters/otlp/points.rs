@@ -43,7 +43,7 @@ struct Time {
 }
 
 impl Time {
-    /// Named as on the page for Prometheus, where `_total` is what a collector adds for it.
+    /// Uses the Prometheus name without `_total`, which a collector adds.
     fn metric(self, Family { name, kind, help, samples, .. }: &Family) -> Metric {
         let aggregation_temporality = AggregationTemporality::Cumulative.into();
         let numbers = || samples.iter().map(|sample| self.number(sample)).collect();

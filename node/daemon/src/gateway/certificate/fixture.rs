@@ -1,4 +1,4 @@
-//! Certificates that sign themselves.
+//! Self-signed certificates.
 
 use std::fs;
 use std::path::Path;

@@ -71,7 +71,7 @@ fn a_certificate_is_to_be_replaced_before_clients_refuse_it() {
         (90, 175, None),
         (90, 177, Some("it expires on 1970-07-10T00:00:00Z")),
         (90, 191, Some("it expired on 1970-07-10T00:00:00Z")),
-        // One for a few days is renewed every few days, and one for years not years before its end.
+        // The warning period scales with the lifetime for short-lived certificates, and is capped for long-lived ones.
         (6, 104, None),
         (6, 105, Some("it expires on 1970-04-17T00:00:00Z")),
         (3650, 3700, None),

@@ -1,4 +1,4 @@
-//! Passes a broker's live messages to their subscribers, at the pace of those.
+//! Delivers a broker's live messages to their subscribers, with backpressure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Messages that leave the mesh. To the outboxes, a broker is what a component is that handles messages: it has them
-//! when it has said so.
+//! Messages that leave the mesh. Outboxes treat a broker like a subscribed component: a message is delivered once the
+//! broker acknowledges it.
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
@@ -33,7 +33,7 @@ impl ProviderHost {
         let Message { subject, body, id, .. } = message;
         let given = broker.publish(Outgoing { subject, body: body.into(), id, mark }).await;
         given.map_err(|error| match error {
-            // The message is not to blame, so no try counts.
+            // The message is not at fault, so this does not count as an attempt.
             NotPublished::Away(why) => CallError::new(ErrorKind::Overloaded, why),
             NotPublished::Refused(why) => CallError::new(ErrorKind::Internal, why),
         })

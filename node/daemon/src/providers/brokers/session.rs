@@ -101,7 +101,7 @@ impl Keeper {
             if begun.elapsed() >= STABLE_TIME {
                 delay = FIRST_RETRY_DELAY;
             }
-            // Nodes that were cut off together don't come back together.
+            // Jitter keeps nodes that were disconnected together from reconnecting together.
             let pause = delay.mul_f64(SmallRng::from_os_rng().random_range(0.5..1.0));
             self.end.run_until_cancelled(sleep(pause)).await;
             delay = (delay * 2).min(MAX_RETRY_DELAY);

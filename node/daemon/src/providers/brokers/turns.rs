@@ -1,5 +1,5 @@
-//! Who is connected where a broker lets only one node in for a provider: the one that says that it is. While none does,
-//! the nodes try in the order of their ids, each a moment after the one before.
+//! Chooses the connected node if a broker allows only one per provider. A node that reports being connected keeps that
+//! role. Otherwise nodes try in the order of their ids, each shortly after the previous one.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, View};
 
-/// How long a node has for itself to connect, and to be heard of it.
+/// Time for one node to connect and announce that.
 const TURN: Duration = Duration::from_secs(3);
-/// So many turns are waited for at the most.
+/// Maximum number of turns to wait.
 const MAX_TURNS: usize = 10;
 
 /// Returns when it is this node's turn to connect for `provider`, which nodes with the labels `on` may. `stand_by` is
@@ -45,7 +45,7 @@ pub(super) async fn wait(
     }
 }
 
-/// How many other nodes are to try before `me`; none while one of them is connected.
+/// The number of nodes that try before `me`; `None` while another node is connected.
 fn turns_before(view: &View, me: NodeId, provider: &ComponentId, on: &Labels) -> Option<usize> {
     let others = || view.alive().filter(|node| node.id != me);
     if others().any(|node| node.runs.components.contains_key(provider)) {

@@ -1,4 +1,4 @@
-//! Writes to one store what differs from another, in parts of bounded size.
+//! Writes the differences between two stores to the second, in batches of bounded size.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,13 @@ use wattle_node_storage::state::KeyOf;
 
 use super::ends::StoreEnd;
 
-/// So many keys are looked up at a time that the second store has.
+/// Maximum number of the destination's keys that are looked up concurrently.
 const LOOKED_UP_AT_ONCE: usize = 64;
 
-/// How many bytes are written at a time, unless a single value has more: the other node may be at the end of a slow line.
+/// Size of one write in bytes, unless a single value is larger. The other node may be behind a slow link.
 const PART_BYTES: usize = 512 << 10;
 
-/// Where the values of so many keys are too much for one answer, a fraction of them is asked for.
+/// Divisor of the batch size when the values of a batch exceed one response.
 const SMALLER_BY: usize = 8;
 
 /// A bucket that no app is expected to use.
@@ -51,8 +51,8 @@ impl Batches {
         self.count
     }
 
-    /// Looks at some keys of the second store, and deletes those that the first one has not, if it `deletes`. Gives back where
-    /// the next ones begin, and how many these were.
+    /// Checks one page of the destination's keys, and deletes those that the source lacks if `deletes` is set. Returns
+    /// the next cursor and the number of keys checked.
     pub(super) async fn compare_page(
         &mut self,
         from: Option<String>,
@@ -102,15 +102,15 @@ impl Batches {
         }
     }
 
-    /// Copies some keys, and gives back where the next ones begin.
+    /// Copies one page of keys, and returns the next cursor.
     pub(super) async fn copy_page(&mut self, from: Option<String>) -> Result<Option<String>> {
         let KeyPage { keys, next } = self.from.keys(from).await?;
         self.copy(keys, false).await?;
         Ok(next)
     }
 
-    /// Has these keys be in the second store as they are in the first. One that is gone there stays here, unless it
-    /// `deletes`.
+    /// Copies these keys from the source to the destination. A key that the source lacks is only deleted if `deletes`
+    /// is set.
     pub(super) async fn copy(&mut self, keys: Vec<KeyOf>, deletes: bool) -> Result<()> {
         for (bucket, mut keys) in by_bucket(keys) {
             let mut most = KeyValueRequest::MAX_KEYS;
@@ -121,7 +121,7 @@ impl Batches {
                         self.write(&bucket, part, values, deletes).await?;
                     }
                     Ok(other) => bail!("unexpected response from a store: {other:?}"),
-                    // Their values may be too much together.
+                    // Their values may be too large for one response.
                     Err(_) if part.len() > 1 => {
                         most = (part.len() / SMALLER_BY).max(1);
                         keys.extend(part);
@@ -150,7 +150,7 @@ impl Batches {
             self.count.read.entries += 1;
             self.count.read.bytes += (bucket.len() + key.len() + value.len()) as u64;
         }
-        // Where that fails, what is there may just be too much for one answer: then all is written.
+        // A failure may only mean that the existing values exceed one response. Then write everything.
         let present = match self.to.ask(bucket, Op::GetMany(keys.clone())).await {
             Ok(KeyValueReply::Values(present)) => Some(present),
             _ => None,
@@ -183,7 +183,7 @@ impl Batches {
     }
 }
 
-/// The keys of each bucket. A listing may have had one twice.
+/// Groups keys by bucket. A listing may contain duplicates.
 fn by_bucket(keys: Vec<KeyOf>) -> impl Iterator<Item = (String, Vec<String>)> {
     let mut buckets = BTreeMap::<String, BTreeSet<String>>::new();
     for (bucket, key) in keys {
@@ -192,7 +192,8 @@ fn by_bucket(keys: Vec<KeyOf>) -> impl Iterator<Item = (String, Vec<String>)> {
     buckets.into_iter().map(|(bucket, keys)| (bucket, keys.into_iter().collect()))
 }
 
-/// What of `values`, which stand under `keys`, is to be written where there is `present`, and which keys are too many there.
+/// Compares the source's `values` for `keys` with those `present` in the destination. Returns the pairs to write and
+/// the surplus keys.
 fn difference(
     keys: Vec<String>,
     values: Vec<Found>,

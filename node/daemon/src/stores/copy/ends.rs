@@ -13,10 +13,10 @@ use crate::stores::transfer_protocol::{Answer, Transfer};
 
 /// A store that is read or written by a copy.
 pub(super) trait StoreEnd: Send + Sync {
-    /// Does something in a bucket.
+    /// Executes an operation in a bucket.
     fn ask(&self, bucket: &str, what: KeyValueOperation) -> BoxFuture<'_, Result<KeyValueReply>>;
 
-    /// Some keys of all buckets: the first ones, or those from where an earlier page ended.
+    /// One page of the keys of all buckets, starting at the cursor `from`.
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage>>;
 }
 

@@ -1,4 +1,4 @@
-//! Which nodes copy a store.
+//! Chooses the nodes that copy a store.
 
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
@@ -17,12 +17,12 @@ struct Store<'a> {
     home: Option<NodeId>,
     /// The node through which all writes go, or why there is none.
     only: Result<NodeId, String>,
-    /// Those that can be asked now.
+    /// The serving nodes that are reachable now.
     nodes: Vec<NodeId>,
 }
 
 impl StoreAdmin {
-    /// Says which nodes are to be asked to copy `from`, or why that can't be.
+    /// Chooses the nodes that copy `from`, or explains why it can't be copied.
     pub(crate) fn plan_copy(
         &self,
         from: &ComponentId,
@@ -76,14 +76,14 @@ impl<'a> Store<'a> {
         unknown(format!("`{id}` can't be reached: {}", problems.join("; ")))
     }
 
-    /// The best of `nodes` is the one that is asked first anyway.
+    /// Prefers this node, which receives the first request anyway.
     fn best(own: NodeId, nodes: &[NodeId]) -> Option<NodeId> {
         nodes.iter().find(|node| **node == own).or(nodes.first()).copied()
     }
 }
 
-/// The one node that serves a store outside of the mesh. A node that is cut off may go by an older declaration, by which it
-/// serves that store, too.
+/// The only node that serves an external store. A partitioned node may still follow an older declaration, under which
+/// it serves that store too.
 fn only_server(view: &View, servers: &[NodeId], problems: &[String]) -> Result<NodeId, String> {
     let is_cut_off =
         |node: &&NodeView| !node.is_self && !node.is_reachable() && node.status != NodeStatus::Left;
@@ -120,7 +120,7 @@ fn plan(
     alone.or_else(apart).ok_or_else(|| ChangeError::Unknown("no node serves these stores".into()))
 }
 
-/// Whether the apps can go on in `to` without losing a write; if not, why, and what to do.
+/// Checks that the apps can switch to `to` without losing a write. The error includes the remedy.
 fn check_switch(from: &Store<'_>, to: &Store<'_>) -> Result<(), String> {
     let home = from.only.clone().map_err(|why| {
         format!("a single node has to pause the writes to `{}` while the last changes are copied, but \

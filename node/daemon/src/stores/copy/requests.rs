@@ -1,4 +1,4 @@
-//! What operators ask for when they have a store copied.
+//! Operators' requests to copy a store.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ impl StoreAdmin {
             if let Some(until) = desired.is_called_until(store, self.state.now()) {
                 tokio::time::sleep_until(self.state.started() + until.elapsed()).await;
             }
-            // Nobody calls it any more, and what it has is older than the copy that comes.
+            // It has no callers any more, and its data is older than the incoming copy.
             self.keyvalue.forget(&self.providers.served_stores().handoff_name(store)).await?;
         }
         match self.store_sessions.open(store.clone(), request.by) {

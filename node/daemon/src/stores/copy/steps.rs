@@ -1,53 +1,53 @@
-//! A copy of a store, as the node goes through it that serves the store.
+//! The state machine of a store copy, on the node that serves the source.
 //!
-//! Where the apps are to go on with the copy, [`Step::Switch`] is the moment of that: it is on this node's disk, and not
-//! undone by a crash. Before it, this node answers for the store, and the copy is one that nobody uses. After it, this node
-//! passes on to the copy whatever still comes here. So it does not matter when the callers hear of it.
+//! If the apps are to switch to the copy, [`Step::Switch`] is the commit point: it is written to this node's disk, and
+//! survives a crash. Before it, this node serves the store, and the copy is unused. After it, this node forwards any
+//! remaining requests to the copy. So it does not matter when callers learn of the switch.
 
 use crate::stores::move_steps::Rounds;
 
-/// What is to be done next.
+/// The next step of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Looks for what the other store has and this one has not.
+    /// Finds the keys that only the destination has.
     Compare,
     /// Copies all keys, while the store is in use.
     CopyAll,
     /// Copies what was written meanwhile.
     CopyChanges,
-    /// Copies the rest, and writes wait from now on.
+    /// Pauses writes, and copies the remaining changes.
     CopyRest,
-    /// Stores that the other one answers from now on.
+    /// Records that the destination serves the store from now on.
     Switch,
-    /// Nothing.
+    /// The copy has ended.
     Over(End),
 }
 
-/// How a copy has ended.
+/// The outcome of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// The other store has what this one had.
+    /// The destination has the source's data.
     Copied,
-    /// The same, and answers in its place.
+    /// The destination has the data, and replaces the source.
     Switched,
-    /// It may have a part of it. Nobody uses it.
+    /// The destination may have part of the data, and is unused.
     Failed,
 }
 
-/// What came of a step.
+/// The result of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Event {
-    /// It is done, with so many keys.
+    /// The step succeeded, and processed this many keys.
     Done { keys: usize },
     /// It is not done, or only in part.
     Failed,
 }
 
-/// Says what to do, step by step.
+/// The state machine of a copy.
 #[derive(Debug)]
 pub(super) struct Copier {
     step: Step,
-    /// Whether the apps go on with the copy.
+    /// Whether the apps switch to the copy.
     switches: bool,
     rounds: Rounds,
 }
@@ -61,12 +61,12 @@ impl Copier {
         self.step
     }
 
-    /// Whether the operator who asked for the copy may still call it off.
+    /// Whether the operator can still cancel the copy.
     pub(super) fn can_be_called_off(&self) -> bool {
         self.step != Step::Switch
     }
 
-    /// Goes on after the present step.
+    /// Advances past the current step.
     pub(super) fn handle(&mut self, event: Event) {
         use Step::*;
         self.step = match (self.step, event) {

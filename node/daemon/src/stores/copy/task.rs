@@ -1,4 +1,4 @@
-//! Copying a store: does what [`Copier`] says.
+//! Executes the steps of [`Copier`] to copy a store.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use crate::apps::home_in;
 use crate::stores::StoreAdmin;
 use crate::stores::move_task::{MAX_HOLD, too_slow};
 
-/// What is to be copied, and how.
+/// The parameters of a copy.
 pub(super) struct CopyTask {
     pub(super) stores: Arc<StoreAdmin>,
     pub(super) from: ComponentId,
     pub(super) to: ComponentId,
-    /// Whether what the second store alone has is deleted.
+    /// Whether keys that only the destination has are deleted.
     pub(super) deletes: bool,
-    /// Whether the second store is to answer in the place of the first.
+    /// Whether the destination replaces the source.
     pub(super) switches: bool,
 }
 
@@ -44,7 +44,7 @@ impl Copy {
         Self { task, batches, departure, held_until, of, not_compared, status }
     }
 
-    /// Takes it to its end, or until nobody listens any more.
+    /// Runs the copy until it ends or the operator disconnects.
     pub(super) async fn run(mut self) {
         let mut copier = Copier::new(self.task.switches);
         let (status, mut why) = (self.status.clone(), String::new());
@@ -83,7 +83,7 @@ impl Copy {
         let _ = status.send(last).await;
     }
 
-    /// Does a step, and gives back how many keys it took.
+    /// Executes a step, and returns the number of keys processed.
     async fn perform(&mut self, step: Step) -> Result<usize> {
         match step {
             Step::Compare => self.compare().await?,
@@ -120,14 +120,13 @@ impl Copy {
         Ok(0)
     }
 
-    /// Looks for what the second store alone has. The apps must not find that there after a switch.
+    /// Finds the keys that only the destination has. The apps must not see those after a switch.
     async fn compare(&mut self) -> Result<()> {
         let CopyTask { stores, from, to, deletes, switches } = &self.task;
         let (tables, name) =
             (&stores.keyvalue, stores.providers.served_stores().handoff_name(from));
         if *switches {
-            // From here on, it takes note of what is written.
-            // What was under way then has ended before anything is read.
+            // Start tracking writes. Those already in flight finish before anything is read.
             self.departure.insert(tables.depart(&name)?).changes().await?;
         }
         if home_in(&stores.state.desired(), from) == Some(stores.state.id()) {
@@ -136,7 +135,7 @@ impl Copy {
         let (mut next, mut entries) = (None, 0);
         loop {
             let page = match self.batches.compare_page(next, *deletes).await {
-                // Where its buckets can't be listed, it can be written all the same.
+                // A destination whose buckets can't be listed can still be written.
                 Err(error) if entries == 0 && !deletes && !switches => {
                     self.not_compared = Some(format!("{error:#}"));
                     return Ok(());
@@ -166,7 +165,7 @@ impl Copy {
         Ok(count)
     }
 
-    /// Stores that the second store answers from now on.
+    /// Records that the destination serves the store from now on.
     async fn switch(&self) -> Result<()> {
         let CopyTask { stores, from, to, .. } = &self.task;
         let desired = stores.refresher.fresh_desired_state();
@@ -188,7 +187,7 @@ impl Copy {
     }
 
     fn tell(&self) {
-        // A slow reader misses some of it.
+        // A slow reader misses some progress updates.
         let (done, of) = (self.batches.count().read, self.of);
         let _ = self.status.try_send(CopyStatus::Copying { done, of });
     }

@@ -1,5 +1,5 @@
-//! Two nodes, a store and its records, under schedules that are drawn at random: writes, crashes, lost messages, and
-//! other changes of the app.
+//! Randomized schedules of two nodes, a store and its records: writes, crashes, lost messages, and concurrent changes
+//! of the app.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ fn id(node: usize) -> NodeId {
     NodeId::from_bytes([u8::try_from(node).unwrap() + 1; 32])
 }
 
-/// Which node a record names as the home. The greatest version wins.
+/// A record's version and the home that it names. The greatest version wins.
 type Home = (u64, usize);
 
 #[derive(Default)]
@@ -39,12 +39,12 @@ impl Host {
     }
 }
 
-/// What the old home has in memory of a move.
+/// The old home's in-memory state of a move.
 struct Session {
     mover: Mover,
     from: Sender,
     record: Home,
-    /// The last key that was sent of all.
+    /// The last key that the full copy has sent.
     scanned: Option<u8>,
     changed: BTreeSet<u8>,
     is_held: bool,
@@ -53,7 +53,7 @@ struct Session {
 struct World {
     hosts: [Host; 2],
     session: Option<Session>,
-    /// What clients were told is written.
+    /// The writes that were acknowledged to clients.
     acknowledged: BTreeMap<u8, u64>,
     writes: u64,
     versions: u64,
@@ -118,7 +118,7 @@ impl World {
         }
     }
 
-    /// `None` while there is more to do of it.
+    /// Returns `None` while the step is unfinished.
     fn step(&mut self, session: &mut Session, arrives: bool) -> Option<Event> {
         let (from, step) = (session.from, session.mover.step());
         let done = |rows| Some(Event::Done { rows });
@@ -171,7 +171,7 @@ impl World {
             }
             Step::Publish => {
                 old.record = old.record.max(session.record);
-                // What has lost may reach a node before what has won.
+                // The superseded record may reach a node before the winning one.
                 if self.random.random_bool(0.5) {
                     new.record = new.record.max(session.record);
                 }
@@ -200,7 +200,7 @@ impl World {
         }
     }
 
-    /// The old home goes on with what is on its disk.
+    /// The old home resumes from its state on disk.
     fn resume(&mut self) {
         let Some(Handoff::Moved { record, attempt, .. }) = &self.hosts[OLD].handoff else { return };
         let version = record.as_ref().map(|record| record.parse().unwrap());
@@ -217,7 +217,7 @@ impl World {
         });
     }
 
-    /// The new home looks after a copy that nobody sends any more.
+    /// The new home cleans up an abandoned copy.
     fn look_after(&mut self) {
         let [old, new] = &mut self.hosts;
         if let Some(Handoff::Receiving { from } | Handoff::Received { from }) = new.handoff
@@ -266,7 +266,7 @@ fn no_acknowledged_write_is_lost_and_two_homes_never_serve() {
                 87 => world.resume(),
                 88..92 => world.look_after(),
                 92..98 => world.gossip(),
-                // Somebody changes the app who knows of no move.
+                // An operator who does not know of the move changes the app.
                 _ if world.hosts.iter().all(|host| host.record.1 == OLD) => {
                     world.versions += 1;
                     let node = world.random.random_range(0..2);
@@ -277,7 +277,7 @@ fn no_acknowledged_write_is_lost_and_two_homes_never_serve() {
             }
             world.check(seed);
         }
-        // Everybody hears of everything, and each ends what it has begun.
+        // All records propagate, and each node finishes its work.
         for _ in 0..200 {
             world.gossip();
             world.resume();

@@ -8,7 +8,7 @@ use wattle_node_api::{LogLine, LogQuery};
 
 use super::{Kept, Logs};
 
-/// How far a reader is.
+/// The position of a reader.
 struct Reader<F> {
     kept: Kept,
     wanted: F,
@@ -17,8 +17,8 @@ struct Reader<F> {
 }
 
 impl Logs {
-    /// The lines of the components that are `wanted`, as many at a time as there are. A follower reads them from
-    /// those that are kept, and so misses some only when all lines of an app were replaced in the meantime.
+    /// Streams the lines of the `wanted` components in batches. A follower reads from the buffer, so it only misses
+    /// lines if all lines of an app were replaced in the meantime.
     pub(crate) fn read<F>(
         &self,
         query: &LogQuery,
@@ -27,7 +27,7 @@ impl Logs {
     where
         F: Fn(&ComponentId) -> bool + Send + 'static,
     {
-        // Before the first look: a line that comes in between is news.
+        // Subscribe before the first read, so that no line is missed.
         let news = query.follow.then(|| self.last.subscribe());
         let mut reader = Reader { kept: Arc::clone(&self.kept), wanted, seen: 0 };
         let first = match query.after {
@@ -42,7 +42,7 @@ impl Logs {
         };
         futures::stream::unfold((reader, news, first), async |(mut reader, mut news, mut lines)| {
             while lines.is_empty() {
-                // An error: the node has ended.
+                // An error means that the node has stopped.
                 news.as_mut()?.changed().await.ok()?;
                 lines = reader.next();
             }

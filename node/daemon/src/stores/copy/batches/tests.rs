@@ -73,7 +73,7 @@ async fn a_second_copy_writes_what_has_changed_and_no_more() {
         let pair = |key: i32| (format!("{:04}", part * 900 + key), vec![1]);
         from.ask("many", Op::SetMany((0..900).map(pair).collect())).await.unwrap();
     }
-    // Together, they are too much for one answer.
+    // Together, they are too large for one response.
     for key in ["a", "b", "c"] {
         from.set("large", key, vec![7; 7 << 20]).await;
     }

@@ -1,5 +1,5 @@
-//! A store, its copy and callers that hear of the switch at different times, under schedules that are drawn at random:
-//! writes, crashes, and parts of steps that fail, or are done and reported to have failed.
+//! Randomized schedules of a store, its copy, and callers that learn of the switch at different times: writes,
+//! crashes, and steps that fail partly, or succeed but report a failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ const CALLERS: usize = 3;
 
 type Values = BTreeMap<u8, u64>;
 
-/// What the node has in memory of a copy.
+/// The node's in-memory state of a copy.
 struct Session {
     copier: Copier,
     deletes: bool,
@@ -30,10 +30,10 @@ struct World {
     to: Values,
     /// On the disk of the node that serves `from`.
     handoff: Option<Handoff>,
-    /// Which callers have links that lead to the copy.
+    /// Whether each caller's link leads to the copy.
     linked: [bool; CALLERS],
     session: Option<Session>,
-    /// What clients were told is written.
+    /// The writes that were acknowledged to clients.
     acknowledged: Values,
     writes: u64,
     random: SmallRng,
@@ -106,7 +106,7 @@ impl World {
             false => Some(Event::Failed),
         };
         let event = match event {
-            // Whether it is switched, the node reads on its own disk.
+            // The node reads from its own disk whether it has switched.
             Some(_) if !answers && session.copier.step() != Step::Switch => Some(Event::Failed),
             event => event,
         };
@@ -119,7 +119,7 @@ impl World {
         }
     }
 
-    /// `None` while there is more to do of it.
+    /// Returns `None` while the step is unfinished.
     fn step(&mut self, session: &mut Session) -> Option<Event> {
         let step = session.copier.step();
         let next =
@@ -194,7 +194,7 @@ fn no_acknowledged_write_is_lost_by_a_switch_whenever_its_callers_hear_of_it() {
                 0..35 => world.write(),
                 35..45 => world.begin(),
                 45..90 => world.advance(),
-                // It crashes, or the operator calls it off.
+                // The node crashes, or the operator cancels.
                 90..92 => world.session = None,
                 _ => world.link(),
             }
