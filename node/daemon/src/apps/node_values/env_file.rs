@@ -137,7 +137,7 @@ mod tests {
             ("A='1\n2'\n\nhush", "line 4: expected NAME=VALUE"),
             ("DB_HOST=#hush", "line 1: does `#`"),
             ("DB_HOST=\"hush", "line 1: a quote is not closed"),
-            ("DB_HOST='hush'hush", "line 1: something stands behind"),
+            ("DB_HOST='hush'hush", "line 1: unexpected text after"),
         ] {
             let error = value(text).unwrap_err().to_string();
             assert!(error.contains(part) && !error.contains("hush"), "{error}");
