@@ -126,7 +126,8 @@ async fn a_member_alone_calls_as_nobody_where_people_have_keys() {
     };
     assert_eq!(near.verb(with(&ann)).await.ok().trim(), "[1]");
     assert_eq!(near.verb(with(&ann)).await.ok().trim(), "[1]");
-    for (who, why) in [(&bob, "only has the role deployer of other"), (&vera, "only has the role viewer")]
+    for (who, why) in
+        [(&bob, "only has the role deployer of other"), (&vera, "only has the role viewer")]
     {
         let said = near.verb(with(who)).await.refused();
         assert!(said.contains(why) && said.contains("rule: operator"), "{said}");

@@ -108,7 +108,8 @@ impl InboundDispatcher {
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         if header.hops > CallHeader::MAX_HOPS {
-            let message = format!("the call has passed through {} nodes: it is in a loop", header.hops);
+            let message =
+                format!("the call has passed through {} nodes: it is in a loop", header.hops);
             return Err(CallError::new(ErrorKind::NotAllowed, message));
         }
         // Everything but component calls is boxed, to keep each call's future small: it is moved several times.

@@ -393,9 +393,11 @@ impl Node {
 fn compiler(time: Duration, memory: Option<u64>) -> Result<CompilerProcess> {
     // The running executable, even if its file has been replaced.
     let running = PathBuf::from("/proc/self/exe");
-    let program = match running.exists() {
-        true => running,
-        false => std::env::current_exe().context("can't find this executable, which is needed to compile components")?,
+    let program = if running.exists() {
+        running
+    } else {
+        std::env::current_exe()
+            .context("can't find this executable, which is needed to compile components")?
     };
     let seconds = time.as_secs().saturating_mul(4).to_string();
     let args = ["compile".into(), "--seconds".into(), seconds.into(), "--memory".into()].to_vec();

@@ -85,9 +85,8 @@ impl QuestionService {
 
     fn answer_logs(&self, question: &Question) -> Result<BodyStream, CallError> {
         let (query, target) = (question.read::<LogQuery>()?, question.target.clone());
-        let wanted = move |id: &ComponentId| match query.whole_app {
-            true => id.app == target.app,
-            false => *id == target,
+        let wanted = move |id: &ComponentId| {
+            if query.whole_app { id.app == target.app } else { *id == target }
         };
         let lines = self.logs.read(&query, wanted);
         Ok(BodyStream::new(lines.flat_map(futures::stream::iter).map(|line| json_line(&*line))))
@@ -117,8 +116,9 @@ impl QuestionService {
     ) -> Result<Reply, CallError> {
         let arguments = match route.encoding {
             Encoding::Signed => self.authorizer.authorize_operator_call(route, payload)?,
-            _ => std::str::from_utf8(payload)
-                .map_err(|_| CallError::new(ErrorKind::Internal, "the arguments are not valid UTF-8"))?,
+            _ => std::str::from_utf8(payload).map_err(|_| {
+                CallError::new(ErrorKind::Internal, "the arguments are not valid UTF-8")
+            })?,
         };
         let question = Question {
             target: route.target.clone(),
@@ -126,7 +126,8 @@ impl QuestionService {
             arguments: arguments.into(),
         };
         let place = ANSWERS.try_acquire().map_err(|_| {
-            let message = format!("this node is already answering {MAX_ANSWERS} queries, its limit");
+            let message =
+                format!("this node is already answering {MAX_ANSWERS} queries, its limit");
             CallError::new(ErrorKind::Overloaded, message)
         })?;
         let answer = self.answer(&question).await?;

@@ -190,9 +190,12 @@ impl SecretService {
         version: Version,
     ) -> Result<Zeroizing<Vec<u8>>, String> {
         // Accept only the key to the record's ciphertext from another node, never a value.
-        let open = |resealed: &Secret| match resealed.sealed == secret.sealed {
-            true => self.keys.open(about, resealed).map_err(|error| error.to_string()),
-            false => Err(SecretError::Damaged.to_string()),
+        let open = |resealed: &Secret| {
+            if resealed.sealed == secret.sealed {
+                self.keys.open(about, resealed).map_err(|error| error.to_string())
+            } else {
+                Err(SecretError::Damaged.to_string())
+            }
         };
         if let Some(resealed) = self.keys.resealed(about, version) {
             return open(&resealed);
@@ -202,8 +205,9 @@ impl SecretService {
         let holders = view.nodes.values().filter(|node| !node.is_self && node.is_reachable());
         let holders: Vec<NodeId> =
             holders.map(|node| node.id).filter(|node| secret.is_for(*node)).collect();
-        let mut why = "it is not sealed to this node, and no node that could re-seal it is reachable"
-            .to_string();
+        let mut why =
+            "it is not sealed to this node, and no node that could re-seal it is reachable"
+                .to_string();
         for holder in holders.into_iter().take(MAX_HOLDERS_ASKED) {
             let asked = timeout(SECRET_REQUEST_TIMEOUT, self.ask_for(holder, about, version)).await;
             let asked = asked
@@ -257,8 +261,9 @@ impl SecretService {
             return Err(refused("the request is for the secret of another component".into()));
         }
         let records = self.state.mesh_started()?.records();
-        let (secret, version) = secret_in(&records, &about)
-            .ok_or_else(|| refused(format!("there is no secret `{about}`, as far as this node knows")))?;
+        let (secret, version) = secret_in(&records, &about).ok_or_else(|| {
+            refused(format!("there is no secret `{about}`, as far as this node knows"))
+        })?;
         if version != asks.version {
             return Err(refused(format!("this node has a different version of `{about}`")));
         }

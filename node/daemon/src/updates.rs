@@ -31,9 +31,10 @@ pub(crate) async fn run(driver: UpdateDriver, mesh: Mesh, stop: CancellationToke
     loop {
         let due = step(&driver, &mesh).await;
         let woken = async {
-            match due == Time::NEVER {
-                true => std::future::pending().await,
-                false => tokio::time::sleep_until(driver.state.started() + due.elapsed()).await,
+            if due == Time::NEVER {
+                std::future::pending().await
+            } else {
+                tokio::time::sleep_until(driver.state.started() + due.elapsed()).await
             }
         };
         // The order of turns depends on which nodes are alive.

@@ -56,11 +56,12 @@ pub fn rotate(root: &Path) -> Result<Rotated> {
     let RecordBody::NodeKeyRotation(rotated) = &record.body else {
         anyhow::bail!("the key rotation record has an unexpected type");
     };
-    let certificate = match certificate.node() == node {
-        true => certificate,
-        false => certificate
+    let certificate = if certificate.node() == node {
+        certificate
+    } else {
+        certificate
             .with_rotation(rotated.rotation.clone())
-            .context("can't transfer this node's certificate to the new key")?,
+            .context("can't transfer this node's certificate to the new key")?
     };
     if !by_new {
         RecordTable::new(database.clone(), &old).reseal(&new, &held)?;

@@ -415,10 +415,16 @@ async fn what_can_not_be_linked_or_configured_is_refused_with_what_there_is() {
             &["`zone`", "1 to 128 bytes"],
         ),
         (&["link", "rm", "market/basket", PRICING], &["the app's own", "manifest"]),
-        (&["link", "rm", "market/basket", PRICING, "--name", "x"], &["no link override `x`", "it has none"]),
+        (
+            &["link", "rm", "market/basket", PRICING, "--name", "x"],
+            &["no link override `x`", "it has none"],
+        ),
         (&["config", "put", "market/none", "a=b"], &["`none`", "`market/basket`"]),
         (&["config", "put", "market/basket", &big], &["70000 bytes", "65536"]),
-        (&["config", "rm", "market/basket", "currency"], &["no override of `currency`", "it has none"]),
+        (
+            &["config", "rm", "market/basket", "currency"],
+            &["no override of `currency`", "it has none"],
+        ),
     ] {
         let said = a.verb(args).await.refused_in_one_line();
         for part in parts {

@@ -113,7 +113,9 @@ impl AuthMiddleware {
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
         };
         let token = bearer(headers).ok_or_else(|| {
-            refuse("no token was provided: create one (wattle token) and pass it with --token".into())
+            refuse(
+                "no token was provided: create one (wattle token) and pass it with --token".into(),
+            )
         })?;
         let not_taken = |why: String| refuse(format!("invalid token: {why}"));
         let token = AccessToken::from_text(token).map_err(|error| not_taken(error.to_string()))?;

@@ -262,7 +262,8 @@ async fn changes(
     match key.parse::<RecordKey>() {
         // Even a sealed secret is hidden from viewers.
         Ok(RecordKey::Secret(about)) if !caller.covers(&about.component.app) => {
-            let why = format!("this token does not belong to a deployer of `{}`", about.component.app);
+            let why =
+                format!("this token does not belong to a deployer of `{}`", about.component.app);
             failure(StatusCode::FORBIDDEN, why)
         }
         Ok(key) => {
@@ -334,8 +335,7 @@ fn check_call(
         return Err(Box::new(failure(StatusCode::FORBIDDEN, why)));
     }
     if caller.signs() && router.refuses_remote_operators(target) {
-        let why =
-            "this node accepts operators' calls only through its own socket (rule: operator)";
+        let why = "this node accepts operators' calls only through its own socket (rule: operator)";
         return Err(Box::new(call_failure(CallError::new(ErrorKind::NotAllowed, why))));
     }
     Ok(())

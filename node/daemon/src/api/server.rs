@@ -60,9 +60,10 @@ impl Socket {
     pub(crate) fn bind_for_group() -> Result<Option<Self>> {
         let path = Path::new(SERVICE_SOCKET);
         let folder = std::env::var_os("RUNTIME_DIRECTORY").filter(|folder| !folder.is_empty());
-        match folder.is_some_and(|folder| path.parent() == Some(Path::new(&folder))) {
-            true => Self::bind_with(path, true).map(Some),
-            false => Ok(None),
+        if folder.is_some_and(|folder| path.parent() == Some(Path::new(&folder))) {
+            Self::bind_with(path, true).map(Some)
+        } else {
+            Ok(None)
         }
     }
 
@@ -91,10 +92,8 @@ impl Socket {
     /// Serves until `stop`.
     pub(crate) async fn serve(self, node: Arc<Node>, stop: CancellationToken) {
         let router = handlers::router(node, stop.clone(), handlers::backup::routes());
-        let app = match self.is_for_group {
-            true => auth::before_group(router),
-            false => auth::before_owner(router),
-        };
+        let app =
+            if self.is_for_group { auth::before_group(router) } else { auth::before_owner(router) };
         let app = app.into_make_service_with_connect_info::<Peer>();
         let served =
             axum::serve(self.listener, app).with_graceful_shutdown(stop.cancelled_owned()).await;

@@ -100,12 +100,11 @@ impl NodeValues {
     /// Records the configuration with which `id` was started.
     pub(crate) fn give(&self, id: &ComponentId, spec: &ComponentSpec, config: &ComponentConfig) {
         let mut all = self.locked();
-        match spec.from_node.config.is_empty() {
-            true => _ = all.remove(id),
-            false => {
-                let given = Given { digest: values_digest(config), is_replaced: false };
-                all.insert(id.clone(), given);
-            }
+        if spec.from_node.config.is_empty() {
+            all.remove(id);
+        } else {
+            let given = Given { digest: values_digest(config), is_replaced: false };
+            all.insert(id.clone(), given);
         }
     }
 

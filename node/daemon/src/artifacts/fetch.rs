@@ -149,8 +149,9 @@ async fn fetch_from(
     let source =
         timeout(FIRST_BYTE_TIMEOUT, mesh.fetch_artifact(holder, digest, MAX_ARTIFACT as u64));
     let failed = |why| ArtifactFetchError::Transfer { digest, holder, why };
-    let source =
-        source.await.map_err(|_| failed(format!("no response within {FIRST_BYTE_TIMEOUT:?}")))??;
+    let source = source
+        .await
+        .map_err(|_| failed(format!("no response within {FIRST_BYTE_TIMEOUT:?}")))??;
     let bytes = read_in_time(source).await.map_err(failed)?;
     let (artifacts, publishers) = (artifacts.clone(), publishers.to_vec());
     let keep = move || artifacts.put(digest, &bytes, &publishers).map(drop);

@@ -102,7 +102,9 @@ fn claim(folder: &Folder, data_dir: &DataDir) -> Result<Marker> {
         None => {
             if let Some(found) = files::first_in(root)? {
                 let found = found.display();
-                bail!("{shown} is not empty (it has {found}) and is not a backup: name a new folder");
+                bail!(
+                    "{shown} is not empty (it has {found}) and is not a backup: name a new folder"
+                );
             }
             Marker::Incomplete.write(root)?;
             Marker::Incomplete

@@ -116,7 +116,12 @@ impl CallRouter {
             let (object, ObjectId { container: target, object: name }, is_move) = match operation {
                 Op::CopyObject { object, to } => (object, to, false),
                 Op::MoveObject { object, to } => (object, to, true),
-                _ => return Err(CallError::new(ErrorKind::Internal, "the operation is not a copy or a move")),
+                _ => {
+                    return Err(CallError::new(
+                        ErrorKind::Internal,
+                        "the operation is not a copy or a move",
+                    ));
+                }
             };
             let read = Op::GetData { object: object.clone(), start: 0, end: u64::MAX };
             let read = BlobRequest { container: container.clone(), operation: read };

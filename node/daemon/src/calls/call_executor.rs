@@ -133,9 +133,10 @@ impl<F: Future> Timed<F> {
 
     /// Polls the call inline. Returns `None` as soon as it should move to the worker pool.
     async fn while_quick(&mut self) -> Option<F::Output> {
-        match self.latency.slow.load(Ordering::Relaxed) {
-            true => None,
-            false => poll_fn(|cx| self.poll_while_quick(cx)).await,
+        if self.latency.slow.load(Ordering::Relaxed) {
+            None
+        } else {
+            poll_fn(|cx| self.poll_while_quick(cx)).await
         }
     }
 

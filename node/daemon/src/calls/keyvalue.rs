@@ -253,9 +253,10 @@ struct TracedStore {
 
 /// Wraps `store` in spans if tracing is enabled.
 pub(super) fn traced(router: &Weak<CallRouter>, store: Arc<dyn KeyValue>) -> Arc<dyn KeyValue> {
-    match router.upgrade().is_some_and(|router| router.tracer.is_on()) {
-        true => Arc::new(TracedStore { router: Weak::clone(router), store }),
-        false => store,
+    if router.upgrade().is_some_and(|router| router.tracer.is_on()) {
+        Arc::new(TracedStore { router: Weak::clone(router), store })
+    } else {
+        store
     }
 }
 

@@ -154,9 +154,10 @@ impl MessageHandler for LocalHandlers {
             let start = || call_spans::handle_message(message.subject.as_str(), component);
             let span = router.tracer.begin(&mut trace, start);
             let Some(actor) = router.running.actor(component) else {
-                let given = match router.providers.has_outlet(component) {
-                    true => router.providers.give_to_broker(component, message).await,
-                    false => Err(not_here()),
+                let given = if router.providers.has_outlet(component) {
+                    router.providers.give_to_broker(component, message).await
+                } else {
+                    Err(not_here())
                 };
                 end_span(span, &given);
                 return given;

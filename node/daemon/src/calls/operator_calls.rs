@@ -131,7 +131,8 @@ pub(super) fn check_callable(found: &Target<'_>, target: &ComponentId) -> Result
     match found {
         Target::Component(_) => Ok(()),
         Target::Provider(_) => {
-            let message = format!("`{target}` is a provider; only components can be called directly");
+            let message =
+                format!("`{target}` is a provider; only components can be called directly");
             Err(CallError::new(ErrorKind::NotAllowed, message))
         }
     }
@@ -159,7 +160,8 @@ pub(super) async fn wave_here(
         several => {
             let names: Vec<String> =
                 several.iter().map(|contract| format!("{contract}#{function}")).collect();
-            let message = format!("several functions have this name: {}; choose one", names.join(", "));
+            let message =
+                format!("several functions have this name: {}; choose one", names.join(", "));
             Err(CallError::new(ErrorKind::NotLinked, message))
         }
     }

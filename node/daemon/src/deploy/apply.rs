@@ -294,7 +294,8 @@ impl Deployer {
                 }
             }
         }
-        let spec = app.components.get(name).ok_or_else(|| "it is missing from the app".to_string())?;
+        let spec =
+            app.components.get(name).ok_or_else(|| "it is missing from the app".to_string())?;
         for link in app.links.iter().filter(|link| link.from == *name) {
             let covered = link_check::covered(&spec.imports, &link.contract);
             link_check::check_functions(&id, &link.contract, &covered, &link.options)
@@ -343,9 +344,12 @@ impl Deployer {
         provider: LocalName,
         on: &wattle_contracts::id::Labels,
     ) -> ApplyError {
-        let written = |labels: &wattle_contracts::id::Labels| match labels.is_empty() {
-            true => "no labels".to_string(),
-            false => labels.iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(","),
+        let written = |labels: &wattle_contracts::id::Labels| {
+            if labels.is_empty() {
+                "no labels".to_string()
+            } else {
+                labels.iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(",")
+            }
         };
         let nodes = self.state.mesh().map(|mesh| {
             let view = mesh.view();

@@ -178,12 +178,13 @@ fn expected(problems: Vec<String>, ahead: bool) -> Result<Notes, ChangeError> {
         return Ok(Vec::new());
     }
     let problems = problems.join("; ");
-    match ahead {
-        true => Ok(vec![format!("accepted despite unknown references: {problems}")]),
-        false => Err(ChangeError::Unknown(format!(
+    if ahead {
+        Ok(vec![format!("accepted despite unknown references: {problems}")])
+    } else {
+        Err(ChangeError::Unknown(format!(
             "{problems} (if that is declared later, or on the other side of a partition, pass \
              --allow-unknown)"
-        ))),
+        )))
     }
 }
 
@@ -194,11 +195,10 @@ fn check_component(desired: &DesiredState, id: &ComponentId) -> Result<(), Strin
         return Ok(());
     }
     let components = or_none(app.components.keys().map(|name| format!("`{}/{name}`", app.name)));
-    match app.providers.contains_key(&id.name) {
-        true => Err(format!("`{id}` is a provider, which imports nothing; the app has {components}")),
-        false => {
-            Err(format!("app `{}` has no component `{}`; it has {components}", id.app, id.name))
-        }
+    if app.providers.contains_key(&id.name) {
+        Err(format!("`{id}` is a provider, which imports nothing; the app has {components}"))
+    } else {
+        Err(format!("app `{}` has no component `{}`; it has {components}", id.app, id.name))
     }
 }
 
@@ -217,11 +217,10 @@ fn check_target(
         }
         Err(error) => return Err(format!("{}; it declares {}", error.message, offers(app))),
     };
-    match serves {
-        true => Ok(()),
-        false => {
-            Err(format!("`{id}` does not serve `{contract}`; its app declares {}", offers(app)))
-        }
+    if serves {
+        Ok(())
+    } else {
+        Err(format!("`{id}` does not serve `{contract}`; its app declares {}", offers(app)))
     }
 }
 

@@ -35,9 +35,10 @@ impl Deployer {
         key: PublisherKey,
     ) -> Result<Vec<String>, ChangeError> {
         if !self.state.desired().publishers().iter().any(|(known, ..)| *known == key) {
-            let own = match self.policy.trusted().contains(&key) {
-                true => "; this node trusts it locally (wattle up --trust)",
-                false => "",
+            let own = if self.policy.trusted().contains(&key) {
+                "; this node trusts it locally (wattle up --trust)"
+            } else {
+                ""
             };
             let why = format!("{key} is not a declared publisher of this mesh{own}");
             return Err(ChangeError::NotThere(why));

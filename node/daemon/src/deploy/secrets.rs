@@ -18,12 +18,13 @@ impl Deployer {
         }
         let nodes = self.secrets.may_have(&desired, component);
         let nodes = nodes.map_err(|error| ChangeError::Unknown(error.message))?;
-        match nodes.is_empty() {
-            true => Err(ChangeError::Unknown(format!(
+        if nodes.is_empty() {
+            Err(ChangeError::Unknown(format!(
                 "no known node may run `{component}`: none carries its required labels, so a \
                  secret can't be sealed to any node"
-            ))),
-            false => Ok(nodes),
+            )))
+        } else {
+            Ok(nodes)
         }
     }
 

@@ -269,10 +269,9 @@ fn measured(components: &[Component]) -> [Family; 6] {
         (gauge("component_calls_running", "Calls in flight in a component"), |one| {
             Value::Whole(one.running as u64)
         }),
-        (
-            counter("component_instances", "Instances created for the calls of a component"),
-            |one| Value::Whole(one.measures.instances),
-        ),
+        (counter("component_instances", "Instances created for the calls of a component"), |one| {
+            Value::Whole(one.measures.instances)
+        }),
         (gauge("component_memory_bytes", "Linear memory of a component's instances now"), |one| {
             Value::Whole(one.measures.memory as u64)
         }),

@@ -43,7 +43,8 @@ impl MetricsPage {
         let listener = work.spawn(TcpListener::bind(address)).await?.with_context(|| {
             format!("can't serve metrics on {address}; choose another address with --metrics")
         })?;
-        let address = listener.local_addr().context("can't read the address of the metrics endpoint")?;
+        let address =
+            listener.local_addr().context("can't read the address of the metrics endpoint")?;
         Ok(Self { listener, address })
     }
 

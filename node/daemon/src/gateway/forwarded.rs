@@ -101,10 +101,7 @@ pub(super) fn scheme<B>(request: &Request<B>) -> Scheme {
     let proto = request.headers().get(&PROTO).and_then(|proto| proto.to_str().ok());
     // Some proxies append their own scheme to that of the previous hop.
     let first = proto.unwrap_or_default().split(',').next().unwrap_or_default();
-    match first.trim().eq_ignore_ascii_case("https") {
-        true => Scheme::HTTPS,
-        false => Scheme::HTTP,
-    }
+    if first.trim().eq_ignore_ascii_case("https") { Scheme::HTTPS } else { Scheme::HTTP }
 }
 
 /// The elements of a field that may be there several times.

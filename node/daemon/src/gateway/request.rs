@@ -124,10 +124,8 @@ async fn route(
     context.trace = traced.context;
     traced.leads_to(target);
     let (head, body) = request.into_parts();
-    let body = match head.headers.contains_key(EXPECT) {
-        true => invite(body).await,
-        false => HttpBody::new(body),
-    };
+    let body =
+        if head.headers.contains_key(EXPECT) { invite(body).await } else { HttpBody::new(body) };
     let request = Request::from_parts(head, body);
     handler.router.http(context, target, request).await
 }

@@ -111,10 +111,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     // A process that was started with nohup keeps running.
-    let mut hangup = match ignores_hangup() {
-        true => None,
-        false => Some(signal(SignalKind::hangup())?),
-    };
+    let mut hangup = if ignores_hangup() { None } else { Some(signal(SignalKind::hangup())?) };
     let hung_up = async {
         match &mut hangup {
             Some(hangup) => _ = hangup.recv().await,
@@ -291,10 +288,8 @@ async fn start_mesh(
     config.advertise.clone_from(&options.advertise);
     config.join.clone_from(&options.join);
     config.mdns = options.mdns && !options.dev;
-    config.host_directory = match options.dev {
-        true => HostDirectory::Off,
-        false => options.host_directory.clone(),
-    };
+    config.host_directory =
+        if options.dev { HostDirectory::Off } else { options.host_directory.clone() };
     config.data = Some(data_dir.root().to_path_buf());
     config.about = about;
     config.work = Some(node.executor.work());
@@ -367,10 +362,8 @@ impl RecordStore for DiskRecords {
             Write::Current(record) | Write::Lost(record) => record.needs() > wire::VERSION,
             Write::CurrentGone(_) | Write::LostGone(..) => false,
         };
-        let marked = match writes.iter().any(is_newer) {
-            true => self.lock.require(READS_NEWER),
-            false => Ok(()),
-        };
+        let marked =
+            if writes.iter().any(is_newer) { self.lock.require(READS_NEWER) } else { Ok(()) };
         marked
             .and_then(|()| self.desired.persist(writes))
             .map_err(|error| StoreError(format!("{error:#}")))

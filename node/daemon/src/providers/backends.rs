@@ -59,9 +59,10 @@ impl ProviderHost {
         records: Arc<Records>,
     ) -> Result<Service, BackendError> {
         let is_process = backend.name == Process::BACKEND;
-        let secrets: BTreeMap<String, Version> = match is_process {
-            true => self.secrets.secret_versions(provider),
-            false => self.setting_versions(provider, Kind::of(backend)?),
+        let secrets: BTreeMap<String, Version> = if is_process {
+            self.secrets.secret_versions(provider)
+        } else {
+            self.setting_versions(provider, Kind::of(backend)?)
         };
         let from_node = match self.values_for(provider, backend, &secrets).await {
             Ok(values) => values,
@@ -78,10 +79,7 @@ impl ProviderHost {
         let values = (!backend.secrets.is_empty()).then(|| values_digest(&from_node));
         let of = MadeOf { backend: backend.clone(), secrets, values };
         // Two calls at once must not start two processes.
-        let _opening = match is_process {
-            true => Some(self.processes.opening(provider).await),
-            false => None,
-        };
+        let _opening = if is_process { Some(self.processes.opening(provider).await) } else { None };
         if let Some(open) = self.backends.get(provider, &of, &records) {
             return Ok(open);
         }
@@ -94,14 +92,11 @@ impl ProviderHost {
                 .map_err(BackendError::other)?;
             settings.insert(ModelFolder::MODEL.to_owned(), file.display().to_string());
         }
-        let service = match is_process {
-            true => {
-                self.open_process(provider, backend, settings).await.map_err(BackendError::other)?
-            }
-            false => {
-                let files = self.provider_files.of(provider);
-                Kind::of(backend)?.open(provider, &files, &settings)?
-            }
+        let service = if is_process {
+            self.open_process(provider, backend, settings).await.map_err(BackendError::other)?
+        } else {
+            let files = self.provider_files.of(provider);
+            Kind::of(backend)?.open(provider, &files, &settings)?
         };
         self.backends.insert(provider.clone(), of, &records, service.clone());
         Ok(service)

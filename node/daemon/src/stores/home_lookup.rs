@@ -52,13 +52,13 @@ impl StoreAdmin {
         let first = self.choose_home(store, on, &[])?;
         let (mut home, mut tried) = (first, Vec::new());
         while tried.len() < MAX_TRIED {
-            let is_empty = match home == self.state.id() {
-                true => self.can_start_empty(store).await.unwrap_or(false),
-                false if answers_transfers(&self.state, home) => {
-                    let answer = ask_node(&self.state, home, store, &Transfer::StartEmpty);
-                    !matches!(timeout(ANSWER_TIMEOUT, answer).await, Ok(Ok(Answer::Is(false))))
-                }
-                false => true,
+            let is_empty = if home == self.state.id() {
+                self.can_start_empty(store).await.unwrap_or(false)
+            } else if answers_transfers(&self.state, home) {
+                let answer = ask_node(&self.state, home, store, &Transfer::StartEmpty);
+                !matches!(timeout(ANSWER_TIMEOUT, answer).await, Ok(Ok(Answer::Is(false))))
+            } else {
+                true
             };
             if is_empty {
                 return Some(home);

@@ -267,6 +267,8 @@ fn messages(rows: Vec<Row>) -> Vec<Vec<Row>> {
 }
 
 pub(super) fn too_slow() -> String {
-    format!("the last changes were not copied within {MAX_HOLD:?}, the longest that writes may be \
-         paused")
+    format!(
+        "the last changes were not copied within {MAX_HOLD:?}, the longest that writes may be \
+         paused"
+    )
 }

@@ -105,10 +105,7 @@ impl StoreAdmin {
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         let internal = |error: String| CallError::new(ErrorKind::Internal, error);
-        let _place = match body.is_some() {
-            true => Some(PARTS.acquire().await),
-            false => None,
-        };
+        let _place = if body.is_some() { Some(PARTS.acquire().await) } else { None };
         let payload = keyvalue::whole(payload, body).await?;
         let what = wire::decode_large(&payload).map_err(|error| internal(error.to_string()))?;
         drop(payload);

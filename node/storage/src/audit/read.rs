@@ -88,9 +88,10 @@ impl Report {
     }
 
     fn problem(&mut self, problem: String) {
-        match self.problems.len() < MAX_LISTED_PROBLEMS {
-            true => self.problems.push(problem),
-            false => self.more += 1,
+        if self.problems.len() < MAX_LISTED_PROBLEMS {
+            self.problems.push(problem);
+        } else {
+            self.more += 1;
         }
     }
 
@@ -205,11 +206,10 @@ fn begin(header: Header, name: &str, reading: &mut Option<(Report, Chain)>) {
         report.problem(format!("{name}: it belongs to the log of another node, {node}"));
     } else if chain.head() != after {
         let (ends, begins) = (chain.head().number, after.number + 1);
-        let problem = match ends + 1 == begins {
-            true => format!("{name}: it does not continue the hash chain of the previous file"),
-            false => {
-                format!("{name}: it begins with entry {begins}, expected entry {}", ends + 1)
-            }
+        let problem = if ends + 1 == begins {
+            format!("{name}: it does not continue the hash chain of the previous file")
+        } else {
+            format!("{name}: it begins with entry {begins}, expected entry {}", ends + 1)
         };
         report.problem(problem);
     }
@@ -245,8 +245,9 @@ pub fn cross_check(reports: &[Report]) -> Vec<String> {
             let Head { number, hash } = head;
             match of.hashes.get(number) {
                 Some(found) if found == hash => {}
-                Some(_) => problems
-                    .push(format!("{node}: its entry {number} differs from the one witnessed by {by}")),
+                Some(_) => problems.push(format!(
+                    "{node}: its entry {number} differs from the one witnessed by {by}"
+                )),
                 None => problems.push(format!(
                     "{node}: its log ends with entry {}, but {by} witnessed entry {number}",
                     of.last.number

@@ -141,7 +141,11 @@ mod tests {
     fn a_log_that_goes_back_or_is_another_one_is_noticed() {
         assert_eq!(contradiction(head(4, "a"), head(5, "b")), None);
         assert_eq!(contradiction(head(4, "a"), head(4, "a")), None);
-        assert!(contradiction(head(4, "a"), head(3, "c")).unwrap().contains("previously reached entry 4"));
+        assert!(
+            contradiction(head(4, "a"), head(3, "c"))
+                .unwrap()
+                .contains("previously reached entry 4")
+        );
         assert!(contradiction(head(4, "a"), head(4, "b")).unwrap().contains("has changed"));
     }
 }

@@ -197,14 +197,14 @@ impl ArtifactStore {
     ) {
         for digest in self.named(SET_ASIDE) {
             let note = self.note_path(digest);
-            let removed = match needed(digest) {
-                true => fs::remove_file(&note),
-                false if kept(digest) || self.time_aside(digest) < grace => continue,
-                false => {
-                    tracing::info!(%digest, "removing an artifact that no app needs any more");
-                    let gone = fs::remove_file(self.path(digest));
-                    gone.or_else(missing_is_gone).and_then(|()| fs::remove_file(&note))
-                }
+            let removed = if needed(digest) {
+                fs::remove_file(&note)
+            } else if kept(digest) || self.time_aside(digest) < grace {
+                continue;
+            } else {
+                tracing::info!(%digest, "removing an artifact that no app needs any more");
+                let gone = fs::remove_file(self.path(digest));
+                gone.or_else(missing_is_gone).and_then(|()| fs::remove_file(&note))
             };
             match removed {
                 Ok(()) => _ = self.set_aside_at().remove(&digest),

@@ -184,8 +184,9 @@ impl Database {
         });
         let jobs = self.inner.jobs.as_ref().context("the database is closed")?;
         // A full queue means that the disk can't keep up. Fail at once instead of blocking the caller.
-        jobs.try_send((haste, job))
-            .map_err(|_| anyhow::anyhow!("overloaded: {QUEUE} writes are already waiting for the disk"))
+        jobs.try_send((haste, job)).map_err(|_| {
+            anyhow::anyhow!("overloaded: {QUEUE} writes are already waiting for the disk")
+        })
     }
 }
 
@@ -203,9 +204,10 @@ impl Drop for Inner {
 fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Queued<Job>>) {
     let mut is_settled = true;
     loop {
-        let first = match is_settled {
-            true => queue.recv().map_err(|_| RecvTimeoutError::Disconnected),
-            false => queue.recv_timeout(IDLE_TIME),
+        let first = if is_settled {
+            queue.recv().map_err(|_| RecvTimeoutError::Disconnected)
+        } else {
+            queue.recv_timeout(IDLE_TIME)
         };
         let first = match first {
             Ok(first) => first,

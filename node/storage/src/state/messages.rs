@@ -266,7 +266,8 @@ impl MessageStore for MessageTables {
                 let _place = place;
                 Database::read_again(|| bodies(&database, &sequences)).map_err(failed)
             };
-            let broke_off = |error| Err(StoreError(format!("reading messages was aborted: {error}")));
+            let broke_off =
+                |error| Err(StoreError(format!("reading messages was aborted: {error}")));
             tokio::task::spawn_blocking(read).await.unwrap_or_else(broke_off)
         })
     }

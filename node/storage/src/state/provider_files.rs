@@ -71,9 +71,10 @@ impl ProviderFiles {
 fn bytes_below(folder: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in entries(folder)? {
-        bytes += match entry.file_type()?.is_dir() {
-            true => bytes_below(&entry.path())?,
-            false => entry.metadata().map_or(0, |file| file.len()),
+        bytes += if entry.file_type()?.is_dir() {
+            bytes_below(&entry.path())?
+        } else {
+            entry.metadata().map_or(0, |file| file.len())
         };
     }
     Ok(bytes)

@@ -226,10 +226,7 @@ fn describe_app(
             contract: spec.kind.contract().into(),
             home: spec.node,
             on: spec.on.clone(),
-            connected: match spec.kind.is_broker() {
-                true => serving(view, desired, &id),
-                false => Vec::new(),
-            },
+            connected: if spec.kind.is_broker() { serving(view, desired, &id) } else { Vec::new() },
             failing: failing(view, desired, &id).into_iter().chain(gone).collect(),
             id,
         }

@@ -68,9 +68,10 @@ pub(super) async fn ask_all(
 
 fn check(caller: &Caller, request: &QuestionRequest) -> Result<(), String> {
     let app = &request.target.app;
-    match caller.covers(app) {
-        true => Ok(()),
-        false => Err(format!("this token does not belong to a deployer of `{app}`")),
+    if caller.covers(app) {
+        Ok(())
+    } else {
+        Err(format!("this token does not belong to a deployer of `{app}`"))
     }
 }
 

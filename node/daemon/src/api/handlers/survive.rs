@@ -63,9 +63,10 @@ fn describe(view: &View, desired: &DesiredState, only: Option<&AppName>) -> Surv
     let tolerance = FaultTolerance::new(apps.iter().copied(), &members, holds);
     let named = |node: &NodeView| Some((node.id, node.name.clone()?));
     let names: Names = view.nodes.values().filter_map(named).collect();
-    let summary = match apps.is_empty() {
-        true => "No app is declared: nothing depends on a machine".into(),
-        false => summary(&tolerance, members.len(), &names),
+    let summary = if apps.is_empty() {
+        "No app is declared: nothing depends on a machine".into()
+    } else {
+        summary(&tolerance, members.len(), &names)
     };
     let single = tolerance.single.iter().map(|(node, needs)| (vec![*node], needs));
     let pairs = tolerance.pairs.iter().map(|((one, other), needs)| (vec![*one, *other], needs));
@@ -155,7 +156,9 @@ fn dependence(need: &Need, there: &str) -> String {
 /// Describes a need that no machine meets.
 fn missing(need: &Need) -> String {
     match need {
-        Need::Store(id) => format!("the machine with {}'s store {} is unreachable", id.app, id.name),
+        Need::Store(id) => {
+            format!("the machine with {}'s store {} is unreachable", id.app, id.name)
+        }
         Need::Component(id) => format!("no machine carries the labels of {id}"),
         Need::Files(id) => format!("no machine has the files of {id}"),
         Need::Provider(id) => format!("no machine carries the labels of {id}"),

@@ -24,10 +24,7 @@ pub(super) fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
             value.pop();
         }
     }
-    match value.len() <= Config::MAX_VALUE {
-        true => Ok(value),
-        false => Err(too_large(Config::MAX_VALUE)),
-    }
+    if value.len() <= Config::MAX_VALUE { Ok(value) } else { Err(too_large(Config::MAX_VALUE)) }
 }
 
 /// Reads a whole file of at most `most` bytes. Its permissions are not checked: they are up to whoever mounts it.
@@ -41,10 +38,7 @@ pub(super) fn whole(path: &Path, most: usize) -> io::Result<Zeroizing<Vec<u8>>> 
     let size = usize::try_from(about.len()).unwrap_or(most).min(most);
     let mut bytes = Zeroizing::new(Vec::with_capacity(size + 1));
     File::open(path)?.take(most as u64 + 1).read_to_end(&mut bytes)?;
-    match bytes.len() <= most {
-        true => Ok(bytes),
-        false => Err(too_large(most)),
-    }
+    if bytes.len() <= most { Ok(bytes) } else { Err(too_large(most)) }
 }
 
 fn too_large(most: usize) -> io::Error {

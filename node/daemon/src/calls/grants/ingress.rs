@@ -154,7 +154,9 @@ impl CallAuthorizer {
                 Arc::default()
             }
             // The messenger delivers messages; this source may call nothing else.
-            Source::Messages => return Err(Denial::new(Rule::Contract, "a message delivery can't make this call")),
+            Source::Messages => {
+                return Err(Denial::new(Rule::Contract, "a message delivery can't make this call"));
+            }
             // Re-seal requests are handled before links are looked up.
             Source::Secrets => {
                 return Err(Denial::new(Rule::Contract, "a re-seal request can't make this call"));

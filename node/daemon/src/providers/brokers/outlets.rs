@@ -26,10 +26,8 @@ impl ProviderHost {
         };
         let (provider, is_bridge) = self.outlet(id).ok_or_else(not_here)?;
         let broker = self.brokers.connected(&provider).ok_or_else(not_here)?;
-        let mark = match is_bridge {
-            true => Some(self.state.mesh_started()?.mesh_id().to_string()),
-            false => None,
-        };
+        let mark =
+            if is_bridge { Some(self.state.mesh_started()?.mesh_id().to_string()) } else { None };
         let Message { subject, body, id, .. } = message;
         let given = broker.publish(Outgoing { subject, body: body.into(), id, mark }).await;
         given.map_err(|error| match error {

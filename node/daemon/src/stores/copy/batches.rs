@@ -64,9 +64,10 @@ impl Batches {
         let asked = stream::iter(asked).buffer_unordered(LOOKED_UP_AT_ONCE);
         let found: Vec<Option<KeyOf>> = asked.try_collect().await?;
         let only: Vec<KeyOf> = found.into_iter().flatten().collect();
-        match deletes {
-            true => self.delete(only).await?,
-            false => self.count.kept += only.len() as u64,
+        if deletes {
+            self.delete(only).await?;
+        } else {
+            self.count.kept += only.len() as u64;
         }
         Ok((next, looked_at))
     }
@@ -161,11 +162,10 @@ impl Batches {
             self.to.ask(bucket, Op::SetMany(pairs)).await?;
             self.count.written += count;
         }
-        match deletes {
-            true => {
-                self.delete(gone.into_iter().map(|key| (bucket.to_owned(), key)).collect()).await
-            }
-            false => Ok(()),
+        if deletes {
+            self.delete(gone.into_iter().map(|key| (bucket.to_owned(), key)).collect()).await
+        } else {
+            Ok(())
         }
     }
 

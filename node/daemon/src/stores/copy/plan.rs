@@ -123,8 +123,11 @@ fn plan(
 /// Checks that the apps can switch to `to` without losing a write. The error includes the remedy.
 fn check_switch(from: &Store<'_>, to: &Store<'_>) -> Result<(), String> {
     let home = from.only.clone().map_err(|why| {
-        format!("a single node has to pause the writes to `{}` while the last changes are copied, but \
-             {why}", from.id)
+        format!(
+            "a single node has to pause the writes to `{}` while the last changes are copied, but \
+             {why}",
+            from.id
+        )
     })?;
     if to.nodes.contains(&home) {
         return Ok(());

@@ -63,9 +63,10 @@ impl StoreAdmin {
             "`{from}` is not served by this node; try again"
         );
         ensure!(!self.store_sessions.is_used(from), "a copy into `{from}` is in progress");
-        let elsewhere = match server == self.state.id() {
-            true => self.check_session(session, &to, server).map(|()| None)?,
-            false => Some((server, session)),
+        let elsewhere = if server == self.state.id() {
+            self.check_session(session, &to, server).map(|()| None)?
+        } else {
+            Some((server, session))
         };
         let (status, lines) = mpsc::channel(STATUS_LINES);
         match self.providers.served_stores().switched_to(from) {

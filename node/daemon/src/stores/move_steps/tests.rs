@@ -176,10 +176,7 @@ impl World {
                     new.record = new.record.max(session.record);
                 }
                 old.handoff = Handoff::published(old.handoff.as_ref());
-                match old.is_home(OLD) {
-                    true => Some(Event::Superseded),
-                    false => done(0),
-                }
+                if old.is_home(OLD) { Some(Event::Superseded) } else { done(0) }
             }
             Step::Discard | Step::TakeBack => {
                 match Handoff::give_back(new.handoff.as_ref(), from) {

@@ -129,8 +129,7 @@ impl DatabaseFile {
         if let Some(database) = &*open {
             return Ok(Arc::clone(database));
         }
-        let database =
-            open_file(&self.path, &self.losses).context("can't reopen the database")?;
+        let database = open_file(&self.path, &self.losses).context("can't reopen the database")?;
         let database = Arc::new(database);
         tracing::info!(file = %self.path.display(), "reopened the database");
         *open = Some(Arc::clone(&database));

@@ -130,7 +130,8 @@ impl Guard {
         keys: impl IntoIterator<Item = &'k String>,
     ) -> Result<()> {
         let mut state = self.state.lock();
-        let handoffs = state.handoffs.as_ref().context("the state of store moves is not loaded yet")?;
+        let handoffs =
+            state.handoffs.as_ref().context("the state of store moves is not loaded yet")?;
         if let Access::Refuse(away) = Handoff::access(handoffs.get(store)) {
             return Err(away.into());
         }

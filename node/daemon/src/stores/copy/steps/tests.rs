@@ -59,10 +59,7 @@ impl World {
 
     /// The store that answers a caller.
     fn answering(&mut self, caller: usize) -> &mut Values {
-        match self.linked[caller] || self.is_switched() {
-            true => &mut self.to,
-            false => &mut self.from,
-        }
+        if self.linked[caller] || self.is_switched() { &mut self.to } else { &mut self.from }
     }
 
     /// A client sets or deletes a key.
@@ -101,10 +98,7 @@ impl World {
         let Some(mut session) = self.session.take() else { return };
         // Something fails before it is done, or after.
         let (reaches, answers) = (self.random.random_bool(0.97), self.random.random_bool(0.97));
-        let event = match reaches {
-            true => self.step(&mut session),
-            false => Some(Event::Failed),
-        };
+        let event = if reaches { self.step(&mut session) } else { Some(Event::Failed) };
         let event = match event {
             // The node reads from its own disk whether it has switched.
             Some(_) if !answers && session.copier.step() != Step::Switch => Some(Event::Failed),
