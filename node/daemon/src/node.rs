@@ -41,7 +41,7 @@ use crate::refresh::{StateRefresher, follow_records};
 use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
 use crate::secrets::{SecretService, Secrets};
 use crate::state::NodeState;
-use crate::stores::{StoreAdmin, check_stores, look_after_stores};
+use crate::stores::{StoreAdmin, check_stores, recover_moves};
 use crate::telemetry::{Logs, Telemetry, Tracer};
 use crate::timers::{self, TimerHost};
 use crate::updates::{self, UpdateDriver};
@@ -359,7 +359,7 @@ impl Node {
             replicas: self.replicas.clone(),
         };
         tasks.spawn(prefetch::run(prefetcher, mesh.clone(), stop.clone()));
-        tasks.spawn(look_after_stores(self.stores.clone(), stop.clone()));
+        tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(messenger::run(messenger.clone(), stop.clone()));
         tasks.spawn(brokers::run(

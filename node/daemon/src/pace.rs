@@ -19,7 +19,7 @@ impl Pace {
     }
 
     /// Runs `look` once the pause after the previous run is over.
-    pub(crate) async fn look<T>(&mut self, look: impl FnOnce() -> T) -> T {
+    pub(crate) async fn run_throttled<T>(&mut self, look: impl FnOnce() -> T) -> T {
         if Instant::now() < self.rests_until {
             sleep_until(self.rests_until).await;
         }
@@ -37,8 +37,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_first_look_is_at_once_and_a_long_one_is_followed_by_the_longest_rest() {
         let (mut pace, begun) = (Pace::new(), Instant::now());
-        pace.look(|| std::thread::sleep(2 * MAX_REST / REST_FACTOR)).await;
+        pace.run_throttled(|| std::thread::sleep(2 * MAX_REST / REST_FACTOR)).await;
         assert_eq!(begun.elapsed(), Duration::ZERO);
-        assert_eq!(pace.look(|| begun.elapsed()).await, MAX_REST);
+        assert_eq!(pace.run_throttled(|| begun.elapsed()).await, MAX_REST);
     }
 }

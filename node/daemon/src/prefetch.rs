@@ -56,7 +56,7 @@ pub(crate) async fn run(prefetcher: Prefetcher, mesh: Mesh, stop: CancellationTo
     loop {
         records.mark_unchanged();
         let mut pause = CHECK_INTERVAL;
-        let missing = pace.look(|| missing(&prefetcher, &mesh)).await;
+        let missing = pace.run_throttled(|| missing(&prefetcher, &mesh)).await;
         logged.retain(|digest| missing.iter().any(|wanted| wanted.digest == *digest));
         for Wanted { id, digest, publishers } in missing {
             let fetched =

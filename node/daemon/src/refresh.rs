@@ -128,7 +128,7 @@ impl StateRefresher {
             self.artifacts.set_aside(digest);
         }
         self.homes.note(&desired);
-        self.leave_backends(&desired);
+        self.drop_undeclared_backends(&desired);
         self.state.publish_desired(Arc::clone(&desired));
         // Only publishers and revocations can forbid a component that is already running.
         if !is_of_apps_only {
@@ -153,7 +153,7 @@ impl StateRefresher {
     }
 
     /// Drops backends that are no longer declared.
-    fn leave_backends(&self, desired: &DesiredState) {
+    fn drop_undeclared_backends(&self, desired: &DesiredState) {
         let is_declared = |provider: &ComponentId| match desired.target(provider) {
             Ok(Target::Provider(spec)) => self.may_still_run(desired, provider, spec),
             _ => false,

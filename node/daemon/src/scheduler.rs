@@ -58,7 +58,7 @@ pub(crate) async fn run(mut scheduler: Scheduler, stop: CancellationToken) {
     measure.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut pace = Pace::new();
     loop {
-        pace.look(|| scheduler.reconcile()).await;
+        pace.run_throttled(|| scheduler.reconcile()).await;
         let scales = scheduler.reconciler.scaling().numbers().next().is_some();
         let due = scheduler.reconciler.next_deadline(state.now());
         let ended_at =

@@ -23,7 +23,7 @@ use wattle_node_storage::state::{
 pub use self::check::check_folder;
 pub(crate) use self::check::check_stores;
 pub(crate) use self::home_lookup::find_switched;
-pub(crate) use self::move_recovery::look_after_stores;
+pub(crate) use self::move_recovery::recover_moves;
 pub(crate) use self::requests::{check_takes_part, no_move};
 use self::sessions::StoreSessions;
 pub(crate) use self::transfer_protocol::STORE_TRANSFER;

@@ -37,7 +37,7 @@ const QUEUE: usize = 4096;
 /// A handle on this node's audit log.
 #[derive(Debug)]
 pub struct Audit {
-    queue: SyncSender<Told>,
+    queue: SyncSender<WriterCommand>,
     lost: Arc<AtomicU64>,
     head: watch::Receiver<Head>,
     /// The heads of other nodes' logs when this node last ran.
@@ -47,7 +47,7 @@ pub struct Audit {
 
 /// A command for the writer.
 #[derive(Debug)]
-enum Told {
+enum WriterCommand {
     Happened(AuditEvent),
     /// Flush, sign and exit.
     End,
@@ -80,7 +80,7 @@ impl Audit {
 
     /// Records an event. Never blocks.
     pub fn note(&self, event: AuditEvent) {
-        match self.queue.try_send(Told::Happened(event)) {
+        match self.queue.try_send(WriterCommand::Happened(event)) {
             Ok(()) => {}
             Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {
                 self.lost.fetch_add(1, Ordering::Relaxed);
@@ -102,7 +102,7 @@ impl Audit {
     pub fn close(&self) {
         let thread = self.thread.lock().take();
         if let Some(thread) = thread
-            && self.queue.send(Told::End).is_ok()
+            && self.queue.send(WriterCommand::End).is_ok()
             && thread.join().is_err()
         {
             tracing::error!("the thread that writes the audit log failed");

@@ -93,11 +93,11 @@ impl AuthMiddleware {
         }
         let (key, role) = self.identify(headers).inspect_err(|refusal| {
             if refusal.status == StatusCode::UNAUTHORIZED {
-                slot.lied();
+                slot.count_invalid_token();
             }
         })?;
         let of = |status, why: String| Refusal { status, operator: Some(key), why };
-        slot.come_in(key)
+        slot.mark_authenticated(key)
             .map_err(|error| of(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
         Needs::of(request.method(), request.uri().path())
             .check(&role)
@@ -216,7 +216,7 @@ async fn pass(
     let caller = match auth.check(&slot, &request) {
         Ok(caller) => caller,
         Err(Refusal { status, operator, why }) => {
-            let response = turn_away(status, &why);
+            let response = rejection_response(status, &why);
             let from = slot.from().to_string();
             auth.audit.note(AuditEvent::ApiRefused { operator, from, request: asked, why });
             return response;
@@ -240,10 +240,10 @@ async fn pass(
             tokio::select! {
                 response = upload => response,
                 () = tokio::time::sleep(uploads::UPLOAD_TIMEOUT) => {
-                    turn_away(StatusCode::REQUEST_TIMEOUT, "the artifact upload timed out")
+                    rejection_response(StatusCode::REQUEST_TIMEOUT, "the artifact upload timed out")
                 }
                 () = auth.gone(caller.clone(), token.clone()) => {
-                    turn_away(StatusCode::UNAUTHORIZED, "this token is no longer valid")
+                    rejection_response(StatusCode::UNAUTHORIZED, "this token is no longer valid")
                 }
             }
         }
@@ -271,7 +271,7 @@ fn status_of(error: &Misdirected) -> StatusCode {
 }
 
 /// An error response that also closes the connection.
-fn turn_away(status: StatusCode, why: &str) -> Response {
+fn rejection_response(status: StatusCode, why: &str) -> Response {
     let mut response = failure(status, why);
     let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));

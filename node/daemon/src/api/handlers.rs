@@ -232,7 +232,7 @@ async fn apply(
             notes.extend(deployer.overrides_of(&app));
             // A draft is not signed yet, and connecting to its backends uses the app's secrets.
             if caller.covers(&app.name) {
-                notes.extend(providers.silent_backends(&app).await);
+                notes.extend(providers.unresponsive_backends(&app).await);
             }
             let clock_off = state.mesh().and_then(|mesh| mesh.wrong_clock());
             notes.extend(clock_off.map(|off| format!("{off}: correct the clock")));

@@ -36,14 +36,18 @@ impl Proxies {
     }
 
     /// Whether `address` is a trusted proxy: a configured one, or one on this machine.
-    pub(super) fn may_speak(&self, address: IpAddr) -> bool {
+    pub(super) fn is_trusted_proxy(&self, address: IpAddr) -> bool {
         address.is_loopback() || self.is_named(address)
     }
 
     /// Sets the forwarding headers of a request that has come from `client`. Where no proxy has passed it on, it gets the
     /// client as an extension, and the node that handles it sets them. Returns whether a client on this machine has made
     /// the request itself, and not a proxy for another client.
-    pub(super) fn tell<B>(&self, request: &mut Request<B>, client: DirectClient) -> bool {
+    pub(super) fn set_forwarded_headers<B>(
+        &self,
+        request: &mut Request<B>,
+        client: DirectClient,
+    ) -> bool {
         let peer = client.address;
         if !request.headers().keys().any(|name| FIELDS.contains(name)) {
             request.extensions_mut().insert(client);
@@ -51,7 +55,7 @@ impl Proxies {
         }
         let headers = request.headers_mut();
         // A process on the same machine has other ways to reach the node anyway.
-        if !self.may_speak(peer) {
+        if !self.is_trusted_proxy(peer) {
             FIELDS.iter().for_each(|name| _ = headers.remove(name));
         }
         let mut addresses = listed(headers, &FOR);
@@ -93,7 +97,7 @@ impl Proxies {
     }
 }
 
-/// The client's scheme, after [`Proxies::tell`] has run.
+/// The client's scheme, after [`Proxies::set_forwarded_headers`] has run.
 pub(super) fn scheme<B>(request: &Request<B>) -> Scheme {
     if let Some(client) = request.extensions().get::<DirectClient>() {
         return if client.is_https { Scheme::HTTPS } else { Scheme::HTTP };
@@ -135,7 +139,7 @@ mod tests {
     fn told_by(proxies: &Proxies, headers: HeaderMap, client: DirectClient) -> (Request<()>, bool) {
         let mut request = Request::new(());
         *request.headers_mut() = headers;
-        let is_own = proxies.tell(&mut request, client);
+        let is_own = proxies.set_forwarded_headers(&mut request, client);
         (for_component(request), is_own)
     }
 

@@ -79,7 +79,7 @@ async fn respond(
         return response;
     }
     request_head::normalize(&mut request);
-    let is_own = proxies.tell(&mut request, client);
+    let is_own = proxies.set_forwarded_headers(&mut request, client);
     let outcome = match request_head::target(&request, forwarded::scheme(&request)) {
         Ok(target) => {
             *request.uri_mut() = target;
@@ -164,7 +164,7 @@ impl TracedRequest {
     ) -> Self {
         let mut said = trace_context::of(request.headers());
         // Otherwise any client could have all of its requests sampled.
-        if !tracer.follows_proxies() || !proxies.may_speak(client.address) {
+        if !tracer.follows_proxies() || !proxies.is_trusted_proxy(client.address) {
             said.is_sampled = None;
         }
         let (context, span) = tracer.begin_trace(said, || span_start(request, client));

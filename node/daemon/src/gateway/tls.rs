@@ -83,7 +83,7 @@ impl Renewal {
             let Ok(seen) = tokio::task::spawn_blocking(move || files.read()).await else {
                 continue;
             };
-            if let Some(warning) = self.look(seen) {
+            if let Some(warning) = self.reload(seen) {
                 let certificate = self.files.certificate.display();
                 tracing::warn!(
                     %certificate,
@@ -95,7 +95,7 @@ impl Renewal {
     }
 
     /// Installs the certificate that was `seen` in the files, if it is usable. Returns a warning, if any.
-    fn look(&mut self, seen: Result<Contents>) -> Option<String> {
+    fn reload(&mut self, seen: Result<Contents>) -> Option<String> {
         let parsed = match seen {
             Ok(contents) if contents == self.contents => {
                 self.failure = None;
@@ -160,21 +160,21 @@ mod tests {
         let served = Arc::clone(&renewal.served);
         let shown = || served.0.read().unwrap().cert[0].clone();
         assert_eq!(shown(), first.der);
-        assert_eq!(renewal.look(files.read()), None);
+        assert_eq!(renewal.reload(files.read()), None);
 
         // One file after the other.
         fs::write(&files.certificate, &second.certificate).unwrap();
-        assert_eq!(renewal.look(files.read()), None);
+        assert_eq!(renewal.reload(files.read()), None);
         fs::write(&files.key, &second.key).unwrap();
-        assert_eq!(renewal.look(files.read()), None);
+        assert_eq!(renewal.reload(files.read()), None);
         assert_eq!(shown(), second.der);
 
         fs::remove_file(&files.key).unwrap();
-        let said: Vec<_> = (0..5).filter_map(|_| renewal.look(files.read())).collect();
+        let said: Vec<_> = (0..5).filter_map(|_| renewal.reload(files.read())).collect();
         assert_eq!(said.len(), 1, "{said:?}");
         assert!(said[0].contains("No such file"), "{said:?}");
         fs::write(&files.key, &first.key).unwrap();
-        let said: Vec<_> = (0..5).filter_map(|_| renewal.look(files.read())).collect();
+        let said: Vec<_> = (0..5).filter_map(|_| renewal.reload(files.read())).collect();
         assert!(said.len() == 1 && said[0].contains("does not belong"), "{said:?}");
         assert_eq!(shown(), second.der);
     }

@@ -79,7 +79,7 @@ pub(crate) async fn check_backends(
     let mut pace = Pace::new();
     loop {
         records.mark_unchanged();
-        let wanted = pace.look(|| backends_to_check(&providers, &mesh)).await;
+        let wanted = pace.run_throttled(|| backends_to_check(&providers, &mesh)).await;
         let is_obsolete = |provider: &ComponentId, (backend, _): &mut (Backend, _)| {
             wanted.get(provider) != Some(&*backend)
         };

@@ -172,7 +172,7 @@ impl ProviderHost {
 
     /// Drops the backends whose secrets were replaced on this node, so that the next request connects with the new
     /// ones.
-    pub(crate) async fn leave_replaced_backends(&self) {
+    pub(crate) async fn drop_replaced_backends(&self) {
         for (provider, of) in self.backends.made_of_values() {
             let now = self.values_for(&provider, &of.backend, &of.secrets).await;
             if now.is_ok_and(|now| Some(values_digest(&now)) != of.values) {
@@ -183,7 +183,7 @@ impl ProviderHost {
     }
 
     /// Notes for the operator about the unresponsive backends of `app`, among those that this node may reach.
-    pub(crate) async fn silent_backends(&self, app: &App) -> Vec<String> {
+    pub(crate) async fn unresponsive_backends(&self, app: &App) -> Vec<String> {
         let backends = app.providers.iter().filter_map(|(name, spec)| match &spec.kind {
             // Checking an embedded store would create it, although the app may yet be refused or rolled back.
             ProviderKind::Backend(backend) if self.serves(spec) && !backend.is_embedded() => {

@@ -26,7 +26,7 @@ pub(crate) async fn follow_values(
             () = stop.cancelled() => return,
             () = tokio::time::sleep(RELOAD_INTERVAL) => {}
         }
-        providers.leave_replaced_backends().await;
+        providers.drop_replaced_backends().await;
         values.retain(|id| running.actor(id).is_some());
         let configured = running.configured_here();
         if configured.is_empty() {

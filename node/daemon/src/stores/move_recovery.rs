@@ -27,7 +27,7 @@ const MAX_DELETE_ATTEMPTS: u32 = 10;
 const DELETE_ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Completes the moves that are recorded on this node's disk, until `stop`.
-pub(crate) async fn look_after_stores(stores: Arc<StoreAdmin>, stop: CancellationToken) {
+pub(crate) async fn recover_moves(stores: Arc<StoreAdmin>, stop: CancellationToken) {
     let mut interval = tokio::time::interval(CHECK_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     // Stores that have moved away and are deleted here. Their rows stay, but need no further work.
@@ -56,7 +56,7 @@ pub(crate) async fn look_after_stores(stores: Arc<StoreAdmin>, stop: Cancellatio
             if (is_settled && !is_home) || stores.keyvalue.is_leaving(&name) {
                 continue;
             }
-            match look_after(&stores, &store, handoff, is_home).await {
+            match recover_move(&stores, &store, handoff, is_home).await {
                 Ok(true) => settled.extend(key),
                 Ok(false) => {}
                 Err(error) => {
@@ -86,7 +86,7 @@ pub(super) fn delete_soon<'a>(
     Box::pin(async move {
         for _ in 0..MAX_DELETE_ATTEMPTS {
             let Ok(Some(handoff)) = stores.keyvalue.handoff(&store.to_string()) else { return };
-            if matches!(look_after(stores, store, handoff, false).await, Ok(true)) {
+            if matches!(recover_move(stores, store, handoff, false).await, Ok(true)) {
                 return;
             }
             tokio::time::sleep(DELETE_ATTEMPT_INTERVAL).await;
@@ -95,7 +95,7 @@ pub(super) fn delete_soon<'a>(
 }
 
 /// Advances the cleanup of one store. Returns whether it is finished.
-async fn look_after(
+async fn recover_move(
     stores: &Arc<StoreAdmin>,
     store: &ComponentId,
     handoff: Handoff,

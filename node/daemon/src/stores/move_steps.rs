@@ -100,7 +100,7 @@ impl Mover {
     }
 
     /// Whether the operator can still cancel the move.
-    pub(super) fn can_be_called_off(&self) -> bool {
+    pub(super) fn is_cancellable(&self) -> bool {
         use Step::*;
         matches!(self.step, Prepare | CopyAll | CopyChanges | CopyRest | Finish)
     }

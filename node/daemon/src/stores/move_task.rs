@@ -86,10 +86,10 @@ impl Move {
             if let Step::Over(end) = step {
                 break end;
             }
-            let can_be_called_off = mover.can_be_called_off();
+            let is_cancellable = mover.is_cancellable();
             let outcome = tokio::select! {
                 outcome = self.perform(step) => outcome,
-                () = status.closed(), if can_be_called_off => {
+                () = status.closed(), if is_cancellable => {
                     Err(anyhow::anyhow!("the operator who requested the move has disconnected"))
                 }
             };

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use wattle_contracts::audit::{AuditEvent, Head};
 use wattle_mesh_net::WallClock;
 
-use super::Told;
+use super::WriterCommand;
 use super::keep::Keep;
 use super::throttle::Throttle;
 
@@ -67,7 +67,7 @@ impl Writer {
         }
     }
 
-    pub(super) fn run(mut self, told: &Receiver<Told>) {
+    pub(super) fn run(mut self, told: &Receiver<WriterCommand>) {
         loop {
             let (batch, ends) = self.take(told);
             self.write(batch);
@@ -79,18 +79,18 @@ impl Writer {
     }
 
     /// Takes the next batch of events. Also returns whether it is the last.
-    fn take(&mut self, told: &Receiver<Told>) -> (Vec<AuditEvent>, bool) {
+    fn take(&mut self, told: &Receiver<WriterCommand>) -> (Vec<AuditEvent>, bool) {
         let mut batch = Vec::new();
         let mut ends = false;
         let mut next = told.recv_timeout(SYNC_INTERVAL);
         loop {
             match next {
-                Ok(Told::Happened(event)) => {
+                Ok(WriterCommand::Happened(event)) => {
                     if self.throttle.admits(self.started.elapsed(), &event) {
                         batch.push(event);
                     }
                 }
-                Ok(Told::End) | Err(RecvTimeoutError::Disconnected) => ends = true,
+                Ok(WriterCommand::End) | Err(RecvTimeoutError::Disconnected) => ends = true,
                 Err(RecvTimeoutError::Timeout) => {}
             }
             if ends || batch.len() >= MAX_BATCH {

@@ -38,7 +38,7 @@ impl Checking {
     }
 
     /// Reports the progress of the check, from 0 to 1.
-    pub(super) fn goes_on(&self, progress: f64) {
+    pub(super) fn report_progress(&self, progress: f64) {
         let begun = self.begun.get_or_init(|| self.begin());
         if begun.size >= LARGE_FILE_BYTES {
             tracing::info!(

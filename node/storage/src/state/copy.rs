@@ -18,7 +18,7 @@ use super::{Database, catch_damage, keyvalue, messages};
 const BYTES_PER_TRANSACTION: usize = 32 << 20;
 
 /// Receives the number of rows copied, and the total. An error aborts the copy.
-type Tell<'a> = dyn FnMut(u64, u64) -> Result<()> + 'a;
+type OnProgress<'a> = dyn FnMut(u64, u64) -> Result<()> + 'a;
 
 /// The database at one moment. Its file keeps deleted rows until this is dropped.
 pub struct DatabaseSnapshot(ReadTransaction);
@@ -36,14 +36,14 @@ impl DatabaseSnapshot {
     }
 
     /// Writes all rows to a new database at `to`.
-    pub fn copy_to(self, to: &Path, tell: &mut Tell<'_>) -> Result<()> {
+    pub fn copy_to(self, to: &Path, on_progress: &mut OnProgress<'_>) -> Result<()> {
         // redb would create a world-readable file.
         drop(data_dir::open_private(to)?);
         let (read, to) = (self.0, builder().create(to)?);
         catch_damage(|| {
             let names: Vec<String> =
                 read.list_tables()?.map(|table| table.name().to_owned()).collect();
-            let mut copy = Copy { read, to, done: 0, of: 0, tell };
+            let mut copy = Copy { read, to, done: 0, of: 0, on_progress };
             // First count the rows, then copy them.
             for counting in [true, false] {
                 for name in &names {
@@ -74,7 +74,7 @@ struct Copy<'t, 'f> {
     to: redb::Database,
     done: u64,
     of: u64,
-    tell: &'t mut Tell<'f>,
+    on_progress: &'t mut OnProgress<'f>,
 }
 
 impl Copy<'_, '_> {
@@ -120,13 +120,13 @@ impl Copy<'_, '_> {
                 to.insert(&key, &value)?;
                 self.done += 1;
                 if self.done.is_multiple_of(1024) {
-                    (self.tell)(self.done, self.of)?;
+                    (self.on_progress)(self.done, self.of)?;
                 }
             }
             drop(to);
             write.commit()?;
         }
-        (self.tell)(self.done, self.of)
+        (self.on_progress)(self.done, self.of)
     }
 }
 
@@ -168,11 +168,11 @@ mod tests {
         set(&database, "a", b"another").await;
         set(&database, "b", b"later").await;
         let mut told = Vec::new();
-        let mut tell = |done, of| {
+        let mut on_progress = |done, of| {
             told.push((done, of));
             Ok(())
         };
-        snapshot.copy_to(&to, &mut tell).unwrap();
+        snapshot.copy_to(&to, &mut on_progress).unwrap();
         assert_eq!(told.last(), Some(&(2, 2)), "the key and its spacer");
         check_database_copy(&to).unwrap();
         assert_eq!(values(&to), [("a".into(), b"the first value".to_vec())]);

@@ -19,7 +19,7 @@ use anyhow::{Context as _, Result};
 use redb::{ReadableDatabase as _, WriteTransaction};
 use tokio::sync::oneshot;
 
-use self::batch::{Haste, Queued};
+use self::batch::{Queued, Urgency};
 use self::file::DatabaseFile;
 pub(crate) use self::file::SharedLosses;
 pub(crate) use self::verified::DamagedPage;
@@ -112,7 +112,7 @@ impl Database {
         T: Send + 'static,
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
     {
-        self.write_with(Haste::Now, change).await
+        self.write_with(Urgency::Now, change).await
     }
 
     /// The same for a change that no caller waits for. It is committed with the next write, if that comes soon, so
@@ -122,16 +122,16 @@ impl Database {
         T: Send + 'static,
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
     {
-        self.write_with(Haste::Soon, change).await
+        self.write_with(Urgency::Soon, change).await
     }
 
-    async fn write_with<T, F>(&self, haste: Haste, change: F) -> Result<T>
+    async fn write_with<T, F>(&self, urgency: Urgency, change: F) -> Result<T>
     where
         T: Send + 'static,
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
     {
         let (done, told) = oneshot::channel();
-        self.submit(haste, change, move |outcome| drop(done.send(outcome)))?;
+        self.submit(urgency, change, move |outcome| drop(done.send(outcome)))?;
         told.await.context(WRITE_ABORTED)?
     }
 
@@ -163,11 +163,11 @@ impl Database {
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
     {
         let (done, told) = sync_channel(1);
-        self.submit(Haste::Now, change, move |outcome| drop(done.send(outcome)))?;
+        self.submit(Urgency::Now, change, move |outcome| drop(done.send(outcome)))?;
         told.recv().context(WRITE_ABORTED)?
     }
 
-    fn submit<T, F, D>(&self, haste: Haste, change: F, done: D) -> Result<()>
+    fn submit<T, F, D>(&self, urgency: Urgency, change: F, done: D) -> Result<()>
     where
         T: Send + 'static,
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
@@ -184,7 +184,7 @@ impl Database {
         });
         let jobs = self.inner.jobs.as_ref().context("the database is closed")?;
         // A full queue means that the disk can't keep up. Fail at once instead of blocking the caller.
-        jobs.try_send((haste, job)).map_err(|_| {
+        jobs.try_send((urgency, job)).map_err(|_| {
             anyhow::anyhow!("overloaded: {QUEUE} writes are already waiting for the disk")
         })
     }
@@ -221,8 +221,8 @@ fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Queued
             Err(RecvTimeoutError::Disconnected) => return,
         };
         is_settled = false;
-        if reserve.wants_room(|| file.size().unwrap_or(0)) {
-            give_room_back(file, reserve);
+        if reserve.needs_compaction(|| file.size().unwrap_or(0)) {
+            compact_if_needed(file, reserve);
         }
         let batch = batch::gather(first, queue, batch::MAX_DELAY);
         let writing = file.lock_writes();
@@ -245,11 +245,11 @@ fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Queued
 }
 
 /// Compacts the file. That is slow, so it is only done when the disk needs the space.
-fn give_room_back(file: &DatabaseFile, reserve: &Reserve) {
+fn compact_if_needed(file: &DatabaseFile, reserve: &Reserve) {
     let begun = Instant::now();
     match catch_damage(|| file.compact()) {
         Ok((before, after)) => {
-            reserve.room_given();
+            reserve.note_compacted();
             let (before, after) = (before >> 20, after >> 20);
             tracing::info!(before, after, took = ?begun.elapsed(), "the disk was nearly full: compacted the database (sizes in MiB)");
         }

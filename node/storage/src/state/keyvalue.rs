@@ -135,10 +135,10 @@ impl KeyValueTables {
                 Database::read_again(exists).map(KeyValueReply::Exists)
             }
             Op::GetMany(keys) => {
-                self.read_much(move |tables| tables.get_many(&store, &bucket, &keys)).await
+                self.bulk_read(move |tables| tables.get_many(&store, &bucket, &keys)).await
             }
             Op::ListKeys(cursor) => {
-                self.read_much(move |tables| tables.list(&store, &bucket, cursor)).await
+                self.bulk_read(move |tables| tables.list(&store, &bucket, cursor)).await
             }
             Op::Set(key, value) => self.set(store, bucket, vec![(key, value)]).await,
             Op::SetMany(pairs) => self.set(store, bucket, pairs).await,
@@ -205,7 +205,7 @@ impl KeyValueTables {
     }
 
     /// Runs a bulk read on a blocking thread, once a permit is free.
-    async fn read_much<T, F>(&self, read: F) -> Result<T>
+    async fn bulk_read<T, F>(&self, read: F) -> Result<T>
     where
         T: Send + 'static,
         F: Fn(&Self) -> Result<T> + Send + 'static,

@@ -99,7 +99,7 @@ impl Reserve {
 
     /// Whether the file, of `size` bytes, should be compacted because the disk needs its deleted space. A small gain
     /// is not worth it, since compaction itself needs space.
-    pub(super) fn wants_room(&self, size: impl FnOnce() -> u64) -> bool {
+    pub(super) fn needs_compaction(&self, size: impl FnOnce() -> u64) -> bool {
         let deleted = self.state.lock().deleted;
         let is_worth_it = |room: Room| {
             deleted >= (room.kept() / CHECK_EARLIER_FRACTION).max(size() / COMPACT_FRACTION)
@@ -109,7 +109,7 @@ impl Reserve {
     }
 
     /// Records that the file was compacted.
-    pub(super) fn room_given(&self) {
+    pub(super) fn note_compacted(&self) {
         *self.state.lock() = State::default();
     }
 
@@ -227,21 +227,21 @@ mod tests {
     #[test]
     fn a_nearly_full_disk_wants_the_room_that_was_deleted() {
         let (disk, reserve) = TestDisk::new();
-        let wants_room = || reserve.wants_room(|| 2 * GIB);
+        let needs_compaction = || reserve.needs_compaction(|| 2 * GIB);
         reserve.deleted(GIB);
-        assert!(!wants_room(), "there is enough");
+        assert!(!needs_compaction(), "there is enough");
         disk.set_free(MAX_RESERVE_BYTES);
-        assert!(wants_room());
-        reserve.room_given();
-        assert!(!wants_room(), "there is none");
+        assert!(needs_compaction());
+        reserve.note_compacted();
+        assert!(!needs_compaction(), "there is none");
         reserve.deleted(GIB / 8);
-        assert!(!wants_room(), "it is not worth it");
+        assert!(!needs_compaction(), "it is not worth it");
         reserve.deleted(GIB / 8);
-        assert!(wants_room());
+        assert!(needs_compaction());
         disk.set_free(1 << 40);
         reserve.check(GIB / 8).unwrap();
         disk.set_free(MAX_RESERVE_BYTES);
-        assert!(!wants_room(), "it was used again");
+        assert!(!needs_compaction(), "it was used again");
     }
 
     #[test]

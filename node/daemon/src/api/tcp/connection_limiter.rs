@@ -113,13 +113,13 @@ impl ConnectionSlot {
     }
 
     /// Counts an invalid token from this address.
-    pub(in crate::api) fn lied(&self) {
+    pub(in crate::api) fn count_invalid_token(&self) {
         // The limit is enforced when the next token arrives.
         let _ = lock(&self.limiter.failed_tokens).check(self.limiter.now(), self.address());
     }
 
     /// Marks the connection as authenticated by `operator`.
-    pub(in crate::api) fn come_in(&self, operator: OperatorKey) -> Result<(), NoSlot> {
+    pub(in crate::api) fn mark_authenticated(&self, operator: OperatorKey) -> Result<(), NoSlot> {
         let mut held = lock(&self.held);
         if matches!(*held, Held::Inside { .. }) {
             return Ok(());
@@ -177,7 +177,7 @@ mod tests {
         let limiter = Arc::new(ConnectionLimiter::new());
         let come = |port: usize, who| {
             let slot = limiter.check(at(&format!("192.0.2.{port}:1"))).unwrap();
-            slot.come_in(who).map(|()| slot)
+            slot.mark_authenticated(who).map(|()| slot)
         };
         let places: Vec<ConnectionSlot> =
             (0..OF_ONE_OPERATOR).map(|n| come(n, ANN).unwrap()).collect();
@@ -193,7 +193,7 @@ mod tests {
     async fn strangers_take_only_some_places_and_leave_those_inside_alone() {
         let limiter = Arc::new(ConnectionLimiter::new());
         let known = limiter.check(at("192.0.2.9:1")).unwrap();
-        known.come_in(BOB).unwrap();
+        known.mark_authenticated(BOB).unwrap();
         let mut by_address = Vec::new();
         let full = loop {
             match limiter.check(at("192.0.2.1:1")) {
@@ -210,9 +210,9 @@ mod tests {
         }
         assert_eq!(by_address.len(), MAX_UNAUTHENTICATED);
         assert_eq!(limiter.check(at("192.0.2.99:1")).err(), Some(NoSlot::Full));
-        known.come_in(BOB).unwrap();
+        known.mark_authenticated(BOB).unwrap();
         // Each slot is released once, whether its client disconnects or authenticates.
-        by_address[0].come_in(BOB).unwrap();
+        by_address[0].mark_authenticated(BOB).unwrap();
         drop(by_address);
         assert_eq!(limiter.unauthenticated.available_permits(), MAX_UNAUTHENTICATED);
         assert_eq!(limiter.authenticated.available_permits(), MAX_AUTHENTICATED - 1);
@@ -228,11 +228,11 @@ mod tests {
             (limiter.check(at("192.0.2.1:1")).unwrap(), limiter.check(at("192.0.2.2:1")).unwrap());
         for _ in 0..MAX_BAD_TOKENS {
             assert!(!liar.is_limited());
-            liar.lied();
+            liar.count_invalid_token();
         }
         assert!(liar.is_limited() && !other.is_limited());
         let authenticated = limiter.check(at("192.0.2.1:2")).unwrap();
-        authenticated.come_in(BOB).unwrap();
+        authenticated.mark_authenticated(BOB).unwrap();
         assert!(!authenticated.is_limited());
         tokio::time::advance(BAD_TOKEN_INTERVAL).await;
         assert!(!liar.is_limited());

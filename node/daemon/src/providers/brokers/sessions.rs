@@ -60,7 +60,7 @@ pub(crate) async fn run(
             let desired = sessions.providers.refresher.fresh_desired_state();
             (sessions.wanted(&desired), desired)
         };
-        let (wanted, desired) = pace.look(look).await;
+        let (wanted, desired) = pace.run_throttled(look).await;
         sessions.reconcile(wanted, &desired).await;
         drop(desired);
         tokio::select! {

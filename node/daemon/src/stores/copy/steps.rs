@@ -62,7 +62,7 @@ impl Copier {
     }
 
     /// Whether the operator can still cancel the copy.
-    pub(super) fn can_be_called_off(&self) -> bool {
+    pub(super) fn is_cancellable(&self) -> bool {
         self.step != Step::Switch
     }
 

@@ -53,10 +53,10 @@ impl Copy {
             if let Step::Over(end) = step {
                 break end;
             }
-            let can_be_called_off = copier.can_be_called_off();
+            let is_cancellable = copier.is_cancellable();
             let outcome = tokio::select! {
                 outcome = self.perform(step) => outcome,
-                () = status.closed(), if can_be_called_off => {
+                () = status.closed(), if is_cancellable => {
                     Err(anyhow::anyhow!("the operator who requested the copy has disconnected"))
                 }
             };
@@ -91,7 +91,7 @@ impl Copy {
                 let mut next = None;
                 loop {
                     next = self.batches.copy_page(next).await?;
-                    self.tell();
+                    self.report_progress();
                     if next.is_none() {
                         break;
                     }
@@ -161,7 +161,7 @@ impl Copy {
     async fn copy_changes(&mut self, changes: Vec<KeyOf>) -> Result<usize> {
         let count = changes.len();
         self.batches.copy(changes, true).await?;
-        self.tell();
+        self.report_progress();
         Ok(count)
     }
 
@@ -186,7 +186,7 @@ impl Copy {
         self.departure.as_ref().context("the store is not being copied")
     }
 
-    fn tell(&self) {
+    fn report_progress(&self) {
         // A slow reader misses some progress updates.
         let (done, of) = (self.batches.count().read, self.of);
         let _ = self.status.try_send(CopyStatus::Copying { done, of });

@@ -215,7 +215,7 @@ impl World {
     }
 
     /// The new home cleans up an abandoned copy.
-    fn look_after(&mut self) {
+    fn recover_move(&mut self) {
         let [old, new] = &mut self.hosts;
         if let Some(Handoff::Receiving { from } | Handoff::Received { from }) = new.handoff
             && !new.is_home(NEW)
@@ -261,7 +261,7 @@ fn no_acknowledged_write_is_lost_and_two_homes_never_serve() {
                 42..85 => world.advance(),
                 85..87 => world.session = None,
                 87 => world.resume(),
-                88..92 => world.look_after(),
+                88..92 => world.recover_move(),
                 92..98 => world.gossip(),
                 // An operator who does not know of the move changes the app.
                 _ if world.hosts.iter().all(|host| host.record.1 == OLD) => {
@@ -279,7 +279,7 @@ fn no_acknowledged_write_is_lost_and_two_homes_never_serve() {
             world.gossip();
             world.resume();
             world.advance();
-            world.look_after();
+            world.recover_move();
             world.check(seed);
         }
         let home = world.hosts[OLD].record.1;

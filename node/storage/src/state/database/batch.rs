@@ -11,22 +11,22 @@ pub(super) const MAX_DELAY: Duration = Duration::from_millis(2);
 
 /// The urgency of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Haste {
+pub(super) enum Urgency {
     Now,
     Soon,
 }
 
-pub(super) type Queued<T> = (Haste, T);
+pub(super) type Queued<T> = (Urgency, T);
 
 /// Collects `first` and the queued writes, in order. While none of them is urgent, waits up to `delay` for more.
 pub(super) fn gather<T>(first: Queued<T>, queue: &Receiver<Queued<T>>, delay: Duration) -> Vec<T> {
-    let (mut haste, mut batch) = (first.0, vec![first.1]);
+    let (mut urgency, mut batch) = (first.0, vec![first.1]);
     let until = Instant::now() + delay;
-    while haste == Haste::Soon && batch.len() < MAX_BATCH {
+    while urgency == Urgency::Soon && batch.len() < MAX_BATCH {
         let Ok(next) = queue.recv_timeout(until.saturating_duration_since(Instant::now())) else {
             break;
         };
-        haste = next.0;
+        urgency = next.0;
         batch.push(next.1);
     }
     let room = MAX_BATCH - batch.len();
@@ -38,7 +38,7 @@ pub(super) fn gather<T>(first: Queued<T>, queue: &Receiver<Queued<T>>, delay: Du
 mod tests {
     use std::sync::mpsc::channel;
 
-    use super::Haste::{Now, Soon};
+    use super::Urgency::{Now, Soon};
     use super::*;
 
     const FOR_EVER: Duration = Duration::from_secs(1_000_000);

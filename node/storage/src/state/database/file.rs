@@ -258,7 +258,7 @@ fn open_verified(path: &Path) -> Result<redb::Database> {
         let is_recovering = Arc::clone(&is_recovering);
         move |session| {
             is_recovering.store(true, Ordering::Relaxed);
-            checking.goes_on(session.progress());
+            checking.report_progress(session.progress());
         }
     });
     let database = builder.create_with_backend(backend)?;

@@ -115,7 +115,7 @@ impl KeyValueTables {
     ) -> Result<Vec<KeyOf>, StoreReadError> {
         self.admit(store).await?;
         let store = store.to_owned();
-        self.read_much(move |tables| {
+        self.bulk_read(move |tables| {
             let (mut keys, mut bytes, mut read) = (Vec::new(), 0, 0);
             let Some(table) = tables.values(&store)? else { return Ok(keys) };
             let (bucket, key) = following(after.as_ref());

@@ -58,7 +58,7 @@ pub(super) fn remove(table: &mut WritableValues<'_>, store: &str) -> Result<()> 
 impl KeyValueTables {
     /// Adds the spacers of stores that an earlier version has written.
     pub async fn separate_stores(&self) -> Result<()> {
-        let stores = self.read_much(Self::stores_with_rows).await?;
+        let stores = self.bulk_read(Self::stores_with_rows).await?;
         if stores.is_empty() {
             return Ok(());
         }

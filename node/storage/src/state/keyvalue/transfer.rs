@@ -49,7 +49,7 @@ impl KeyValueTables {
     pub async fn stores(&self) -> Result<Vec<String>> {
         self.guard.load(&self.database)?;
         let mut names: Vec<String> = self.guard.handoffs().into_keys().collect();
-        let found = self.read_much(|tables| match catch_damage(|| tables.stores_with_rows()) {
+        let found = self.bulk_read(|tables| match catch_damage(|| tables.stores_with_rows()) {
             // Only a walk through all pages gets past a damaged one.
             Err(error) if error.is::<DamagedPage>() => {
                 Ok(tables.database.inspect(&|| false)?.stores.into_iter().collect())
@@ -79,7 +79,7 @@ impl KeyValueTables {
     /// The size of `store`.
     pub async fn size(&self, store: &str) -> Result<StoreSize, StoreReadError> {
         let store = store.to_owned();
-        self.read_much(move |tables| {
+        self.bulk_read(move |tables| {
             let mut size = StoreSize::default();
             let Some(table) = tables.values(&store)? else { return Ok(size) };
             for row in table.range::<(&str, &str, &str)>((&*store, "", "")..)? {
@@ -100,7 +100,7 @@ impl KeyValueTables {
     /// Whether `store` has any values.
     pub async fn has_values(&self, store: &str) -> Result<bool> {
         let store = store.to_owned();
-        self.read_much(move |tables| {
+        self.bulk_read(move |tables| {
             let Some(table) = tables.values(&store)? else { return Ok(false) };
             match table.range::<(&str, &str, &str)>((&*store, "", "")..)?.next() {
                 Some(row) => Ok(row?.0.value().0 == store),
@@ -113,7 +113,7 @@ impl KeyValueTables {
     /// The rows that come after a key, as many as fit in one part; none after the last.
     pub async fn rows_after(&self, store: &str, after: Option<KeyOf>) -> Result<Vec<Row>> {
         let store = store.to_owned();
-        self.read_much(move |tables| {
+        self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
             let Some(table) = tables.values(&store)? else { return Ok(rows) };
             let (bucket, key) = following(after.as_ref());
@@ -136,7 +136,7 @@ impl KeyValueTables {
     /// The rows of the first of `keys`, as many as fit in one part.
     pub async fn rows_of(&self, store: &str, keys: Vec<KeyOf>) -> Result<Vec<Row>> {
         let store = store.to_owned();
-        self.read_much(move |tables| {
+        self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
             let table = tables.values(&store)?;
             for (bucket, key) in keys.iter().take(PART_ROWS) {
