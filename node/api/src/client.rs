@@ -31,20 +31,20 @@ use crate::{
     RecordRequest, RollbackTargets, WITH_VERSIONS, json_lines,
 };
 
-/// At how many bytes a batch of records is full: half of what a node takes in a request over the network.
+/// Size in bytes at which a batch of records is full: half of a node's limit for a request over the network.
 const BATCH_SIZE: usize = 4 << 20;
 
-/// Speaks to one node.
+/// A client of one node's API.
 pub struct Client {
     transport: ApiTransport,
-    /// The key of the operator who asks: it signs what is declared, here and not at the node.
+    /// The operator's private key. Declarations are signed in this process, not on the node.
     operator_key: Option<PathBuf>,
 }
 
 /// A failed request to a node.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody listens.
+    /// No node is listening on the socket.
     #[error(
         "no node answers at {}: {why}. Is it running (wattle up)? For another data folder, say \
          --data", .socket.display()
@@ -55,7 +55,7 @@ pub enum ClientError {
         /// The cause.
         why: std::io::Error,
     },
-    /// An operator does, for others.
+    /// The user has no permission to open the socket of the system service.
     #[error(
         "this machine's node is for root and for the group `wattle`: sudo adduser $USER wattle, and log in \
          again ({} can't be opened)", .socket.display()
@@ -64,14 +64,14 @@ pub enum ClientError {
         /// The path of the API's socket.
         socket: PathBuf,
     },
-    /// The node elsewhere does not answer, or another one does.
+    /// The remote node is unreachable, or a different node responded.
     #[error("the node at {at} is not asked: {why}")]
     NotReached {
         /// The node's address.
         at: String,
         /// The cause.
         why: String,
-        /// Whether something answers there.
+        /// Whether anything is listening at the address.
         is_there: bool,
     },
     /// The node refused.
@@ -89,13 +89,13 @@ pub enum ClientError {
     /// The requested change can't be signed.
     #[error("this was not signed, so nothing was changed: {0}")]
     Unsigned(String),
-    /// The conversation broke off.
+    /// The connection failed, or the response is invalid.
     #[error("the node's answer can't be read: {0}")]
     Broken(String),
 }
 
 impl ClientError {
-    /// Whether nobody listens (any more).
+    /// Whether no node is listening.
     pub fn is_nobody(&self) -> bool {
         matches!(self, Self::NoNode { .. } | Self::NotReached { is_there: false, .. })
     }
@@ -106,7 +106,7 @@ impl ClientError {
 }
 
 impl Client {
-    /// A client of the node whose API is at `socket`, for the operator whose private key is there.
+    /// Creates a client for the API at `socket`. `operator_key` is the path of the operator's private key.
     pub fn new(socket: &Path, operator_key: Option<PathBuf>) -> Self {
         Self::through(ApiTransport::Socket(socket.to_path_buf()), operator_key)
     }
@@ -145,7 +145,7 @@ impl Client {
         self.json(Method::POST, path, bytes.into()).await
     }
 
-    /// The lines of an answer as they come.
+    /// Sends a `GET` request, and streams the JSON lines of the response.
     pub async fn lines<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -153,7 +153,7 @@ impl Client {
         self.lines_of(Method::GET, path, Bytes::new()).await
     }
 
-    /// The same of an answer to `message`.
+    /// Sends `message` in a `POST` request, and streams the JSON lines of the response.
     pub async fn post_lines<T: DeserializeOwned, M: Serialize>(
         &self,
         path: &str,
@@ -189,8 +189,8 @@ impl Client {
         })
     }
 
-    /// Asks for something to be declared. Where the node does not sign for itself, what was `asked` for is
-    /// signed here, and nothing else.
+    /// Requests a declaration. If the node returns drafts instead of signing them itself, only those that match
+    /// `asked` are signed here.
     pub async fn declare<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -219,7 +219,7 @@ impl Client {
         let key = data_dir::read_key(path).map_err(unsigned)?;
         match self.get(&format!("/v1/apps/{app}/record")).await {
             Ok(reply) => Ok(RollbackTargets::of(app, &reply, &key)),
-            // The app was never declared, or the node is one of version 0.1.
+            // The app was never declared, or the node runs version 0.1.
             Err(ClientError::Refused(_) | ClientError::TooOld { .. }) => nothing_to_prove,
             Err(error) => Err(error),
         }
@@ -377,7 +377,7 @@ impl Client {
     }
 }
 
-/// All of them in their order. A batch ends with the one by which it reaches [`BATCH_SIZE`].
+/// Splits `all` into batches, in order. A batch ends with the item that brings it to [`BATCH_SIZE`].
 fn in_batches<T>(all: Vec<T>, size_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let (mut all, mut batches) = (all.into_iter().peekable(), Vec::new());
     while all.peek().is_some() {

@@ -1,5 +1,5 @@
-//! The app that a manifest declares, with what only a node can say of it. The node that is told to declare it
-//! puts it together; and so does the operator who signs it, to see whether the node says what was asked for.
+//! Builds an app from its manifest and the properties that only a node can supply. The declaring node does this, and
+//! the signing operator repeats it to verify the node's draft.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub struct Found {
     pub adapters: Vec<AdapterSpec>,
 }
 
-/// The app of a manifest whose components are these, and whose stores have these homes.
+/// Builds the app of a manifest from the given components and store homes.
 pub fn app(
     manifest: &Manifest,
     mut components: BTreeMap<LocalName, Found>,
@@ -67,9 +67,8 @@ pub fn app(
     }
 }
 
-/// Whether `said`, which a node has put together, is what `manifest` declares with these files. What is in
-/// the components, and which node is the home of a new store, is that node's word. What it has composed them with beside those
-/// files, this version of Wattle has built in, too.
+/// Whether the node's draft `said` matches `manifest` and these files. The node is trusted for the contents of the
+/// components and the homes of new stores. Any other adapters must be built into this version of Wattle.
 pub(crate) fn is_declared(
     said: &App,
     manifest: &Manifest,

@@ -1,14 +1,14 @@
-//! JSON with a value on each line, read while it arrives.
+//! A streaming parser for JSON lines.
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use serde::de::DeserializeOwned;
 
-/// The longest line, in bytes: a value of a store may stand in it.
+/// Maximum length of a line, in bytes. A line may contain a value of a store.
 const MAX_LINE: usize = 64 << 20;
 
-/// The values in `parts`, which may be cut anywhere. Nothing follows an error; `broken` makes the one for a line that can't
-/// be read.
+/// Parses the values in `parts`, which may be split anywhere. The stream ends after an error; `broken` creates the
+/// error for an invalid line.
 pub fn json_lines<T, E>(
     parts: impl Stream<Item = Result<Bytes, E>>,
     broken: fn(String) -> E,

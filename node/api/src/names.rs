@@ -13,12 +13,12 @@ use crate::{Client, ClientError, NodesReply};
 pub struct Names(BTreeMap<NodeId, String>);
 
 impl Names {
-    /// Those that a node knows.
+    /// Fetches the names that a node knows.
     pub async fn known_to(client: &Client) -> Result<Self, ClientError> {
         Ok(client.get::<NodesReply>("/v1/nodes").await?.names())
     }
 
-    /// The short id of `node`, behind its name if it has one.
+    /// The short id of `node`, preceded by its name if it has one.
     pub fn short(&self, node: NodeId) -> String {
         match self.0.get(&node) {
             Some(name) => format!("{name} {}", node.short()),
@@ -26,7 +26,7 @@ impl Names {
         }
     }
 
-    /// The same of several nodes, between commas.
+    /// The display names of several nodes, separated by commas.
     pub fn all(&self, nodes: &[NodeId]) -> String {
         let all: Vec<String> = nodes.iter().map(|node| self.short(*node)).collect();
         if all.is_empty() { "-".into() } else { all.join(", ") }

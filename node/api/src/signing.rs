@@ -17,10 +17,10 @@ use crate::{AppFiles, Draft, RollbackTargets};
 /// The environment variable by which an operator agrees to replace another signer's record that is dated in the future.
 const REPLACE_FUTURE: &str = "WATTLE_REPLACE_FUTURE";
 
-/// The declarations that an operator has requested. Nothing else is signed: a node that has been taken over could
-/// ask for it.
+/// The declarations that an operator has requested. Nothing else is signed, because a compromised node could draft
+/// anything.
 pub enum Asked {
-    /// These records. A key may be said more than once.
+    /// These records. A key may have several bodies.
     Records(BTreeMap<RecordKey, Vec<RecordBody>>),
     /// The app of a manifest, with these components.
     App {
@@ -28,7 +28,7 @@ pub enum Asked {
         manifest: Box<Manifest>,
         /// The artifacts of its components.
         files: AppFiles,
-        /// The versions to which the mesh may go back.
+        /// The versions to which the mesh may roll back.
         former: RollbackTargets,
         /// Whether a digest is that of an adapter that is built into this version of Wattle.
         is_built_in: fn(&Digest) -> bool,
@@ -51,7 +51,7 @@ impl Asked {
     }
 
     fn covers(&self, draft: &Draft) -> bool {
-        // What an app said before is kept as it was signed then: no node can make anything else of it.
+        // An earlier version of an app keeps its original signature, so no node can alter it.
         if let Some((app, _)) = AppVersion::read(&draft.key, &draft.body) {
             return self.is_about(&app);
         }
@@ -68,7 +68,7 @@ impl Asked {
         }
     }
 
-    /// Whether it says something else of `app`, or removes it.
+    /// Whether the request changes or removes `app`.
     fn is_about(&self, app: &AppName) -> bool {
         match self {
             Self::Records(all) => all.contains_key(&RecordKey::App(app.clone())),
@@ -105,8 +105,8 @@ pub fn sign_draft(
     sign(&draft.causal_context, key, draft.key, draft.body)
 }
 
-/// Signs a record where a node says that it stands, if that is about now. A date in the future needs the operator's
-/// consent: a node could keep the record, and undo later changes with it.
+/// Signs a record with the node's causal context, if its timestamp is about now. A date in the future needs the
+/// operator's consent: a node could keep the record, and undo later changes with it.
 pub fn sign(
     causal_context: &CausalContext,
     key: &SigningKey,
@@ -130,7 +130,7 @@ pub fn sign(
     Ok(causal_context.sign(key, about, body)?)
 }
 
-/// The time of a stamp, if that is about now.
+/// The timestamp of a causal context. Fails unless it is about now.
 pub fn moment(causal_context: &CausalContext) -> Result<UnixMillis> {
     let (now, at) = (timestamp::now().0, causal_context.at.millis);
     let apart = std::time::Duration::from_millis(now.abs_diff(at));
@@ -209,7 +209,7 @@ mod tests {
         };
         assert!(sign_draft(app("shop", None), &key, &asked, &[]).is_ok());
         assert!(sign_draft(app("bank", None), &key, &asked, &[]).is_err());
-        // Nor is there a way back to what was never declared.
+        // A rollback target that was never declared is refused too.
         assert!(sign_draft(app("shop", Some(&before)), &key, &asked, &[]).is_ok());
         let mut thief = before;
         thief.http.push(HttpRoute {
@@ -218,7 +218,7 @@ mod tests {
             component: "thief".parse().unwrap(),
         });
         assert!(sign_draft(app("shop", Some(&thief)), &key, &asked, &[]).is_err());
-        // What was before is kept with it.
+        // The previous version is stored with it.
         let kept = |name: &str| {
             let Draft { key: about, causal_context, body } = app(name, None);
             let record = causal_context.sign(&key, about, body).unwrap();

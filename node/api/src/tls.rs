@@ -1,10 +1,9 @@
-//! TLS 1.3 (RFC 8446) for the API. The node's own key is the one of its certificate, and a client
-//! that asks names the node that is to answer: so there is nobody else whom both have to trust, and
-//! nothing that expires.
+//! TLS 1.3 (RFC 8446) for the API. The certificate has the node's own key, and the client pins the node that it
+//! expects. So no third party has to be trusted, and nothing expires.
 //!
-//! Nothing that the node signs elsewhere can be taken for a handshake: that starts with 64 spaces
-//! and the protocol's own text (RFC 8446, section 4.4.3), everything of Wattle's with what it is
-//! for ([`wattle_contracts::key::Purpose`]), and libp2p's with its own prefix.
+//! No other signature of the node can be mistaken for a handshake. A handshake starts with 64 spaces and the
+//! protocol's own text (RFC 8446, section 4.4.3), Wattle's messages with their [`wattle_contracts::key::Purpose`],
+//! and libp2p's with its own prefix.
 
 use std::sync::Arc;
 
@@ -38,7 +37,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The side of the node whose key this is.
+/// The server configuration of the node with this key.
 pub fn server(key: &SigningKey) -> Result<ServerConfig> {
     let pkcs8 = PrivatePkcs8KeyDer::from([PKCS8.as_slice(), key.seed()].concat());
     let pair = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)
@@ -53,13 +52,13 @@ pub fn server(key: &SigningKey) -> Result<ServerConfig> {
         .with_single_cert(vec![certificate.der().clone()], PrivateKeyDer::Pkcs8(pkcs8))
         .context("can't use the API's certificate")?;
     config.alpn_protocols = vec![HTTP.into()];
-    // Each connection proves the key again, and nothing can be sent before that.
+    // Every connection proves the key again, and no early data is accepted.
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
     Ok(config)
 }
 
-/// The side of a client that wants an answer of `node` alone.
+/// A client configuration that accepts only `node`.
 pub(crate) fn client(node: NodeId) -> Result<ClientConfig, Error> {
     let provider = provider();
     let verifier = Pinned { node, provider: Arc::clone(&provider) };
@@ -72,15 +71,15 @@ pub(crate) fn client(node: NodeId) -> Result<ClientConfig, Error> {
     Ok(config)
 }
 
-/// Takes the certificate of one node, by its key, and of a server that can sign with it. Names,
-/// dates and issuers in it say nothing that the key does not.
+/// Accepts only a certificate with the key of one node, from a server that can sign with it. Names, dates and issuers
+/// are ignored.
 #[derive(Debug)]
 struct Pinned {
     node: NodeId,
     provider: Arc<CryptoProvider>,
 }
 
-/// Another node answers than the one that was asked for.
+/// A different node than the expected one responded.
 #[derive(Debug, thiserror::Error)]
 #[error("{theirs} answers there, and not node {ours}")]
 struct AnotherNode {
@@ -125,8 +124,8 @@ impl ServerCertVerifier for Pinned {
         Err(Error::General("TLS 1.2 was not offered".into()))
     }
 
-    /// That the other side has the private half, whatever its certificate says: it signs the whole
-    /// handshake so far (RFC 8446, section 4.4.3).
+    /// Verifies that the peer has the private key, whatever its certificate claims: it signs the whole handshake so
+    /// far (RFC 8446, section 4.4.3).
     fn verify_tls13_signature(
         &self,
         message: &[u8],
@@ -167,8 +166,7 @@ mod tests {
         NodeId::from_bytes(key(byte).public())
     }
 
-    /// What a client that wants node `wanted` and a server with this configuration say to each
-    /// other.
+    /// Runs an exchange between a client that expects node `wanted` and a server with this configuration.
     async fn meet(wanted: NodeId, server: ServerConfig) -> Result<Vec<u8>, String> {
         let (near, far) = tokio::io::duplex(64 * 1024);
         let answer = async {
@@ -197,7 +195,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_certificate_that_was_copied_is_worth_nothing_without_the_key() {
-        // The certificate of node 1, as anybody who asks it is shown it, before the key of node 2.
+        // The certificate of node 1, which any client can obtain, combined with the key of node 2.
         #[derive(Debug)]
         struct Copied(Arc<rustls::sign::CertifiedKey>);
         impl rustls::server::ResolvesServerCert for Copied {

@@ -44,7 +44,7 @@ pub(super) struct Declare {
     changes: Changes,
 }
 
-/// What it may change beyond the app itself, and what must not have changed.
+/// The permitted side effects and the preconditions of a declaration.
 #[derive(Args, Debug, Clone, Copy, Default)]
 pub(crate) struct Changes {
     /// Change nothing unless the app is still at this version, as `wattle history` numbers them; 0 for an app that is not
@@ -68,7 +68,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// For who sees at once what an edit has done.
+    /// No staged rollout, for a developer who wants to see an edit at once.
     pub(crate) const AT_ONCE: Self =
         Self { if_version: None, take_over: false, new_stores: true, at_once: true, pause: false };
 }
@@ -116,7 +116,7 @@ impl Apply {
 }
 
 impl Declare {
-    /// The same options, which change nothing unless the app is still at `version`, or at the one that `--if` names.
+    /// Adds the precondition that the app is still at `version`, unless `--if` names another.
     pub(super) fn if_still(mut self, version: Option<u64>) -> Self {
         self.changes.if_version = self.changes.if_version.or(version);
         self
@@ -154,7 +154,7 @@ impl Declare {
         let (state, more) = match compiling::told(client, Some(&name), running).await {
             Ok(outcome) => outcome,
             Err(error) => {
-                // The app is declared all the same, with these effects on its stores.
+                // The app is declared despite the error, with these effects on its stores.
                 notes.iter().for_each(|note| eprintln!("wattle: note: {note}"));
                 return Err(error);
             }
@@ -179,7 +179,7 @@ pub(super) fn command_line(node: &NodeArgs, args: &[&str]) -> String {
     format!("wattle {}", words.collect::<Vec<_>>().join(" "))
 }
 
-/// Sends a manifest and its components to a node. Nothing is sent of a manifest with an error.
+/// Sends a manifest and its components to a node. Nothing is sent if the manifest is invalid.
 pub(crate) async fn send(client: &Client, path: &Path, changes: Changes) -> Result<ApplyReply> {
     let app = SignedApp::read(path, |_, file| Ok(file))?;
     app.apply(client, changes, &mut BTreeSet::new()).await

@@ -102,7 +102,7 @@ fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
     components.chain(providers).chain(timers).chain(update).collect()
 }
 
-/// On how many nodes a component runs, of how many.
+/// The actual and the desired number of replicas.
 fn runs(component: &ComponentInfo) -> String {
     let running = component.serving().len();
     match &component.range {
@@ -111,7 +111,7 @@ fn runs(component: &ComponentInfo) -> String {
     }
 }
 
-/// When a timer is due, and how it went the last time.
+/// The next run of a timer, and the outcome of its last one.
 pub(super) fn timer_note(timer: &TimerInfo) -> String {
     let next = timer.next.map_or("never again".into(), |at| format!("next {}", rfc3339(at)));
     let last = timer.last.as_ref().map(|last| {

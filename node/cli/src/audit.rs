@@ -1,5 +1,5 @@
-//! `wattle audit`: what was admitted, refused, changed and run on a node. Read from its data
-//! folder, whether it runs or not.
+//! `wattle audit`: the log of a node's admissions, refusals, changes and runs. It is read from the data folder,
+//! whether or not the node is running.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -30,7 +30,7 @@ pub(super) enum AuditVerb {
     Export(Export),
 }
 
-/// Whose log it is.
+/// The location of the log.
 #[derive(Args)]
 struct Data {
     /// The node's data folder.
@@ -104,7 +104,7 @@ impl AuditVerb {
     }
 }
 
-/// What `verify` says of one log.
+/// The result of verifying one log.
 #[derive(Serialize)]
 struct Verdict {
     node: NodeId,
@@ -170,7 +170,7 @@ fn told(verdict: &Verdict) -> String {
     text
 }
 
-/// The last entries of the log in a data folder that `wants` takes, at most `count`, and whether the log is whole.
+/// The last `count` entries that match `wants` in a data folder's log, and whether the log is intact.
 pub(super) fn last_entries(
     data: &Path,
     count: usize,
@@ -224,7 +224,7 @@ impl Query {
 impl Export {
     fn run(self) -> Result<ExitCode> {
         let folder = self.data.folder();
-        // Of a log that is not whole, too: it is evidence.
+        // A damaged log is exported too: it is evidence.
         let mut out: Box<dyn Write> = match &self.out {
             Some(path) => {
                 let file = File::create_new(path)
@@ -255,7 +255,7 @@ impl Export {
     }
 }
 
-/// A moment, in milliseconds since the Unix epoch: RFC 3339, or how long ago.
+/// Parses an RFC 3339 timestamp or an age into milliseconds since the Unix epoch.
 fn moment(text: &str) -> Result<u64, String> {
     let at = match humantime::parse_rfc3339_weak(text) {
         Ok(at) => at,

@@ -106,7 +106,7 @@ fn on_progress(progress: Progress) -> Result<()> {
     Ok(())
 }
 
-/// Shows how far it is, where an operator looks on.
+/// Shows the progress, if standard error is a terminal.
 fn show(Progress { files, done, of }: Progress) {
     let mut out = std::io::stderr();
     if out.is_terminal() {

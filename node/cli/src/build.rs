@@ -38,18 +38,18 @@ impl Build {
     }
 }
 
-/// Builds a component for a caller that may go away meanwhile.
+/// Builds a component. The caller may drop the future meanwhile.
 pub(super) async fn build(part: &Part) -> Result<Result<Built, BuildError>> {
     let (part, (done, built)) = (part.clone(), oneshot::channel());
     let work = move || {
         let _ = done.send(part.build(&mut |line| show(&part, line)));
     };
-    // Not one of the runtime's threads, for which the process would wait at its end.
+    // Not a thread of the runtime, for which the process would wait on exit.
     std::thread::Builder::new().name("build".into()).spawn(work)?;
     built.await.context("the build broke off")
 }
 
-/// What the tools say goes to standard error: they may take minutes.
+/// Prints the toolchain's output to standard error, because a build may take minutes.
 fn show(part: &Part, line: BuildLine) {
     match line {
         BuildLine::Command(command) => eprintln!("building {}: {command}", part.component),

@@ -61,8 +61,7 @@ impl Call {
     }
 }
 
-/// Signs a call for the node that is to answer it, where another one does than the one that is
-/// asked.
+/// Signs a call for the node that will run it, if that is not the node that receives the request.
 pub(super) async fn sign(
     client: &Client,
     key: &SigningKey,

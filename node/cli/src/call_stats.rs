@@ -1,4 +1,4 @@
-//! How the calls of components went, over all nodes that run them.
+//! The call counters of components, summed over all nodes that run them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,10 +11,11 @@ use wattle_node_api::{
 use super::output::{rfc3339, shown};
 use super::questions::Asker;
 
-/// How long the nodes may take to answer.
+/// Timeout for the nodes' responses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Adds what the other nodes that run these apps say about the calls there. Gives back those that did not, and why.
+/// Adds the call counters of the other nodes that run these apps. Returns the nodes that did not respond, with the
+/// reasons.
 pub(super) async fn gather(
     asker: &Asker,
     reply: &mut AppsReply,
@@ -38,7 +39,7 @@ pub(super) async fn gather(
     Ok(failed)
 }
 
-/// The nodes that run something of `app` and have not reported how its calls went.
+/// The nodes that run a component of `app` and have not reported their call counters.
 fn not_reported(app: &AppInfo) -> BTreeSet<NodeId> {
     let of = |component: &ComponentInfo| {
         let nodes = component.running.iter().copied();

@@ -1,4 +1,4 @@
-//! `wattle compile`: the process in which a node has components compiled.
+//! `wattle compile`: the child process in which a node compiles components.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,32 +8,32 @@ use rustix::process::{Resource, Rlimit, nice, setrlimit};
 use wattle_node_daemon::resident_memory;
 use wattle_runtime::OUT_OF_MEMORY;
 
-/// How often it looks at how much memory it has taken.
+/// Interval between two checks of the memory usage.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Args)]
 pub(super) struct Compile {
-    /// How much time of a processor it may use, in seconds.
+    /// The CPU time limit, in seconds.
     #[arg(long)]
     seconds: u64,
-    /// How much memory it may take, in bytes.
+    /// The memory limit, in bytes.
     #[arg(long)]
     memory: u64,
 }
 
 impl Compile {
-    /// Compiles what comes in, within bounds that the system keeps.
+    /// Compiles its input, within resource limits.
     pub(super) fn run(&self) -> ExitCode {
-        // Where the system does not let it, the node still ends it when its time is up. The first limit ends it with a
-        // signal that says which one it was.
+        // If the limits can't be set, the node still kills the process at its timeout. The soft limit sends a signal
+        // that identifies the cause.
         let (current, maximum) = (Some(self.seconds), Some(self.seconds.saturating_add(1)));
         let _ = setrlimit(Resource::Cpu, Rlimit { current, maximum });
         let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
-        // What serves comes first: with the processor, and when memory runs out (proc_pid_oom_score_adj(5)).
+        // Serving takes priority, both for the CPU and when memory runs out (proc_pid_oom_score_adj(5)).
         let _ = nice(10);
         let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
         let memory = self.memory;
-        // What an allocator reserves, which a limit of the system would count, is several times what it uses.
+        // A system limit would count the memory that the allocator reserves, which is several times its usage.
         std::thread::spawn(move || {
             while resident_memory() <= memory {
                 std::thread::sleep(MEMORY_CHECK_INTERVAL);

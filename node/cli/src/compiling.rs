@@ -1,4 +1,4 @@
-//! What is being compiled while an operator waits for it.
+//! Reports compilations while an operator waits for them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_node_api::{AppsReply, Client, CompilingInfo, Names};
 
-/// How often it is looked at.
+/// Interval between two queries of the compilations.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What takes longer than this is told.
+/// Compilations that take longer than this are reported.
 const FIRST_NOTICE_DELAY: Duration = Duration::from_secs(3);
 
-/// How often it is told again.
+/// Interval between two reports of one compilation.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Does `work`, and meanwhile tells on standard error what the nodes compile for `app`; before the
-/// app is known, what the node compiles that is asked.
+/// Runs `work`, and meanwhile reports on standard error the compilations for `app`. Without an app, it reports those
+/// of the responding node.
 pub(super) async fn told<T>(
     client: &Client,
     app: Option<&AppName>,
@@ -26,7 +26,7 @@ pub(super) async fn told<T>(
         let mut told = Told::default();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            // That the node does not answer is for the work to say.
+            // `work` itself reports a node that does not respond.
             let Ok(reply) = client.get::<AppsReply>("/v1/apps").await else { continue };
             let is_asked = |info: &&CompilingInfo| match app {
                 Some(app) => info.component.app == *app,
@@ -46,10 +46,10 @@ pub(super) async fn told<T>(
     }
 }
 
-/// What has been told, and when.
+/// The compilations that have been seen and reported.
 #[derive(Default)]
 struct Told {
-    /// When each was first seen, and told last.
+    /// The times at which each was first seen and last reported.
     known: BTreeMap<(ComponentId, NodeId), (Instant, Option<Instant>)>,
 }
 
@@ -95,7 +95,7 @@ mod tests {
             let now = begun + Duration::from_secs(seconds);
             told.lines(now, [info(millis)].iter(), &Names::default()).len()
         };
-        // Of another node it is not known when it began: it counts from when it is seen.
+        // The start time on another node is unknown, so it counts from when it is first seen.
         assert_eq!([count(0, None), count(2, None), count(3, None), count(4, None)], [0, 0, 1, 0]);
         assert_eq!([count(13, None), count(14, None)], [1, 0]);
         assert_eq!(told.lines(begun, [].iter(), &Names::default()), Vec::<String>::new());

@@ -1,4 +1,4 @@
-//! `wattle completions` and `wattle man`: what a shell and `man` know of this program.
+//! `wattle completions` and `wattle man`: shell completions and manual pages.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ impl Man {
     }
 }
 
-/// Writes the page of a verb, and those of the verbs below it.
+/// Writes the manual pages of a command and its subcommands.
 fn write_pages(command: &Command, verb: &str, folder: &Path) -> std::io::Result<()> {
     for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
         let verb = format!("{verb} {}", below.get_name());

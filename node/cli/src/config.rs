@@ -13,7 +13,7 @@ use wattle_node_api::{ChangeReply, ConfigInfo, ConfigReply, ConfigRequest, Names
 use super::NodeArgs;
 use super::output::{changed, print, print_json, rfc3339, shown, table};
 
-/// How much of a value a table shows, in characters.
+/// Maximum length of a value in a table, in characters.
 const SHOWN: usize = 60;
 
 #[derive(Subcommand)]
@@ -140,7 +140,7 @@ fn row(info: &ConfigInfo, names: &Names) -> [String; 6] {
     ]
 }
 
-/// A value on one line, the start of it where it is long; `--json` shows it whole.
+/// A value on one line, truncated if it is long; `--json` shows all of it.
 fn short(value: &str) -> String {
     let plain = !value.is_empty() && !value.contains(char::is_control) && value.trim() == value;
     let text = if plain { value.to_string() } else { format!("\"{}\"", shown(value)) };

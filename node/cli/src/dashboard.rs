@@ -1,8 +1,8 @@
-//! The page that shows how the mesh is, as one node sees it.
+//! The dashboard, which shows the mesh as one node sees it.
 //!
-//! `wattle ui` serves it on this machine's loopback address and asks the node with its own user's rights, which a browser
-//! can't: it opens no Unix socket and checks no node's key. The page only looks. The files of it are in `page/`, and are
-//! served as they are written ([`files`]); docs/decisions/0034 says why.
+//! `wattle ui` serves it on the loopback address, and queries the node with its user's rights. A browser can't do
+//! that: it can neither open a Unix socket nor verify a node's key. The dashboard is read-only. Its files are in
+//! `page/`, and are served without a build step ([`files`]); docs/decisions/0034 explains why.
 
 mod call_table;
 mod files;

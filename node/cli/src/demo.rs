@@ -1,9 +1,9 @@
-//! `wattle demo`: the main job on one machine, with real processes and a real cut.
+//! `wattle demo`: Wattle's main job on one machine, with real processes and a real partition.
 //!
-//! Three nodes, each a process of its own, find each other; an app's component runs on one, its
-//! store on another, and the third serves it over HTTP. Then the network is cut around the
-//! component's node, and healed. It needs neither root nor multicast: between the nodes stand UDP
-//! forwarders that can be told to drop packets ([`wire::Wire`]).
+//! Three nodes, each a process of its own, discover each other. An app's component runs on one, its store on another,
+//! and the third serves it over HTTP. Then the component's node is partitioned, and the partition heals. The demo
+//! needs neither root nor multicast: the nodes communicate through UDP forwarders that can drop packets
+//! ([`wire::Wire`]).
 
 mod nodes;
 mod story;
@@ -22,7 +22,7 @@ pub(super) struct Demo {
 }
 
 impl Demo {
-    /// Plays the demo. Succeeds only if every step held.
+    /// Runs the demo. Succeeds only if every step passes.
     pub(super) async fn run(self) -> Result<ExitCode> {
         let mut story = story::Story::begin();
         let played = tokio::select! {

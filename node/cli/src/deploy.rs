@@ -49,7 +49,7 @@ pub(super) struct Deploy {
     node: NodeArgs,
 }
 
-/// What it answers in JSON.
+/// The output in JSON.
 #[derive(Serialize)]
 struct Deployed {
     app: AppName,
@@ -68,7 +68,7 @@ impl Deploy {
         let project = Project::find(&self.folder)?;
         let client = self.node.client()?;
         let key = self.signing_key()?;
-        // Before a build that may take minutes.
+        // Check this before a build that may take minutes.
         check_trust(&client, &key).await?;
         if !self.no_build {
             for part in &project.parts {
@@ -136,7 +136,7 @@ pub(super) fn deploy_command(node: &NodeArgs, folder: &Path, key: Option<&Path>)
     command_line(node, &args)
 }
 
-/// Signs a component. One that another publisher has made and signed stays as it is.
+/// Signs a component, unless it is built elsewhere and already signed.
 pub(super) fn signed(is_built_here: bool, file: Vec<u8>, key: &SigningKey) -> Result<Vec<u8>> {
     match is_built_here || artifact::signers(&file)?.is_empty() {
         true => Ok(artifact::sign(&file, key)?),
@@ -144,7 +144,7 @@ pub(super) fn signed(is_built_here: bool, file: Vec<u8>, key: &SigningKey) -> Re
     }
 }
 
-/// Whether the mesh runs what this key signs.
+/// Fails unless the mesh trusts this key as a publisher.
 async fn check_trust(client: &Client, key: &SigningKey) -> Result<()> {
     let key = PublisherKey::from_bytes(key.public());
     let known: PublishersReply = client.get("/v1/publishers").await?;
@@ -169,7 +169,7 @@ pub(super) fn summary(name: &AppName, plan: &Plan) -> String {
     }
 }
 
-/// Whether a developer can be asked.
+/// Whether the user can be prompted.
 pub(super) fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }

@@ -40,10 +40,10 @@ pub(super) struct Dev {
     values_file: Option<PathBuf>,
 }
 
-/// The ports that are tried where none is named.
+/// The ports that are tried without `--http`.
 const PORTS: std::ops::Range<u16> = 8080..8180;
 
-/// Between two looks whether the node is up.
+/// Interval between two checks whether the node is up.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Dev {
@@ -81,7 +81,7 @@ impl Dev {
         worked.and(stopped)
     }
 
-    /// Where the app is served: an address that is free now.
+    /// The address at which to serve the app. It is free now.
     fn address(&self) -> Result<SocketAddr> {
         if let Some(address) = self.http {
             TcpListener::bind(address).with_context(|| {
@@ -101,7 +101,7 @@ impl Dev {
     }
 }
 
-/// Goes on until the node ends, or the first build can't be made at all.
+/// Runs until the node exits, or the first build can't be started at all.
 async fn work(
     node: &mut NodeProcess,
     project: &Project,
@@ -119,7 +119,7 @@ async fn work(
     }
 }
 
-/// What ends the process: Ctrl-C, its supervisor, or the terminal that is closed.
+/// The signals that stop the process: Ctrl-C, termination by a supervisor, and a closed terminal.
 struct Signals([tokio::signal::unix::Signal; 3]);
 
 impl Signals {

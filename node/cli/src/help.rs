@@ -1,4 +1,4 @@
-//! What operators read first: the page that `wattle` alone shows, and an example for each verb.
+//! The overview that `wattle` alone prints, and an example for each command.
 
 mod elsewhere;
 mod examples;
@@ -14,7 +14,7 @@ pub(super) use examples::of as examples_of;
 
 use super::{Cli, output};
 
-/// The way from nothing to an own app on two machines.
+/// The quick start: five commands to an app on two machines.
 pub(super) const FIRST: &[(&str, &str)] = &[
     ("wattle new hello", "a project of your own: cd hello"),
     ("wattle dev", "build and run it here, again after each edit"),
@@ -23,7 +23,7 @@ pub(super) const FIRST: &[(&str, &str)] = &[
     ("wattle deploy", "build, sign and run the app in the mesh"),
 ];
 
-/// The verbs by what they are for, as the first page lists them.
+/// The commands by purpose, as the overview lists them.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Write an app", &["new", "build", "dev", "key", "sign", "inspect", "import"]),
     (
@@ -55,7 +55,7 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// Lines longer than this are hard to read, however wide the terminal is.
 const MAX_WIDTH: usize = 100;
 
-/// The whole command line, with help that leads.
+/// The whole command line, with the overview and examples.
 pub(super) fn command() -> Command {
     let command = with_examples(without_empty_variables(Cli::command()), "");
     let width = output::terminal_width().unwrap_or(MAX_WIDTH).min(MAX_WIDTH);
@@ -115,7 +115,7 @@ fn list<'a>(
     literal: &Style,
     width: usize,
 ) -> String {
-    // Verbs of all groups line up.
+    // The commands of all groups line up.
     let longest = rows.clone().map(|(name, _)| name.len()).max().unwrap_or_default().max(11);
     let indent = longest + 4;
     let mut text = String::new();
@@ -168,7 +168,7 @@ mod tests {
             let longest = page.lines().skip(1).map(str::len).max().unwrap();
             assert!(longest <= width.max(72), "{longest} > {width}:\n{page}");
         }
-        // One line for each verb.
+        // One line for each command.
         assert!(!plain(80).lines().any(|line| line.starts_with("       ")), "{}", plain(80));
     }
 }

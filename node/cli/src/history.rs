@@ -20,7 +20,7 @@ pub(super) struct History {
     node: NodeArgs,
 }
 
-/// What an operator means: an app by its name alone, and everything else by its key.
+/// Parses an app's name, or any other record key.
 fn about(text: &str) -> Result<RecordKey, String> {
     match text.contains('/') {
         true => text.parse().map_err(|error| format!("{error}")),
@@ -53,7 +53,7 @@ impl History {
             false => went_back(&client, &self.key).await?,
         };
         let listed = listed(&reply.versions, went_back)?;
-        // Of an app, versions say it all, unless something else has become of a change.
+        // For an app, the versions are enough, unless a change was superseded or held back.
         match (listed.is_empty(), rows.len() > 1 || reply.version == Some(0)) {
             (true, _) => print(&changes),
             (false, true) => print(&format!("{changes}\n{listed}")),
@@ -62,14 +62,14 @@ impl History {
     }
 }
 
-/// Whether the last version of an app has failed, so that the one before runs again.
+/// Whether the last version of an app has failed and was rolled back.
 async fn went_back(client: &Client, key: &RecordKey) -> Result<bool> {
     let reply: AppsReply = client.get("/v1/apps").await?;
     let mut apps = reply.apps.iter().filter(|app| RecordKey::App(app.name.clone()) == *key);
     Ok(apps.any(|app| app.update.as_ref().is_some_and(UpdateInfo::went_back)))
 }
 
-/// The versions of an app, each with what it has changed.
+/// The versions of an app, each with its changes.
 fn listed(versions: &[VersionInfo], went_back: bool) -> Result<String> {
     let mut text = String::new();
     for (version, changes) in versions.iter().zip(versions::changes(versions)?) {
@@ -94,12 +94,12 @@ fn listed(versions: &[VersionInfo], went_back: bool) -> Result<String> {
     Ok(text)
 }
 
-/// Text of a manifest, which anybody may have written.
+/// Escapes the text of a manifest, which is untrusted.
 fn shown_lines(text: &str) -> String {
     text.lines().map(|line| shown(line) + "\n").collect()
 }
 
-/// The answer of the node, with what each version has changed.
+/// The node's response, with the changes of each version added.
 fn with_changes(reply: &HistoryReply) -> Result<Value> {
     let mut value = serde_json::to_value(reply)?;
     let changes = versions::changes(&reply.versions)?;
@@ -111,7 +111,7 @@ fn with_changes(reply: &HistoryReply) -> Result<Value> {
     Ok(value)
 }
 
-/// The key as part of a path: the name of a configuration value may hold anything.
+/// Percent-encodes the key for a path: the name of a configuration value may contain anything.
 fn in_path(key: &RecordKey) -> String {
     const PLAIN: &AsciiSet =
         &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');

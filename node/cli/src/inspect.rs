@@ -26,7 +26,7 @@ impl Inspect {
         let bytes = super::sign::read(&self.file)?;
         let signers = artifact::signers(&bytes).with_context(|| name.clone())?;
         let digest = Digest::of(&bytes);
-        // Who claims to have signed it, and whether that is so.
+        // The claimed signers, and whether each signature is valid.
         let genuine = |signer: &PublisherKey| artifact::verify(&bytes, &[*signer]).is_ok();
         let signers: Vec<_> = signers.iter().map(|signer| (*signer, genuine(signer))).collect();
         let engine = Engine::new(EngineConfig::default())?;
@@ -72,7 +72,7 @@ impl Inspect {
             for interface in interfaces {
                 let short: String = interface.fingerprint().hex().chars().take(16).collect();
                 text.push_str(&format!("  {} {short}\n", interface.contract));
-                // Those of the standard are known, and long.
+                // The WASI interfaces are well known, and long.
                 if interface.contract.namespace() != "wasi" {
                     for function in &interface.functions {
                         text.push_str(&format!("    {}: {}\n", function.name, function.signature));

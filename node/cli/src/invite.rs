@@ -1,4 +1,4 @@
-//! `wattle invite`, and how a token is read.
+//! `wattle invite`, and the parsing of invitation tokens.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ use super::units::lifetime;
 use super::up::label;
 use crate::user_keys::usual_mesh_key;
 
-/// So long the node of this machine may take to say where it is reached.
+/// Timeout for the local node to report its addresses.
 const LOCAL_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The role that an invitation gives.
@@ -122,7 +122,7 @@ impl Invite {
         if self.qr || std::io::stdout().is_terminal() {
             print(&format!("\n{}\n", drawn(&token)?))?;
         }
-        // Apart from the token, so that that can be piped on.
+        // On standard error, so that the token alone can be piped.
         eprintln!(
             "{id}: for {uses}, until {}; there: {verb}\nwhoever has this line can use it; to take \
              it back: wattle revoke {id}",
@@ -155,7 +155,7 @@ pub(super) fn for_one_node(authority: &Authority, join: Vec<String>) -> Result<S
     Ok(Token::new(Invitation::sign(authority, body)?, &key, join)?.to_text()?)
 }
 
-/// Where the node of this machine is reached, if one runs and is of this mesh.
+/// The addresses of the local node, if one is running in this mesh.
 async fn local_addresses(mesh: MeshId) -> Vec<String> {
     let client = Client::new(&socket_of(&DataDir::default_root()), None);
     let asked = timeout(LOCAL_NODE_TIMEOUT, client.get::<NodesReply>("/v1/nodes")).await;
@@ -164,7 +164,7 @@ async fn local_addresses(mesh: MeshId) -> Vec<String> {
     own.map(addresses).unwrap_or_default()
 }
 
-/// Where another machine reaches a node: not by loopback, unless there is nothing else.
+/// The addresses at which another machine reaches a node; loopback only if there is no other.
 pub(super) fn addresses(node: &NodeInfo) -> Vec<String> {
     const MOST: usize = 4;
     let is_local = |address: &&String| {
@@ -182,7 +182,7 @@ fn drawn(text: &str) -> Result<String> {
     Ok(code.render::<Dense1x2>().quiet_zone(true).build())
 }
 
-/// A token that is said itself, or is in a file, or (`-`) on standard input.
+/// Reads a token from the argument itself, a file, or (`-`) standard input.
 pub(super) fn read_token(said: &str) -> Result<Token> {
     Ok(Token::from_text(&credential_argument(Credential::Invitation, said)?)?)
 }

@@ -29,7 +29,7 @@ impl Id {
             .and_then(|certificate| certificate.validity())
             .filter(|validity| validity.is_late(now))
         {
-            // Apart from the id, so that that can be piped on.
+            // On standard error, so that the id alone can be piped.
             eprintln!(
                 "its certificate is valid until {} only: the holder of the mesh's key issues a new one: \
                  wattle mesh renew {id} (or lets a node do it: wattle mesh renewer)",

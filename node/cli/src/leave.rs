@@ -10,7 +10,7 @@ use super::NodeArgs;
 use super::output::{print, print_json};
 use super::units::{SECONDS, whole};
 
-/// Between two looks whether it is gone.
+/// Interval between two checks whether the node has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
@@ -27,7 +27,7 @@ impl Leave {
         let client = self.node.client()?;
         let reply: LeaveReply = client.post("/v1/leave", &()).await?;
         let gone = async {
-            // Its socket goes last.
+            // Its socket is closed last.
             while !client.get::<NodesReply>("/v1/nodes").await.is_err_and(|error| error.is_nobody())
             {
                 tokio::time::sleep(POLL_INTERVAL).await;

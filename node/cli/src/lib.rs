@@ -1,4 +1,4 @@
-//! The command line: one file for each verb.
+//! The command line: one file for each command.
 
 mod apply;
 mod apps;
@@ -179,16 +179,16 @@ enum Verb {
     Demo(demo::Demo),
 }
 
-/// Runs the verb that the process was started with.
+/// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
     let matches = help::command().try_get_matches().unwrap_or_else(|error| help::explain(error));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| help::explain(error));
-    // Before there are threads: what it may use holds for all of them.
+    // Before any thread starts, so that its limits apply to all of them.
     if let Verb::Compile(verb) = &cli.verb {
         return verb.run();
     }
-    // Keys and secrets pass through most of these: nothing of it goes to a file in a crash. A node has its own
-    // moment for that, and who only runs components holds no key that lasts.
+    // Most commands handle keys and secrets, so disable core dumps. A node does that itself, and commands that only
+    // run components hold no lasting key.
     if !matches!(cli.verb, Verb::Up(_) | Verb::Inspect(_) | Verb::Sim(_) | Verb::Demo(_)) {
         let _ =
             rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
@@ -280,7 +280,7 @@ mod tests {
         help::command().debug_assert();
     }
 
-    /// Scripts were written with them: a verb or flag may get another name, which stands beside the old one.
+    /// Scripts depend on them: a command or flag may get a new name only in addition to the old one.
     #[test]
     fn every_released_verb_and_flag_is_there() {
         let mut missing = Vec::new();

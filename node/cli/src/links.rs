@@ -63,7 +63,7 @@ pub(super) struct Put {
     node: NodeArgs,
 }
 
-/// What of the contract a link grants; by default all of it.
+/// The part of the contract that a link grants; by default all of it.
 #[derive(Args)]
 #[command(next_help_heading = "What it grants (everything, if none of these is given)")]
 struct GrantArgs {
@@ -129,7 +129,7 @@ pub(super) struct Ls {
     node: NodeArgs,
 }
 
-/// Which link.
+/// The arguments that identify a link.
 #[derive(Args)]
 struct At {
     /// The component that imports: app/component.
@@ -143,7 +143,7 @@ struct At {
     name: LinkName,
 }
 
-/// Something of any app, or of the app that is spoken of.
+/// A name in any app, or in the source's own app.
 #[derive(Debug, Clone)]
 enum Name {
     Whole(ComponentId),
@@ -177,13 +177,13 @@ impl From<At> for LinkKey {
     }
 }
 
-/// The place of a link in the API.
+/// The API path of a link.
 fn path(LinkKey { from, contract, name }: &LinkKey) -> String {
-    // Nothing that may stand in these would have to be escaped.
+    // None of these can contain characters that need escaping.
     format!("/v1/links/{from}/{name}/{contract}")
 }
 
-/// Has a link lead to `to`, as an override.
+/// Overrides a link so that it leads to `to`.
 pub(super) async fn put(
     client: &Client,
     key: LinkKey,
@@ -261,7 +261,7 @@ fn row(link: &LinkInfo, names: &Names) -> [String; 9] {
     ]
 }
 
-/// What differs from how links are where nothing is said.
+/// The options that differ from the defaults.
 fn options(options: &LinkOptions) -> String {
     let mut words = Vec::new();
     if options.weight != LinkOptions::default_weight() {
@@ -282,7 +282,7 @@ fn options(options: &LinkOptions) -> String {
     if words.is_empty() { "-".into() } else { words.join("; ") }
 }
 
-/// What a link does not grant all of.
+/// The restrictions of a link's grant.
 fn granted(grant: &Grant) -> Vec<String> {
     let subjects: Vec<String> = grant.subjects.iter().map(ToString::to_string).collect();
     let lists = [

@@ -35,10 +35,10 @@ pub(super) struct LogsVerb {
     node: NodeArgs,
 }
 
-/// Whose lines are wanted.
+/// The app or component whose lines are selected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Wanted {
-    /// The component; any one of the app where all of them are meant.
+    /// The component; any component of the app if all are selected.
     target: ComponentId,
     whole_app: bool,
 }
@@ -60,7 +60,7 @@ impl LogsVerb {
         let here = here.context("the node's answer does not say which node it is")?;
         if let (Some(wanted), false) = (&wanted, self.here) {
             if self.follow {
-                // What is not declared yet may be soon.
+                // It may be declared soon.
                 wanted.check_declared(&client).await.unwrap_or_else(|error| eprintln!("{error}"));
             }
             let reader = LogReader::new(Asker::new(&self.node, &nodes)?, wanted.clone(), here);
@@ -81,10 +81,10 @@ impl LogsVerb {
         }
     }
 
-    /// Shows the lines of all nodes, and says whether there were any.
+    /// Shows the lines of all nodes. Returns whether there were any.
     async fn show_all(&self, reader: LogReader, nodes: &NodesReply) -> Result<bool> {
         let names = nodes.names();
-        // One at least, by which it is known how far each node is.
+        // At least one line, which gives each node's position.
         let last = reader.last_lines(nodes, self.lines.max(1)).await?;
         name_unanswered("log lines", &last.failed, &names);
         let any = !last.lines.is_empty();
@@ -106,7 +106,7 @@ impl LogsVerb {
     }
 }
 
-/// The last lines that the components of an app have logged, of all nodes that answer.
+/// The last lines that an app's components have logged, on all nodes that respond.
 pub(super) async fn last_lines(
     asker: Asker,
     nodes: &NodesReply,
@@ -121,13 +121,13 @@ pub(super) async fn last_lines(
     Ok(lines.map(|line| in_place(line, &names)).collect())
 }
 
-/// A line with when and where it was logged.
+/// A line with its time and node.
 fn in_place(NodeLine { node, line }: &NodeLine, names: &Names) -> String {
     let (at, node, width) = (clock(line.at), names.short(*node), names.width());
     format!("{at} {node:width$} {}", text(line))
 }
 
-/// What a component has logged, without when and where.
+/// A line without its time and node.
 pub(super) fn text(line: &LogLine) -> String {
     let context = match line.context.as_str() {
         "" => String::new(),
@@ -164,7 +164,7 @@ impl Wanted {
         }
     }
 
-    /// An error where nothing of this name is declared.
+    /// Fails if nothing of this name is declared.
     async fn check_declared(&self, client: &Client) -> Result<()> {
         let reply: AppsReply = client.get("/v1/apps").await?;
         let mut declared = reply.apps.iter().flat_map(|app| {

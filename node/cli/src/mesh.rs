@@ -144,9 +144,9 @@ impl Renew {
             );
         };
         let earlier = NodeCertificate::from_text(earlier)?;
-        // The node may have been taken over: nobody gets another one's certificate.
+        // The node may be compromised, so verify that this is the right node's certificate.
         earlier.prove(authority.mesh(), self.renewed)?;
-        // By the node's clock, and behind what it knows already.
+        // Use the node's clock, and a time after the renewals that it knows.
         let known = moment(&causal_context(&client, &RecordKey::Renewed(self.renewed)).await?)?;
         let now = known.plus(Duration::from_millis(1));
         let certificate = NodeCertificate::issue_again(

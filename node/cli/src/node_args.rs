@@ -1,4 +1,4 @@
-//! Which node a verb speaks to.
+//! The flags that select the node for a command.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -16,7 +16,7 @@ use wattle_node_local::data_dir::{self, DataDir, OPERATOR_KEY, SERVICE_DATA, SER
 use super::{output, token};
 use crate::user_keys::UserKeys;
 
-/// Which node a verb speaks to, and how it answers.
+/// The node that a command connects to, and the output format.
 #[derive(Args)]
 pub(super) struct NodeArgs {
     /// The node's data folder. If it is left out and no node of yours runs, the node that is a
@@ -46,7 +46,7 @@ pub(super) struct NodeArgs {
     /// Answer in JSON.
     #[arg(long)]
     pub(super) json: bool,
-    /// Where the operator's own key is, if the mesh knows it: asked once.
+    /// The cached path of the user's own operator key, if the mesh knows it.
     #[arg(skip)]
     own_key: OnceLock<Option<PathBuf>>,
 }
@@ -57,7 +57,7 @@ impl NodeArgs {
         Ok(Client::through(self.way()?, self.operator_key()))
     }
 
-    /// The flags by which another command speaks to the same node. A token is not among them.
+    /// The flags with which another command reaches the same node, without the token.
     pub(super) fn flags(&self) -> Vec<String> {
         match &self.address {
             Some(at) => {
@@ -69,7 +69,7 @@ impl NodeArgs {
         }
     }
 
-    /// The data folder of the node that is asked, where that runs on this machine.
+    /// The node's data folder, if it runs on this machine.
     pub(super) fn data_folder(&self) -> Option<PathBuf> {
         let is_service = || socket_of(&self.data) == Path::new(SERVICE_SOCKET);
         match &self.address {
@@ -98,14 +98,14 @@ impl NodeArgs {
         Ok(ApiTransport::Network { at: at.clone(), node, token: token::read(token)? })
     }
 
-    /// Where the key is of the operator who asks, if one does.
+    /// The path of the operator's key, if there is one.
     pub(super) fn operator_key(&self) -> Option<PathBuf> {
         let of_node = || Some(self.data.join(OPERATOR_KEY)).filter(|path| path.exists());
         let own = || self.own_key.get_or_init(|| self.find_own_key()).clone();
         self.operator_key.clone().or_else(of_node).or_else(own)
     }
 
-    /// The operator's own key, if the node that is asked knows it as an operator's.
+    /// The user's own key, if the node knows it as an operator's.
     fn find_own_key(&self) -> Option<PathBuf> {
         let path = UserKeys::open().ok()?.operator_key_path();
         let key = OperatorKey::from_bytes(data_dir::read_key(&path).ok()?.public()).to_string();
@@ -115,7 +115,7 @@ impl NodeArgs {
         known.operators.iter().any(|one| one.key == key && !one.revoked).then_some(path)
     }
 
-    /// The end of a verb whose request failed: a refusal is told with its kind, and in JSON if asked.
+    /// Reports a failed request. A refusal is shown with its kind, and in JSON if requested.
     pub(super) fn failed(&self, error: ClientError) -> Result<()> {
         let ClientError::Refused(error) = error else { return Err(error.into()) };
         if self.json {
@@ -127,8 +127,8 @@ impl NodeArgs {
     }
 }
 
-/// The socket of the node with the data folder `data`. Who names none, and runs none, means the one that is this
-/// machine's service.
+/// The socket of the node with the data folder `data`. If no folder is named and the user runs no node, it is that of
+/// the system service.
 pub(super) fn socket_of(data: &Path) -> PathBuf {
     let own = data.join("api.sock");
     let is_named = wattle_node_local::input::variable("WATTLE_DATA").is_some()

@@ -1,4 +1,4 @@
-//! A node that another command starts for itself: a process of this same program, which ends with it.
+//! A node that another command starts as a child process, and that exits with it.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use tokio::process::{Child, Command};
 use wattle_node_api::{Client, NodesReply};
 use wattle_node_local::data_dir::OPERATOR_KEY;
 
-/// How long a node may take to stop.
+/// Timeout for a node to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The lines of its log that are shown when it failed.
+/// The number of log lines that are shown after a failure.
 const SHOWN_LINES: usize = 12;
 
 /// A running node with its data folder and its log.
@@ -26,7 +26,7 @@ pub(crate) struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// Starts `wattle up` with its data in `data`, and with what `configure` says besides. `name` is for messages.
+    /// Starts `wattle up` with its data in `data`. `configure` adds arguments, and `name` is for messages.
     pub(crate) fn start(
         name: &str,
         data: PathBuf,
@@ -40,9 +40,9 @@ impl NodeProcess {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&log)?)
-            // Who started it and dies must not leave it behind.
+            // It must not outlive its parent.
             .kill_on_drop(true)
-            // Ctrl-C is for who started it, which then stops it.
+            // Ctrl-C goes to the parent, which then stops it.
             .process_group(0);
         let end_with_parent = || {
             set_parent_process_death_signal(Some(Signal::TERM))?;
@@ -67,7 +67,7 @@ impl NodeProcess {
         &self.data
     }
 
-    /// What it knows of the mesh; `None` while it is not up yet.
+    /// The node's view of the mesh; `None` while it is starting.
     pub(crate) async fn nodes(&mut self) -> Result<Option<NodesReply>> {
         if let Some(status) = self.process.try_wait()? {
             bail!("{}", self.ended(status));
@@ -75,7 +75,7 @@ impl NodeProcess {
         Ok(self.client().get("/v1/nodes").await.ok())
     }
 
-    /// Waits until it ends by itself, and says how.
+    /// Waits until it exits by itself, and returns that as an error.
     pub(crate) async fn unexpected_end(&mut self) -> anyhow::Error {
         match self.process.wait().await {
             Ok(status) => anyhow::anyhow!("{}", self.ended(status)),

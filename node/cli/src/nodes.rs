@@ -63,7 +63,7 @@ fn overview(reply: &NodesReply) -> String {
         + "(full ids, components and HTTP addresses: wattle nodes | cat, or --json)\n"
 }
 
-/// Which members of the mesh refuse the node that answers, and why.
+/// Lists the members that refuse the responding node, with their reasons.
 fn refusals(reply: &NodesReply) -> String {
     let members = reply.refused_by.iter().filter(|refusal| !refusal.other_mesh);
     let names = reply.names();
@@ -87,7 +87,7 @@ fn damage(reply: &NodesReply) -> String {
     text.collect()
 }
 
-/// Which keys two nodes run with, and what is to be done.
+/// Lists the keys that two nodes share, with the remedy.
 fn duplicates(reply: &NodesReply) -> String {
     let duplicates = reply.nodes.iter().filter(|node| node.duplicate_key);
     let text = duplicates.map(|NodeInfo { id, is_self, addresses, .. }| {
@@ -103,7 +103,7 @@ fn duplicates(reply: &NodesReply) -> String {
     text.collect()
 }
 
-/// Whose certificate expires soon, and what is to be done.
+/// Lists the certificates that expire soon, with the remedy.
 fn certificates(reply: &NodesReply) -> String {
     let mut text = String::new();
     for node in &reply.nodes {
@@ -130,7 +130,7 @@ fn certificates(reply: &NodesReply) -> String {
     text
 }
 
-/// Who reaches whom, and where others see something else than this node, unless all is well.
+/// Describes the reachability between nodes and any disagreements about it, unless all is well.
 fn reach(reply: &NodesReply) -> String {
     let own = reply.nodes.iter().find(|node| node.is_self).map(|node| &node.cell);
     let is_near = |node: &&NodeInfo| Some(&node.cell) == own;
@@ -156,7 +156,7 @@ fn reach(reply: &NodesReply) -> String {
     text
 }
 
-/// Who keeps the mesh at an older version than others have, unless all read the same.
+/// Lists the nodes that keep the mesh at an older protocol version, if any.
 fn versions(reply: &NodesReply) -> String {
     let names = reply.names();
     let newest = reply.nodes.iter().filter_map(|node| node.reads).max();

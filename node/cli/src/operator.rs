@@ -1,5 +1,5 @@
-//! `wattle operator`: who may change what. The keys stay with the operators: a node only ever sees
-//! what they signed.
+//! `wattle operator`: manages operators and their rights. Private keys stay with the operators; nodes only see signed
+//! records.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -79,7 +79,7 @@ enum As {
     Admin,
 }
 
-/// Whose key signs what is said of others.
+/// The key that signs changes to the rights of others.
 #[derive(Args)]
 pub(super) struct Signer {
     /// The private key that signs: the mesh's, or an admin's. That of the operator who uses this
@@ -156,7 +156,7 @@ impl Add {
         let known: OperatorsReply = client.get("/v1/operators").await?;
         let mut note = "";
         if role == As::Admin && !known.only_operators {
-            // What was declared before stays: by name, as anything else could be made up later.
+            // Existing declarations are retained by fingerprint, because anything else could be forged later.
             let retained = prints(&client, "charter").await?.retained;
             put(
                 &client,
@@ -200,7 +200,7 @@ impl Accept {
         };
         let out = self.out.clone().unwrap_or_else(|| self.node.data.join(data_dir::OPERATOR_KEY));
         let is_new = !out.exists();
-        // On the disk before the invitation is used: it can't be used twice.
+        // Save the key before the invitation is used, because it can't be used twice.
         let key = data_dir::key_or_new(&out)?;
         let id = OperatorKey::from_bytes(key.public());
         let unused = |error| {
@@ -222,7 +222,7 @@ impl Accept {
         });
         let about = RecordKey::Operator(id);
         if let Err(error) = put_at(&client, &token.key()?, &causal_context, about, body).await {
-            // The record may be there, and only the answer was lost.
+            // The record may have been stored, and only the response lost.
             match is_operator_of(&client, id, apps).await {
                 Ok(true) => {}
                 Ok(false) => return unused(error),
@@ -303,8 +303,7 @@ impl Ls {
     }
 }
 
-/// Whether a key has the role that an invitation for an operator of `apps` makes them. Whoever is
-/// an operator of others is not.
+/// Whether a key has exactly the role that an invitation for `apps` grants. An operator of other apps does not.
 async fn is_operator_of(
     client: &Client,
     id: OperatorKey,
@@ -329,7 +328,7 @@ pub(super) async fn put(
     put_at(client, signer, &causal_context, about, body).await
 }
 
-/// Where the next record of a key stands, as a node says.
+/// Fetches the causal context for the next record of a key.
 pub(super) async fn causal_context(client: &Client, about: &RecordKey) -> Result<CausalContext> {
     let reply: CausalContextReply = client.get(&format!("/v1/stamps/{about}")).await?;
     Ok(reply.causal_context.read()?)
@@ -348,15 +347,15 @@ async fn put_at(
     Ok(())
 }
 
-/// What stays of what a key signed.
+/// The things signed by a key that remain valid.
 pub(super) struct Stays {
-    /// The records, and who came by it, as far as the node knows.
+    /// The records and the members that it admitted, as far as the node knows.
     pub(super) retained: BTreeSet<Fingerprint>,
-    /// The keys that a node had before, the latest first.
+    /// The node's previous keys, newest first.
     pub(super) former: Vec<NodeId>,
 }
 
-/// What the node that is asked holds that stays.
+/// Fetches the fingerprints of the records to retain.
 pub(super) async fn prints(client: &Client, of: &str) -> Result<Stays> {
     let FingerprintsReply { prints, former } = client.get(&format!("/v1/prints/{of}")).await?;
     Ok(Stays { retained: prints.read()?, former })

@@ -1,4 +1,4 @@
-//! How verbs answer: tables for operators, JSON for programs, log lines on standard error.
+//! Command output: tables for operators, JSON for programs, and log lines on standard error.
 
 mod table;
 
@@ -16,8 +16,8 @@ use wattle_node_daemon::NodeLogExport;
 use super::Verb;
 pub(super) use wattle_node_local::timestamp::rfc3339;
 
-/// Log lines go to standard error: what `WATTLE_LOG` names (tracing's filter syntax), else what
-/// matters to the operator of a node; the other verbs answer and are quiet.
+/// Logs to standard error, filtered by `WATTLE_LOG` (tracing's filter syntax). By default a node logs what matters to
+/// its operator, and other commands are quiet.
 pub(super) fn start_log(verb: &Verb) {
     let default = match verb {
         Verb::Up(up) if up.is_node() => {
@@ -79,7 +79,7 @@ pub(super) fn print(text: &str) -> Result<()> {
     }
 }
 
-/// Text from elsewhere, without telling the terminal anything: control characters are shown, not obeyed.
+/// Escapes the control characters in untrusted text, so that the terminal shows them instead of obeying them.
 pub(super) fn shown(text: &str) -> String {
     escape(text, &['\t'])
 }
@@ -112,12 +112,12 @@ pub(super) fn print_json(value: &impl Serialize) -> Result<()> {
     print(&(serde_json::to_string_pretty(value)? + "\n"))
 }
 
-/// Lines up `rows` under `header`; on a terminal, as wide as that is.
+/// Lines up `rows` under `header`. On a terminal, the table is fitted to its width.
 pub(super) fn table<const N: usize>(header: [&str; N], rows: &[[String; N]]) -> String {
     table::lay_out(header, rows, terminal_width())
 }
 
-/// How many columns the terminal has that standard output is, if it is one.
+/// The width of the terminal, if standard output is one.
 pub(super) fn terminal_width() -> Option<usize> {
     let out = std::io::stdout();
     let size = out.is_terminal().then(|| rustix::termios::tcgetwinsize(&out).ok()).flatten()?;
@@ -131,7 +131,7 @@ pub(super) fn labels(labels: &wattle_contracts::id::Labels) -> String {
     if pairs.is_empty() { "-".into() } else { pairs.join(",") }
 }
 
-/// Tells what a change has done.
+/// Prints the result of a change.
 pub(super) fn changed(reply: &ChangeReply, what: &str, json: bool) -> Result<()> {
     if json {
         return print_json(reply);

@@ -1,17 +1,17 @@
-//! What a component writes, for a terminal: text that can't command it.
+//! Makes a component's output safe for a terminal.
 
 use std::iter::Peekable;
 use std::str::{Chars, from_utf8};
 
-/// A stream of bytes as text, without control characters but for tabs and ends of lines.
+/// Decodes a byte stream into text without control characters, except tabs and line endings.
 #[derive(Debug, Default)]
 pub(super) struct PlainText {
-    /// The beginning of a character, or of the end of a line, whose rest is still to come.
+    /// An incomplete character or line ending.
     rest: Vec<u8>,
 }
 
 impl PlainText {
-    /// The text of `bytes`, which come next.
+    /// Decodes the next bytes.
     pub(super) fn next(&mut self, bytes: &[u8]) -> String {
         self.rest.extend_from_slice(bytes);
         let whole = self.rest.len() - unfinished(&self.rest);
@@ -19,13 +19,13 @@ impl PlainText {
         shown(&whole)
     }
 
-    /// What is left when nothing comes any more.
+    /// Flushes the remaining bytes at the end of the stream.
     pub(super) fn end(&mut self) -> String {
         shown(&std::mem::take(&mut self.rest))
     }
 }
 
-/// How many bytes at the end only get a meaning by what follows.
+/// The number of trailing bytes whose meaning depends on the next ones.
 fn unfinished(bytes: &[u8]) -> usize {
     if bytes.ends_with(b"\r") {
         return 1;

@@ -31,8 +31,8 @@ use super::sim::{MAX_SEEDS, Rehearsal, RehearsalOutcome, Rehearsed};
 use super::{NodeArgs, versions};
 use crate::user_keys::UserKeys;
 
-/// The exit status where something would change, where the rehearsal of that went wrong, where the new version failed in it,
-/// and where it can't be said.
+/// The exit statuses: there are changes, the rehearsal went wrong, the new version failed in it, and the result is
+/// unknown.
 const CHANGES: u8 = 1;
 const UNSAFE: u8 = 3;
 const FAILS: u8 = 4;
@@ -65,19 +65,19 @@ pub(super) struct PlanVerb {
     node: NodeArgs,
 }
 
-/// What it answers in JSON.
+/// The output in JSON.
 #[derive(Serialize)]
 struct Planned {
     app: AppName,
-    /// The version at which the app is; 0 where it is not declared, and none where versions are not counted.
+    /// The app's current version; 0 if it is not declared, and none if versions are not counted.
     version: Option<u64>,
     #[serde(flatten)]
     plan: Plan,
-    /// What the nodes would do.
+    /// The actions that the nodes would take.
     steps: Vec<Step>,
-    /// What no node could do.
+    /// The components and stores that no node could take.
     unplaced: Vec<Unplaced>,
-    /// Why it would be refused.
+    /// The reasons why the manifest would be refused.
     refusals: Vec<String>,
     /// Data that it would share with other apps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -85,7 +85,7 @@ struct Planned {
     /// The paused or stopped update that applying the same manifest would continue or retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     unfinished: Option<String>,
-    /// How the rehearsals went, if there were any.
+    /// The result of the rehearsals, if there were any.
     #[serde(skip_serializing_if = "Option::is_none")]
     rehearsal: Option<Rehearsed>,
 }
@@ -101,7 +101,7 @@ impl PlanVerb {
         }
     }
 
-    /// Shows it, and gives back the exit status.
+    /// Prints the plan, and returns the exit status.
     async fn show(&self) -> Result<u8> {
         let path = if self.manifest.is_dir() {
             Project::find(&self.manifest)?.manifest
@@ -217,8 +217,7 @@ impl PlanVerb {
     }
 }
 
-/// The components that would run otherwise than before, and not only elsewhere or more often: those that are updated node by
-/// node.
+/// The components that change in more than placement or replica count. These are updated node by node.
 fn changed(manifest: &Manifest, plan: &Plan) -> BTreeSet<LocalName> {
     let is_version = |setting: &String| setting != "replicas" && !setting.starts_with("on.");
     let is_changed =
@@ -226,7 +225,7 @@ fn changed(manifest: &Manifest, plan: &Plan) -> BTreeSet<LocalName> {
     manifest.components.keys().filter(is_changed).cloned().collect()
 }
 
-/// The components that would have other files than before.
+/// The components whose files would change.
 fn recoded(manifest: &Manifest, plan: &Plan) -> BTreeSet<LocalName> {
     let is_recoded = |name: &&LocalName| {
         placement::changed_settings(plan, name).iter().any(|setting| setting == deploy::CODE)
@@ -264,7 +263,7 @@ fn invalid_settings(manifest: &Manifest) -> Vec<String> {
     invalid.collect()
 }
 
-/// The routes that other apps have, and this one has not yet.
+/// The new routes that belong to other apps.
 fn taken_routes(manifest: &Manifest, apps: &AppsReply) -> Vec<String> {
     let own = apps.apps.iter().filter(|app| app.name == manifest.app);
     let own: Vec<_> = own.flat_map(|app| &app.http).collect();

@@ -119,7 +119,7 @@ fn name_of(key: &PublisherKey) -> Result<LocalName> {
     Ok(format!("publisher-{digest}").parse()?)
 }
 
-/// Where a publisher is changed, and the record that comes of it.
+/// The API path of a publisher, and the record that the change must produce.
 fn at(key: PublisherKey, body: RecordBody) -> (String, Asked) {
     (format!("/v1/publishers/{key}"), Asked::record(RecordKey::Publisher(key), body))
 }

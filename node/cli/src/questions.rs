@@ -1,4 +1,4 @@
-//! Asking any node, through the one that the command line speaks to.
+//! Queries any node, through the node that the command line is connected to.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use wattle_node_local::timestamp;
 use super::NodeArgs;
 use super::output::shown;
 
-/// Asks nodes of one mesh. Where there is an operator's key, it signs each question for the node that is to answer.
+/// Queries the nodes of one mesh. With an operator's key, it signs each query for the node that will answer it.
 pub(super) struct Asker {
     client: Client,
     mesh: MeshId,
@@ -32,12 +32,12 @@ pub(super) struct Asker {
     key: Option<SigningKey>,
 }
 
-/// What comes from one of several nodes that were asked.
+/// One event in the response of one of several queried nodes.
 pub(super) enum Answer<T> {
     Line(T),
-    /// Why it has not answered, or not to the end.
+    /// The reason for a missing or incomplete response.
     Failed(String),
-    /// Nothing more.
+    /// The end of the response.
     End,
 }
 
@@ -45,7 +45,7 @@ pub(super) enum Answer<T> {
 pub(super) type Answers<T> = BoxStream<'static, Result<(NodeId, Answer<T>), ClientError>>;
 
 impl Asker {
-    /// Asks in the mesh of these nodes, as the node that `args` name has listed them.
+    /// Creates an asker for the mesh of `nodes`, as listed by the node that `args` select.
     pub(super) fn new(args: &NodeArgs, nodes: &NodesReply) -> Result<Self> {
         Ok(Self {
             client: args.client()?,
@@ -55,12 +55,12 @@ impl Asker {
         })
     }
 
-    /// The client of the node that is asked first.
+    /// The client of the connected node.
     pub(super) fn client(&self) -> &Client {
         &self.client
     }
 
-    /// A question about `target` for `node`, signed where there is a key.
+    /// A question about `target` for `node`, signed if there is a key.
     pub(super) fn question(
         &self,
         node: NodeId,
@@ -111,7 +111,7 @@ impl Asker {
         Ok(lines.map_ok(answer).boxed())
     }
 
-    /// The lines that come within `patience`, and why some nodes have not answered, or not to the end.
+    /// The lines that arrive within `patience`, and the reasons for missing or incomplete responses.
     pub(super) async fn gather<T: DeserializeOwned + Send + 'static>(
         &self,
         mut questions: Vec<QuestionRequest>,
@@ -149,7 +149,7 @@ impl Asker {
     }
 }
 
-/// Names the nodes whose answers are missing from `what`, those with the same reason together.
+/// Reports the nodes whose responses are missing from `what`, grouped by reason.
 pub(super) fn name_unanswered(what: &str, failed: &BTreeMap<NodeId, String>, names: &Names) {
     let mut reasons: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (node, why) in failed {

@@ -78,8 +78,8 @@ impl Revoke {
         if let Revoked::Node(_) = revoked
             && !self.only_this_key
         {
-            // Who has the node's disk has its old keys too, and nothing else would keep them out: they are
-            // followed by a key that is not valid.
+            // Anyone with the node's disk also has its old keys. Nothing else would keep those out, since their
+            // successor is no longer valid.
             let former = stays(revoked).await?.former;
             all.splice(0..0, former.into_iter().rev().map(Revoked::Node));
         }

@@ -23,7 +23,7 @@ impl RotateKey {
         let rotated = rotation::rotate(&self.data)?;
         let (former, node) = (rotated.former, rotated.node);
         print(&format!("{node}\n"))?;
-        // Apart from the id, so that that can be piped on.
+        // On standard error, so that the id alone can be piped.
         eprintln!(
             "{former} is {node} from now on; start it as ever (wattle up), and the others hear of it. \
              Until then the old key is as good as before"

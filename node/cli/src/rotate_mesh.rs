@@ -1,4 +1,4 @@
-//! `wattle mesh rotate`: another key for a mesh's authority, while the mesh runs.
+//! `wattle mesh rotate`: replaces the key of a mesh's authority while the mesh runs.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -63,7 +63,7 @@ impl Rotate {
         }
         let begun = self.begun(former)?;
         let known: OperatorsReply = client.get("/v1/operators").await?;
-        // Of the node's owner alone: asked before anything is made.
+        // Only the node's owner may read these, so request them before anything is created.
         let certificates: CertificatesReply = client.get("/v1/papers").await?;
         let (new, rotation) = match begun {
             Some(begun) if known.authority == public(begun.key()) => (begun, None),
@@ -80,8 +80,8 @@ impl Rotate {
                 self.out.display()
             ),
         };
-        // Before the old key is invalid, so that no member is evicted in between: they prove
-        // themselves, whether the rotation is known or not.
+        // Re-sign before the old key becomes invalid, so that no member is evicted in between. The new certificates
+        // are valid whether or not the rotation is known.
         let (given, missed) = resign(&client, &new, &known, &certificates).await?;
         if let Some(record) = rotation {
             let taken = client.post("/v1/records", &RecordRequest { record }).await;
@@ -133,7 +133,7 @@ impl Rotate {
         )
     }
 
-    /// The new key, where an earlier call has made it.
+    /// The new key, if an earlier run has created it.
     fn begun(&self, former: AuthorityKey) -> Result<Option<Authority>> {
         if !self.out.exists() {
             return Ok(None);
@@ -150,14 +150,14 @@ impl Rotate {
         }
     }
 
-    /// Where the record of the rotation is kept, for the next call.
+    /// The path at which the rotation record is kept for the next run.
     fn record(&self) -> PathBuf {
         let mut name = self.out.clone().into_os_string();
         name.push(".handover");
         name.into()
     }
 
-    /// The record that an earlier call has made: there is to be one only.
+    /// The record that an earlier run has created. There must be only one.
     fn written(&self) -> Result<Base64Wire> {
         let path = self.record();
         let text = std::fs::read_to_string(&path).with_context(|| {
@@ -167,15 +167,15 @@ impl Rotate {
         Ok(serde_json::from_str(&text)?)
     }
 
-    /// Makes a new key, and the record by which it takes over, both on the disk before anybody hears
-    /// of it: a mesh whose key is lost has none.
+    /// Creates the new key and the rotation record. Both are saved before they are published, because a lost mesh key
+    /// can't be replaced.
     async fn rotate_key(
         &self,
         client: &Client,
         old: &Authority,
         causal_context: &CausalContext,
     ) -> Result<(Authority, Base64Wire)> {
-        // By the node's clock, as the certificates that stand on it are dated by this.
+        // Use the node's clock, because the certificates that depend on this record are dated by it.
         let (retained, now) =
             (prints(client, "authority").await?.retained, moment(causal_context)?);
         let new = old.rotate_key(SigningKey::generate()?, now, now.plus(self.grace), &retained)?;
@@ -190,8 +190,8 @@ impl Rotate {
     }
 }
 
-/// Gives each node that is known a certificate by the new key. How many have one, and who has none,
-/// with the reason.
+/// Re-signs each known node's certificate with the new key. Returns the number of successes, and the failures with
+/// their reasons.
 async fn resign(
     client: &Client,
     new: &Authority,
@@ -209,7 +209,7 @@ async fn resign(
             if certificate.chains().all(is_new) {
                 return Ok(());
             }
-            // The node may have been taken over: nobody gets a certificate who has none.
+            // The node may be compromised, so only valid certificates are re-signed.
             certificate.prove(mesh, certificate.node())?;
             let certificate =
                 certificate.resigned(new, now, |renewer| renewers.contains(&renewer))?;
@@ -219,14 +219,14 @@ async fn resign(
         };
         match give.await {
             Ok(()) => given += 1,
-            // One that can't be helped is no reason to keep the old key.
+            // One failure is no reason to keep the old key.
             Err(why) => missed.push(format!("{}: {why:#}", certificate.node())),
         }
     }
     Ok((given, missed))
 }
 
-/// Gives each renewer its right by the new key.
+/// Re-signs each renewer's right with the new key.
 async fn delegate(client: &Client, new: &Authority, known: &OperatorsReply) -> Result<usize> {
     let issued = timestamp::now();
     let mut count = 0;

@@ -21,14 +21,13 @@ use super::call::sign;
 use super::plain_text::PlainText;
 use super::units::{MILLISECONDS, whole};
 
-/// The exit status where the command did not come to its end, as env(1) and timeout(1) have it: most
-/// commands don't use it themselves.
+/// The exit status if the command did not finish, as in env(1) and timeout(1). Most commands don't use it themselves.
 const NOT_RUN: u8 = 125;
 
 /// The exit status of a program whose reader has gone away (128 and SIGPIPE).
 const NOT_READ: u8 = 141;
 
-/// After so long without the end of standard input, an operator is told what is waited for.
+/// Delay after which the user is told that the command is waiting for the end of standard input.
 const INPUT_NOTE: Duration = Duration::from_secs(5);
 
 /// Run a component as a command-line program.
@@ -116,7 +115,7 @@ impl Run {
     }
 }
 
-/// Where one of the streams goes: to a pipe or a file as it is, to a terminal as plain text.
+/// An output stream: unchanged to a pipe or a file, and as plain text to a terminal.
 struct Output<W> {
     to: W,
     plain: Option<PlainText>,
@@ -143,13 +142,13 @@ impl<W: Write + std::io::IsTerminal> Output<W> {
     }
 }
 
-/// Standard input to its end, where it is no terminal.
+/// Reads all of standard input, unless it is a terminal.
 async fn input() -> Result<Vec<u8>> {
     if std::io::stdin().is_terminal() {
         return Ok(Vec::new());
     }
     let (done, mut read) = oneshot::channel();
-    // On a thread that nobody waits for: it may never come to its end.
+    // Use a detached thread, because the input may never end.
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
         let most = MAX_STDIN as u64 + 1;

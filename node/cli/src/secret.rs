@@ -114,7 +114,7 @@ impl Put {
     }
 }
 
-/// What an editor may have added to a password, and what to do. A secret is any bytes, so nothing is taken off.
+/// A warning about bytes that an editor may have added to a password. A secret may be any bytes, so none are removed.
 fn unintended(value: &[u8]) -> Option<&'static str> {
     let line = value.trim_ascii();
     let is_one_line = str::from_utf8(line).is_ok_and(|line| !line.contains(['\r', '\n']));
@@ -135,7 +135,7 @@ fn unintended(value: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// The secret from standard input. Never from the command line, which others on this machine see.
+/// Reads the secret from standard input. Arguments are not used, because other users can see them.
 fn from_input(about: &ConfigKey) -> Result<Zeroizing<Vec<u8>>> {
     let mut input = std::io::stdin().lock();
     if input.is_terminal() {
@@ -144,7 +144,7 @@ fn from_input(about: &ConfigKey) -> Result<Zeroizing<Vec<u8>>> {
              terminal (wattle secret put … < FILE), or name a file with --file"
         );
     }
-    // Room for all of it at once: growing would leave copies behind.
+    // Allocate the full size at once: growing would leave copies behind.
     let mut value = Zeroizing::new(Vec::with_capacity(Secret::MAX_VALUE + 2));
     let most = Secret::MAX_VALUE as u64 + 2;
     input.by_ref().take(most).read_to_end(&mut value).context("can't read the secret")?;

@@ -1,6 +1,6 @@
-//! What a node is told of itself, and by whom: flags, the file in its data folder, that of the machine, defaults.
+//! A node's settings and their sources: flags, the file in its data folder, the machine's file, and defaults.
 //!
-//! Every setting is text here, as it is on the command line, whose parser reads it in the end.
+//! Every setting is text here, as on the command line, whose parser reads it in the end.
 
 mod file;
 mod in_effect;
@@ -17,20 +17,20 @@ pub(crate) use wattle_node_local::input::OFF;
 /// The file with a node's settings in its data folder.
 pub(crate) const FILE: &str = "wattle.toml";
 
-/// What is said of one setting: its values, and none where it is switched off.
+/// The values of one setting; empty if it is off.
 pub(crate) type Said = Vec<String>;
 
-/// A setting that there is.
+/// The definition of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Setting {
-    /// That of its flag, without the dashes.
+    /// The name of its flag, without the dashes.
     pub(crate) name: String,
     pub(crate) kind: Kind,
     /// Whether it names a file or a folder.
     pub(crate) is_path: bool,
 }
 
-/// How many values a setting has.
+/// The number of values that a setting takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// On or off.
@@ -39,7 +39,7 @@ pub(crate) enum Kind {
     Many,
 }
 
-/// Who said something.
+/// The source of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Origin {
     Flag,
@@ -53,17 +53,17 @@ impl Origin {
     }
 }
 
-/// All that is said of a node, each setting from the source that takes precedence.
+/// All settings of a node, each from the source that takes precedence.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Settings(BTreeMap<String, (Said, Origin)>);
 
 impl Settings {
-    /// What flags say.
+    /// The settings that flags give.
     pub(crate) fn of_flags(flags: impl IntoIterator<Item = (String, Said)>) -> Self {
         Self(flags.into_iter().map(|(name, said)| (name, (said, Origin::Flag))).collect())
     }
 
-    /// Takes from a file what nobody before it has said.
+    /// Adds the settings of a file that are not set yet.
     pub(crate) fn add(&mut self, file: &SettingsFile) {
         for (name, said) in file.iter() {
             let origin = || Origin::File(file.path().into());
@@ -71,12 +71,12 @@ impl Settings {
         }
     }
 
-    /// Says something as a flag does.
+    /// Sets a value as if a flag had given it.
     pub(crate) fn say(&mut self, name: &str, said: Said) {
         self.0.insert(name.into(), (said, Origin::Flag));
     }
 
-    /// What flags said, to be remembered.
+    /// The settings that flags gave, which are to be saved.
     pub(crate) fn told<'a>(
         &'a self,
         known: &'a [Setting],
@@ -85,7 +85,7 @@ impl Settings {
         known.iter().filter_map(move |setting| Some((setting, &is_told(&setting.name)?.0)))
     }
 
-    /// The settings that are on because a file says so, with that file.
+    /// The settings that a file turns on, with that file.
     pub(crate) fn remembered(&self) -> impl Iterator<Item = (&str, &Said, &Path)> {
         self.0.iter().filter_map(|(name, (said, origin))| match origin {
             Origin::File(path) if !said.is_empty() => Some((name.as_str(), said, path.as_path())),
@@ -93,7 +93,7 @@ impl Settings {
         })
     }
 
-    /// Leaves out what files say of `names`.
+    /// Removes the settings in `names` that come from files.
     pub(crate) fn drop_from_files(&mut self, names: &[&str]) {
         self.0.retain(|name, (_, origin)| {
             matches!(origin, Origin::Flag) || !names.contains(&name.as_str())
@@ -113,8 +113,8 @@ impl Settings {
     }
 }
 
-/// Where the settings are that hold for the node with the data folder `data`, the first one counting most. What stands in
-/// /etc is for the node that is a service of this machine, not for those of its users.
+/// The settings files of the node with the data folder `data`, in order of precedence. The file in /etc applies only
+/// to the system service, not to users' nodes.
 pub(crate) fn files_of(data: &Path) -> Vec<PathBuf> {
     let own = data.join(FILE);
     match data == Path::new(wattle_node_local::data_dir::SERVICE_DATA) {

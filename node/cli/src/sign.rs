@@ -43,7 +43,8 @@ impl Sign {
         let name = self.file.display();
         let file = contents(&self.file)?;
         let failed = || format!("can't sign {name}");
-        // A program stays what it is, unless another file is named: it is to be run and edited. So does a folder.
+        // A program is left unchanged unless `--out` is given, so that it can still be run and edited. So is a
+        // folder.
         let is_kept = artifact::is_program(&file) || self.file.is_dir();
         let detached = self.detached || is_kept && self.out.is_none();
         let component = as_component(file).with_context(failed)?;
@@ -68,7 +69,7 @@ impl Sign {
     }
 }
 
-/// What is in a file; of a folder, all files, or what a node needs of the model in it.
+/// The contents of a file. For a folder, all its files, or those that a node needs of the model in it.
 fn contents(path: &Path) -> Result<Vec<u8>> {
     let read = |path: &Path| {
         read_file(path, MAX_ARTIFACT).with_context(|| format!("can't read {}", path.display()))
@@ -89,7 +90,7 @@ fn contents(path: &Path) -> Result<Vec<u8>> {
     artifact::of_files(&files).with_context(|| format!("can't use {}", path.display()))
 }
 
-/// Where a folder has the graph of a model, if it has one.
+/// The name of the model's graph in a folder, if it has one.
 fn graph_in(folder: &Path) -> Option<&'static str> {
     ModelFolder::GRAPHS.into_iter().find(|graph| folder.join(graph).is_file())
 }
@@ -102,7 +103,7 @@ fn as_component(file: Vec<u8>) -> Result<Vec<u8>> {
     }
 }
 
-/// What a compiler for WASI preview 1 made is no component yet.
+/// Converts a module for WASI preview 1 into a component.
 fn component_of(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
     match bytes.starts_with(b"\0asm") {
         true => Ok(componentize(bytes, None)?),
@@ -110,11 +111,11 @@ fn component_of(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
     }
 }
 
-/// Writes `content` to `out`, so that a crash leaves the old content or the new. What is there keeps its
-/// mode, its owner and the links to it; a new file has those of `component`.
+/// Writes `content` to `out` atomically. An existing file keeps its mode, its owner and the links to it; a new file
+/// gets those of `component`.
 fn write(out: &Path, component: &Path, content: &[u8]) -> Result<()> {
     let failed = || format!("can't write {}", out.display());
-    // Behind a symbolic link, the file that it leads to is written.
+    // For a symbolic link, write its target.
     let (out, like) = match std::fs::canonicalize(out) {
         Ok(there) => (there.clone(), there),
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -124,14 +125,15 @@ fn write(out: &Path, component: &Path, content: &[u8]) -> Result<()> {
     };
     let write = || -> std::io::Result<()> {
         let is = std::fs::metadata(&like)?;
-        // Its other names, or a device, would not be that file any more after a replacement.
+        // A replacement would break hard links, and does not work for a device.
         if out == like && (is.nlink() > 1 || !is.is_file()) {
             return std::fs::write(&out, content);
         }
         let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty());
         let mut file = NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))?;
         file.write_all(content)?;
-        // Who may not give files away owns what they write. The owner first: a change of it takes rights away.
+        // A user who may not change the owner keeps the file. Change the owner first, because that clears permission
+        // bits.
         let _ = fchown(file.as_file(), Some(is.uid()), Some(is.gid()));
         file.as_file().set_permissions(is.permissions())?;
         file.as_file().sync_all()?;
@@ -143,14 +145,13 @@ fn write(out: &Path, component: &Path, content: &[u8]) -> Result<()> {
 
 /// The file with the signature beside a component.
 fn beside(component: &Path) -> PathBuf {
-    // Without the slash that may stand behind a folder.
+    // Strip a folder's trailing slash.
     let mut name = component.components().as_path().as_os_str().to_owned();
     name.push(".sig");
     name.into()
 }
 
-/// A component, or a program or a model in the form of one, as it travels: with the signature that stands in a file beside it,
-/// if there is one.
+/// Reads a component, or a program or a model in the form of one, and attaches its detached signature, if any.
 pub(super) fn read(component: &Path) -> Result<Vec<u8>> {
     let name = component.display();
     let bytes = as_component(contents(component)?).with_context(|| format!("can't use {name}"))?;
@@ -163,7 +164,7 @@ pub(super) fn read(component: &Path) -> Result<Vec<u8>> {
     }
 }
 
-/// The same of the model of a provider.
+/// Like [`read`], for the model of a provider.
 pub(super) fn read_model(path: &Path) -> Result<Vec<u8>> {
     let (name, graphs) = (path.display(), ModelFolder::GRAPHS.join(", "));
     ensure!(
@@ -173,7 +174,7 @@ pub(super) fn read_model(path: &Path) -> Result<Vec<u8>> {
     read(path)
 }
 
-/// The same of the files of a component.
+/// Like [`read`], for the files of a component.
 pub(super) fn read_files(path: &Path) -> Result<Vec<u8>> {
     let name = path.display();
     if let Some(graph) = graph_in(path) {
@@ -186,7 +187,7 @@ pub(super) fn read_files(path: &Path) -> Result<Vec<u8>> {
     Ok(file)
 }
 
-/// The same of the program of a provider.
+/// Like [`read`], for the program of a provider.
 pub(super) fn read_program(path: &Path) -> Result<Vec<u8>> {
     let file = read(path)?;
     let is_program = artifact::program(&file).is_some_and(artifact::is_program);

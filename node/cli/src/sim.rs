@@ -92,7 +92,7 @@ pub(super) struct Explore {
     json: bool,
 }
 
-/// What `explore --json` answers.
+/// The output of `explore --json`.
 #[derive(Serialize)]
 struct Explored<'a> {
     scenario: &'a str,
@@ -113,8 +113,8 @@ impl SimVerb {
     }
 }
 
-/// Does it on a thread of its own: a simulated node's gossip has a runtime with a clock of its own,
-/// and none can be run inside of another.
+/// Runs `act` on its own thread. A simulated node's gossip has its own runtime and clock, and runtimes can't be
+/// nested.
 fn apart<T: Send>(act: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| match scope.spawn(act).join() {
         Ok(done) => done,
@@ -237,12 +237,12 @@ impl Explore {
     }
 }
 
-/// A bar on standard error, where that is a terminal.
+/// A progress bar on standard error, if that is a terminal.
 fn bar(length: u64, style: &str) -> Result<ProgressBar> {
     Ok(ProgressBar::new(length).with_style(ProgressStyle::with_template(style)?))
 }
 
-/// What came of a run, for an operator.
+/// The outcome of a run, as text.
 fn told(outcome: &Outcome, took: Duration) -> String {
     let rows: Vec<[String; 4]> = outcome
         .verdicts

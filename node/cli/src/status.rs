@@ -15,7 +15,7 @@ use super::output::{print, print_json, rfc3339, shown};
 use super::questions::{Asker, name_unanswered};
 use super::{NodeArgs, apps, logs, versions};
 
-/// How many lines of the log are shown of an app that fails.
+/// The number of log lines that are shown for a failing app.
 const LOG_LINES: usize = 10;
 
 /// Show how an app is doing; without one, the nodes.
@@ -30,12 +30,12 @@ pub(super) struct Status {
     node: NodeArgs,
 }
 
-/// What it answers in JSON.
+/// The output in JSON.
 #[derive(Serialize)]
 struct AppStatus {
-    /// The number of its version, where versions are counted.
+    /// Its version number, if versions are counted.
     version: Option<u64>,
-    /// When it was declared, in milliseconds since the Unix epoch, and by whom.
+    /// The time of its declaration, in milliseconds since the Unix epoch, and the signer.
     declared_at: Option<u64>,
     declared_by: Option<String>,
     #[serde(flatten)]
@@ -83,8 +83,8 @@ fn not_declared(app: &AppName, version: Option<u64>) -> String {
     }
 }
 
-/// Whether a component does not run as often as it should, or its calls fail. During an update, the other nodes run the
-/// version before.
+/// Whether a component has too few replicas, or its calls fail. During an update, the other nodes run the previous
+/// version.
 fn fails(component: &ComponentInfo, is_updated: bool) -> bool {
     !component.failing.is_empty()
         || (component.running.len() < component.replicas as usize && !is_updated)
@@ -130,7 +130,7 @@ fn text(status: &AppStatus, nodes: &[NodeInfo], names: &Names) -> String {
     text
 }
 
-/// How often a component runs, and what each node that has to do with it says.
+/// The replica count of a component, and its state on each node involved.
 fn component_text(component: &ComponentInfo, nodes: &[NodeInfo], names: &Names) -> String {
     let ComponentInfo { id, replicas, running, failing, placed, .. } = component;
     let many = if *replicas == 1 { "node" } else { "nodes" };

@@ -52,7 +52,7 @@ impl StoreVerb {
     }
 }
 
-/// The node that an operator means by its name or id, or by the first or last characters of the id.
+/// Finds a node by its name, its id, or a prefix or suffix of its id.
 fn find_node<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo> {
     // A name comes first: a short one is often the end of some id as well.
     let is_name = nodes.nodes.iter().any(|node| node.name.as_deref() == Some(text));
@@ -74,13 +74,13 @@ fn find_node<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo> {
     }
 }
 
-/// Whether a node can be asked now.
+/// Whether a node can be queried now.
 fn is_there(nodes: &NodesReply, id: NodeId) -> bool {
     let node = nodes.nodes.iter().find(|node| node.id == id);
     node.is_some_and(|node| node.is_self || node.status == MemberStatus::Alive)
 }
 
-/// Names the nodes whose data is not known, those with the same reason together.
+/// Reports the nodes whose data is unknown, grouped by reason.
 fn name_unanswered(failed: &[(NodeId, String)], names: &Names) {
     let mut reasons: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (node, why) in failed {
@@ -92,7 +92,7 @@ fn name_unanswered(failed: &[(NodeId, String)], names: &Names) {
     }
 }
 
-/// Bytes for operators.
+/// Formats a size in bytes.
 fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     let (mut rest, mut unit) = (count, None);

@@ -1,4 +1,4 @@
-//! `wattle token`, and how one is read.
+//! `wattle token`, and the parsing of access tokens.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl Token {
             Some(out) => data_dir::write_private(out, text.as_bytes())?,
             None => print(&text)?,
         }
-        // Apart from the token, so that that can be piped on.
+        // On standard error, so that the token alone can be piped.
         eprintln!(
             "for {operator}, until {}; its holder counts as that operator{}",
             rfc3339(expires.0),
@@ -91,7 +91,7 @@ impl Token {
     }
 }
 
-/// A token that is said itself, or is in a file, or (`-`) on standard input; in its text form.
+/// Reads a token from the argument itself, a file, or (`-`) standard input. Returns its text form.
 pub(super) fn read(said: &str) -> Result<String> {
     let text = credential_argument(Credential::Token, said)?;
     Ok(AccessToken::from_text(&text).context("this token can't be used")?.to_text()?)

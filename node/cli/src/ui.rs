@@ -38,7 +38,7 @@ pub(super) struct Ui {
 impl Ui {
     pub(super) async fn run(self) -> Result<()> {
         let client = self.node.client()?;
-        // Where no node answers, that is better said here than on the page.
+        // An unreachable node is better reported here than in the dashboard.
         client.get::<NodesReply>("/v1/nodes").await?;
         let (json, opens) = (self.node.json, !self.print && !self.node.json);
         let source = Arc::new(NodeSource::new(self.node));

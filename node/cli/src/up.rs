@@ -27,7 +27,7 @@ use crate::settings::{
 use options::Options;
 pub(super) use options::label;
 
-/// What is said on each start again, or needed once, and is no setting.
+/// The flags that are not saved as settings: they apply to one start, or are needed only once.
 const NO_SETTINGS: [&str; 9] = [
     "data",
     "detach",
@@ -40,18 +40,18 @@ const NO_SETTINGS: [&str; 9] = [
     "show-settings",
 ];
 
-/// Settings that say nothing without another one.
+/// Settings that have no effect without another one.
 const PARTS: [(&str, &[&str]); 2] =
     [("https", &["https-cert", "https-key"]), ("api", &["api-host"])];
 
-/// The flags as they were typed. What they mean depends on what the node remembers.
+/// The flags as they were typed. Their meaning depends on the node's saved settings.
 #[derive(Debug)]
 pub(super) struct Up {
     flags: BTreeMap<String, Vec<OsString>>,
     complete: Option<Complete>,
 }
 
-/// All that holds for a node.
+/// The complete configuration of a node.
 #[derive(Debug)]
 struct Complete {
     options: Options,
@@ -60,7 +60,7 @@ struct Complete {
 }
 
 impl Up {
-    /// Reads the files with settings, and takes from them what no flag says.
+    /// Reads the settings files, and takes from them every setting that no flag gives.
     pub(super) fn complete(&mut self) -> Result<()> {
         let mut command = command();
         let known = known(&command);
@@ -103,7 +103,7 @@ impl Up {
         Ok(())
     }
 
-    /// The flags that are no settings as they were typed, and what the others say.
+    /// Splits the flags into those that are not saved, as typed, and the settings.
     fn flags(&self, command: &Command, known: &[Setting]) -> Result<(Vec<OsString>, Settings)> {
         let (mut once, mut told) = (Vec::new(), Vec::new());
         for (name, values) in self.flags.iter().filter(|(name, _)| *name != "data") {
@@ -237,7 +237,7 @@ fn kind(arg: &Arg) -> Kind {
     }
 }
 
-/// The settings that there are.
+/// The definitions of all settings.
 fn known(command: &Command) -> Vec<Setting> {
     let setting = |arg: &Arg| {
         let name = arg.get_long().filter(|name| !NO_SETTINGS.contains(name))?;
@@ -258,7 +258,7 @@ fn flag(name: &str, value: &std::ffi::OsStr) -> OsString {
     flag
 }
 
-/// What a flag says of a setting.
+/// The values that a flag gives a setting.
 fn said(setting: &Setting, values: &[OsString]) -> Result<Said> {
     let name = &setting.name;
     let text = |value: &OsString| {
@@ -266,7 +266,7 @@ fn said(setting: &Setting, values: &[OsString]) -> Result<Said> {
         if !setting.is_path || text == OFF {
             return Ok(text.to_owned());
         }
-        // The next start may be elsewhere.
+        // The next start may have another working directory.
         let path = std::path::absolute(text).with_context(|| format!("--{name}: `{text}`"))?;
         Ok(path.to_string_lossy().into_owned())
     };
@@ -289,7 +289,7 @@ fn without_units(command: &Command, name: &str, values: Said) -> Said {
     values.into_iter().map(|text| units::as_bare_number(unit, &text).unwrap_or(text)).collect()
 }
 
-/// The error of a value that stands in a file, with its place there.
+/// The error for an invalid value from a file, with its position there.
 fn in_file(
     error: &clap::Error,
     settings: &Settings,
@@ -303,7 +303,7 @@ fn in_file(
     Some(file.error(name, &why.unwrap_or_else(|| "this value can't be used".into())))
 }
 
-/// A setting that is there without another one that it needs.
+/// A setting that is given without another one that it needs.
 fn missing(settings: &Settings) -> Option<(&'static str, &'static str)> {
     const NEEDS: [(&str, &str); 5] = [
         ("https", "https-cert"),

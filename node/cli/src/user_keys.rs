@@ -1,5 +1,5 @@
-//! The folder of the user at the keyboard: the keys with which they sign what they build and what they declare, and
-//! that of the mesh which they made. It lies apart from every node's data, so that a thief of a node gets none of them.
+//! The user's key folder: the keys that sign their components and declarations, and the key of the mesh that they
+//! created. It is separate from every node's data, so that a stolen node reveals none of them.
 
 mod sudo;
 
@@ -16,17 +16,17 @@ use sudo::Account;
 const PUBLISHER_KEY: &str = "publisher.key";
 const MESH_KEY: &str = "mesh.key";
 
-/// A user's folder. It is made with the first key that is put there.
+/// A user's key folder. It is created with the first key.
 #[derive(Debug, Clone)]
 pub(crate) struct UserKeys {
     root: PathBuf,
-    /// Whose it is, where another user (root) acts for them.
+    /// The owner's user and group ids, if root acts for them.
     owner: Option<(u32, u32)>,
 }
 
 impl UserKeys {
-    /// `$XDG_CONFIG_HOME/wattle`, or else `~/.config/wattle` (XDG Base Directory Specification). A
-    /// user of sudo stays who they are.
+    /// `$XDG_CONFIG_HOME/wattle`, or else `~/.config/wattle` (XDG Base Directory Specification). Under sudo, it is
+    /// the invoking user's folder.
     pub(crate) fn open() -> Result<Self> {
         let from = |name: &str| std::env::var_os(name).map(PathBuf::from);
         let (config, home) = (from("XDG_CONFIG_HOME"), std::env::home_dir());
@@ -45,27 +45,27 @@ impl UserKeys {
         Ok(Self { root, owner: None })
     }
 
-    /// The key that signs what this user builds, made now if there is none.
+    /// The key that signs this user's components, generated if it is missing.
     pub(crate) fn publisher_key_or_new(&self) -> Result<SigningKey> {
         self.key_or_new(&self.publisher_key_path())
     }
 
-    /// Where it is, or would be.
+    /// The path of the publisher key, which may not exist.
     pub(crate) fn publisher_key_path(&self) -> PathBuf {
         self.root.join(PUBLISHER_KEY)
     }
 
-    /// The key that signs what this user declares, made now if there is none.
+    /// The key that signs this user's declarations, generated if it is missing.
     pub(crate) fn operator_key_or_new(&self) -> Result<SigningKey> {
         self.key_or_new(&self.operator_key_path())
     }
 
-    /// Where it is, or would be.
+    /// The path of the operator key, which may not exist.
     pub(crate) fn operator_key_path(&self) -> PathBuf {
         self.root.join(OPERATOR_KEY)
     }
 
-    /// Makes the key of a mesh, unless there is one. Says whether it did.
+    /// Generates a mesh key, unless one exists. Returns whether it did.
     pub(crate) fn make_mesh_key(&self) -> Result<bool> {
         let path = self.mesh_key_path();
         let is_new = !is_there(&path)?;
@@ -73,13 +73,13 @@ impl UserKeys {
         Ok(is_new)
     }
 
-    /// The authority of the mesh that this user made, if they did.
+    /// The authority of the mesh that this user created, if any.
     pub(crate) fn mesh_key(&self) -> Result<Option<Authority>> {
         let path = self.mesh_key_path();
         is_there(&path)?.then(|| data_dir::read_authority(&path)).transpose()
     }
 
-    /// Where the private key of that mesh is, or would be.
+    /// The path of the mesh key, which may not exist.
     pub(crate) fn mesh_key_path(&self) -> PathBuf {
         self.root.join(MESH_KEY)
     }
@@ -111,23 +111,23 @@ pub(crate) fn config_folder(config: Option<PathBuf>, home: Option<PathBuf>) -> O
     config.or_else(in_home)
 }
 
-/// The private key of the mesh that a verb speaks of where none is named: `mesh.key` in the working folder, or that of
-/// the mesh which this user made.
+/// The default path of the mesh key: `mesh.key` in the working directory, or else that of the mesh that this user
+/// created.
 pub(crate) fn usual_mesh_key() -> PathBuf {
     usual(MESH_KEY.into(), UserKeys::mesh_key_path)
 }
 
-/// The same for the key that signs components.
+/// The default path of the key that signs components.
 pub(crate) fn usual_publisher_key() -> PathBuf {
     usual(PUBLISHER_KEY.into(), UserKeys::publisher_key_path)
 }
 
-/// The same for the key that signs what is declared, which may lie in a node's data folder.
+/// The default path of the key that signs declarations, which may be in a node's data folder.
 pub(crate) fn usual_operator_key(data: &Path) -> PathBuf {
     usual(data.join(OPERATOR_KEY), UserKeys::operator_key_path)
 }
 
-/// The key `here`, unless there is only the user's own.
+/// The path `here`, unless only the user's own key exists.
 fn usual(here: PathBuf, own: fn(&UserKeys) -> PathBuf) -> PathBuf {
     let own = || Some(own(&UserKeys::open().ok()?)).filter(|path| path.exists());
     if here.exists() { here } else { own().unwrap_or(here) }

@@ -1,4 +1,4 @@
-//! What a node knows of the versions of an app.
+//! Fetches and compares the versions of an app.
 
 use std::borrow::Cow;
 
@@ -11,22 +11,22 @@ use wattle_node_api::{AppsReply, Client, HistoryReply, UpdateInfo, VersionInfo};
 
 use super::deploy::Plan;
 
-/// Why there are no versions to be compared.
+/// The explanation for a mesh that does not count versions.
 pub(super) const NOT_COUNTED: &str = "versions of apps are not counted as long as members of the mesh are not known to run Wattle 0.2 \
      (update those that `wattle nodes` lists, and revoke those that are gone for good)";
 
-/// What became of the declarations of `app`.
+/// The history of the declarations of `app`.
 pub(super) async fn of(client: &Client, app: &AppName) -> Result<HistoryReply> {
     Ok(client.get(&format!("/v1/history/app/{app}")).await?)
 }
 
-/// The app as it is to run, if one is declared: after an update that went back, as it was before.
+/// The app as it should run, if it is declared. After a rollback, that is the previous version.
 pub(super) async fn in_force(client: &Client, app: &AppName) -> Result<Option<App>> {
     let reply: AppsReply = client.get("/v1/apps").await?;
     declared(&of(client, app).await?, &reply)
 }
 
-/// The same by what a node has said.
+/// Like [`in_force`], from responses that were already fetched.
 pub(super) fn declared(history: &HistoryReply, apps: &AppsReply) -> Result<Option<App>> {
     let Some(app) = current(history)? else { return Ok(None) };
     let updates = apps.apps.iter().filter(|info| info.name == app.name);
@@ -47,8 +47,7 @@ pub(super) fn app_of(version: &VersionInfo) -> Result<Option<App>> {
     declared_by(version.body.as_ref())
 }
 
-/// What each of these versions, the latest first, has changed; `None` where it is not known any more what was before, or what it
-/// said.
+/// The changes of each of these versions, newest first; `None` if the version or its predecessor is no longer known.
 pub(super) fn changes(versions: &[VersionInfo]) -> Result<Vec<Option<Plan>>> {
     let apps = versions.iter().map(app_of).collect::<Result<Vec<_>>>()?;
     let changes = versions.iter().zip(&apps).enumerate().map(|(at, (version, app))| {

@@ -21,18 +21,18 @@ pub(super) struct Why {
     node: NodeArgs,
 }
 
-/// Where something runs, and what every node has to do with it.
+/// The placement of a component or provider, and each node's part in it.
 #[derive(Debug, Serialize)]
 struct Explained {
     id: ComponentId,
-    /// In one sentence.
+    /// A summary in one sentence.
     summary: String,
     nodes: Vec<Reason>,
-    /// What would make it run as often as it should.
+    /// Advice on how to reach the desired number of replicas.
     help: Option<String>,
 }
 
-/// What one node does about a component.
+/// One node's state for a component, with the reason.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Reason {
     node: NodeId,
@@ -120,7 +120,7 @@ fn explain(
     }
 }
 
-/// On how many nodes it runs, and why on so many.
+/// The number of replicas, and the reason for it.
 fn summary(component: &ComponentInfo) -> String {
     let (running, replicas) = (component.serving().len(), component.replicas);
     let Some(range) = &component.range else {
@@ -136,7 +136,7 @@ fn summary(component: &ComponentInfo) -> String {
     format!("runs on {running} of {min}..{max} nodes{}; {needs}", range.busy())
 }
 
-/// The value of the label over which a component is spread, where that keeps it from `node`: another node with it has a
+/// The value of the spread label that keeps a component off `node`, because another node with that value has a
 /// replica.
 fn taken_place(component: &ComponentInfo, node: &NodeInfo, nodes: &[NodeInfo]) -> Option<String> {
     let label = component.spread.as_ref()?;
@@ -184,7 +184,7 @@ fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State,
     }
 }
 
-/// What is said of a node that is not alive.
+/// A phrase about a node that is not alive.
 fn absence(status: &MemberStatus) -> &'static str {
     match status {
         MemberStatus::Left => "has left the mesh",

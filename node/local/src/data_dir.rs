@@ -1,5 +1,4 @@
-//! The data folder of a node: its key, its certificate, and everything that it must find again
-//! after a restart.
+//! The data folder of a node: its key, its certificate, and all other state that must survive a restart.
 
 mod default_root;
 mod formats;
@@ -23,7 +22,7 @@ use crate::input;
 pub use lines::{pairs, read_lines, write_pairs};
 pub use lock::{DataDirLock, Release, release};
 
-/// This version, as far as what is on disk depends on it.
+/// This release, as far as on-disk formats depend on it.
 pub const RELEASE: Release = (0, 3);
 
 /// The data folder of the node that runs as a system service.
@@ -31,14 +30,14 @@ pub const SERVICE_DATA: &str = "/var/lib/wattle";
 /// The API socket of the node that runs as a system service.
 pub const SERVICE_SOCKET: &str = "/run/wattle/api.sock";
 
-/// A node's data folder. Only its owner may look into it.
+/// A node's data folder. Only its owner may access it.
 #[derive(Debug, Clone)]
 pub struct DataDir {
     root: PathBuf,
 }
 
 impl DataDir {
-    /// The folder at `root`, made if it is not there.
+    /// Opens the folder at `root`, and creates it if it is missing.
     pub fn open(root: &Path) -> Result<Self> {
         make_private_folder(root).with_context(|| {
             format!("can't make the data folder {} (--data names another)", root.display())
@@ -49,12 +48,12 @@ impl DataDir {
         Ok(Self { root })
     }
 
-    /// Where a node's data is when no folder is named.
+    /// The default data folder.
     pub fn default_root() -> PathBuf {
         default_root::default_root()
     }
 
-    /// Keeps other nodes off this folder until the lock is dropped. An error, too, if it needs a later version.
+    /// Locks the folder against other nodes until the lock is dropped. Also fails if it needs a later version.
     pub fn lock(&self) -> Result<DataDirLock> {
         let root = self.root.display();
         if self.root.join(BACKUP).exists() {
@@ -68,7 +67,7 @@ impl DataDir {
         Ok(lock)
     }
 
-    /// The node's key, made now if there is none.
+    /// The node's key, generated if it is missing.
     pub fn node_key(&self) -> Result<SigningKey> {
         if self.root.join(NEXT_NODE_KEY).exists() {
             bail!(
@@ -79,17 +78,17 @@ impl DataDir {
         key_or_new(&self.root.join(NODE_KEY))
     }
 
-    /// The node's key, also in the middle of a change.
+    /// The node's key, even during a key rotation.
     pub fn known_node_key(&self) -> Result<SigningKey> {
         read_key(&self.root.join(NODE_KEY))
     }
 
-    /// The key that the node is to have, made now if there is none.
+    /// The node's next key, generated if it is missing.
     pub fn next_node_key(&self) -> Result<SigningKey> {
         key_or_new(&self.root.join(NEXT_NODE_KEY))
     }
 
-    /// Puts the next key in the place of the node's key.
+    /// Replaces the node's key with the next one.
     pub fn take_next_node_key(&self) -> Result<()> {
         let (from, to) = (self.root.join(NEXT_NODE_KEY), self.root.join(NODE_KEY));
         fs::rename(&from, &to).and_then(|()| File::open(&self.root)?.sync_all()).with_context(
@@ -97,7 +96,7 @@ impl DataDir {
         )
     }
 
-    /// Keeps what only the key can open or check that the node had so far, in a folder of its own.
+    /// Moves the files that only the previous key can open or verify into a folder of their own.
     pub fn put_former_aside(&self, former: NodeId) -> Result<()> {
         let folder = self.root.join(FORMER).join(former.to_string());
         make_private_folder(&folder)
@@ -113,7 +112,7 @@ impl DataDir {
         }
     }
 
-    /// The keys that the node had before.
+    /// The node's previous keys.
     pub fn former_node_keys(&self) -> Result<Vec<SigningKey>> {
         let folder = self.root.join(FORMER);
         let entries = match fs::read_dir(&folder) {
@@ -138,12 +137,12 @@ impl DataDir {
         }
     }
 
-    /// Whether `mesh` is one that was made for development.
+    /// Whether `mesh` was created for development.
     pub fn is_dev(&self, mesh: MeshId) -> bool {
         fs::read_to_string(self.root.join(DEV)).is_ok_and(|text| text.trim() == mesh.to_string())
     }
 
-    /// Writes down that it is.
+    /// Records that `mesh` was created for development.
     pub fn mark_dev(&self, mesh: MeshId) -> Result<()> {
         replace_file(&self.root.join(DEV), format!("{mesh}\n").as_bytes())
     }
@@ -153,13 +152,13 @@ impl DataDir {
         replace_file(&self.root.join(CERTIFICATE), certificate.to_text()?.as_bytes())
     }
 
-    /// Where the key of the operator who works with this node is, if it is in the folder. The node
-    /// never reads it: the command line does.
+    /// The path of the operator key in this folder, which may not exist. Only the command line reads it, never the
+    /// node.
     pub fn operator_key_path(&self) -> PathBuf {
         self.root.join(OPERATOR_KEY)
     }
 
-    /// That key, made now if there is none.
+    /// The operator key in this folder, generated if it is missing.
     pub fn operator_key_or_new(&self) -> Result<SigningKey> {
         key_or_new(&self.operator_key_path())
     }
@@ -179,13 +178,13 @@ impl DataDir {
         self.root.join("artifacts")
     }
 
-    /// Where back ends keep files for the providers whose home this node is.
+    /// The folder in which backends keep the files of providers whose home is this node.
     pub fn providers(&self) -> PathBuf {
         self.root.join(PROVIDERS)
     }
 
-    /// Where providers that are processes have their programs and files. Those that run as users of their own can't
-    /// look into this folder, and have another one beside it.
+    /// The folder for the programs and files of process providers. Those that run as their own users can't access the
+    /// data folder, and use one beside it.
     pub fn processes(&self, as_own_users: bool) -> PathBuf {
         match as_own_users {
             true => {
@@ -202,17 +201,17 @@ impl DataDir {
         self.root.join("code")
     }
 
-    /// Where it stands which node has which store.
+    /// The path of the list of each store's home.
     pub fn homes(&self) -> PathBuf {
         self.root.join("homes")
     }
 
-    /// Where the lines are that components logged.
+    /// The folder of the components' logs.
     pub fn logs(&self) -> PathBuf {
         self.root.join("logs")
     }
 
-    /// Where the audit log of the node with the data folder `root` is.
+    /// The path of the audit log in the data folder `root`.
     pub fn audit_of(root: &Path) -> PathBuf {
         root.join("audit")
     }
@@ -223,17 +222,16 @@ impl DataDir {
     }
 }
 
-/// The file in a data folder with the node's key, the one that it is to have, and the folder with
-/// what it had before.
+/// The names of the node's key, its next key, and the folder with its previous keys.
 pub const NODE_KEY: &str = "node.key";
 const NEXT_NODE_KEY: &str = "node.key.next";
 const FORMER: &str = "former";
 
-/// The folder in a data folder for the files of back ends.
+/// The folder in a data folder for the files of backends.
 pub const PROVIDERS: &str = "providers";
 
-/// The folder in a data folder for providers that are processes. They write there as they like, so nobody else can
-/// copy it.
+/// The folder in a data folder for process providers. They write there at any time, so it can't be copied
+/// consistently.
 pub const PROCESSES: &str = "processes";
 
 /// The file in a data folder with the node's certificate.
@@ -248,7 +246,7 @@ pub const BACKUP: &str = "wattle-backup";
 /// The file in a data folder with the key of an operator.
 pub const OPERATOR_KEY: &str = "operator.key";
 
-/// The key in a file, made now if there is none.
+/// Reads the key in a file, or generates it if the file is missing.
 pub fn key_or_new(path: &Path) -> Result<SigningKey> {
     match read_key(path) {
         Ok(key) => Ok(key),
@@ -261,7 +259,7 @@ pub fn key_or_new(path: &Path) -> Result<SigningKey> {
     }
 }
 
-/// The public identity in a data folder, made now if there is none.
+/// The id of the node with this key.
 pub fn node_id(key: &SigningKey) -> NodeId {
     NodeId::from_bytes(key.public())
 }
@@ -307,7 +305,7 @@ fn private_text(path: &Path) -> Result<Zeroizing<String>> {
     Ok(text)
 }
 
-/// Reads the key of a mesh's authority, with how it came to be that.
+/// Reads the key of a mesh's authority, with its chain of rotations.
 pub fn read_authority(path: &Path) -> Result<Authority> {
     let text = private_text(path).map_err(|error| match is_missing(&error) {
         true => error.context(
@@ -320,8 +318,8 @@ pub fn read_authority(path: &Path) -> Result<Authority> {
         .with_context(|| format!("can't use the key {}", path.display()))
 }
 
-/// Opens a file for reading and writing, made if it is not there, that only its owner can read: also where the
-/// folder is one that others can look into, because it was there before.
+/// Opens or creates a file for reading and writing. Only its owner can read it, even in an existing folder that
+/// others can access.
 pub fn open_private(path: &Path) -> std::io::Result<File> {
     let mut options = OpenOptions::new();
     let options = options.read(true).write(true).create(true).truncate(false).mode(0o600);
@@ -336,8 +334,8 @@ pub fn open_private(path: &Path) -> std::io::Result<File> {
 pub fn write_private(path: &Path, content: &[u8]) -> Result<()> {
     let folder = folder_of(path);
     let write = || -> std::io::Result<()> {
-        // Named last: a disk that is full must not leave an empty key behind. The library makes
-        // temporary files private.
+        // Name the file last, so that a full disk leaves no empty key behind. The library makes temporary files
+        // private.
         let mut file = tempfile::NamedTempFile::new_in(folder)?;
         file.write_all(content)?;
         file.as_file().sync_all()?;

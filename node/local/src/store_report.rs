@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct StoreSize {
     /// The number of keys in all buckets.
     pub entries: u64,
-    /// Keys and values.
+    /// The total size of keys and values.
     pub bytes: u64,
 }
 

@@ -14,12 +14,12 @@ pub fn now() -> UnixMillis {
     UnixMillis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// A moment in milliseconds since the Unix epoch, in UTC, as RFC 3339 has it.
+/// Formats milliseconds since the Unix epoch as RFC 3339, in UTC.
 pub fn rfc3339(millis: u64) -> String {
     match millis {
         0..END => humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(millis))
             .to_string(),
-        // A clock from nowhere is shown, too.
+        // An absurd clock value is still shown.
         _ => format!("{millis} ms after 1970"),
     }
 }

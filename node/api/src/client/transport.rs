@@ -1,4 +1,4 @@
-//! The way to a node: its socket, where it runs on this machine, or TLS to wherever it listens.
+//! The transport to a node: its Unix socket on this machine, or TLS over the network.
 
 use std::io::{Error, ErrorKind};
 use std::net::IpAddr;
@@ -23,26 +23,26 @@ use wattle_node_local::data_dir::SERVICE_SOCKET;
 use super::ClientError;
 use crate::tls;
 
-/// A node elsewhere has so long to answer a connection.
+/// Timeout for connecting to a remote node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The transport to a node's API.
 #[derive(Debug, Clone)]
 pub enum ApiTransport {
-    /// Through its socket.
+    /// The node's Unix socket.
     Socket(PathBuf),
     /// Over the network, with a token.
     Network {
         /// The node's address.
         at: NetworkAddress,
-        /// The node that must answer there.
+        /// The expected identity of the node.
         node: NodeId,
-        /// In its text form.
+        /// The access token, in its text form.
         token: String,
     },
 }
 
-/// The address of a node's API: `https://HOST:PORT`, with the node that answers behind a `#`.
+/// The address of a node's API: `https://HOST:PORT`, optionally followed by `#` and the node's id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkAddress {
     authority: Authority,
@@ -112,7 +112,7 @@ impl ApiTransport {
         }
     }
 
-    /// A connection to the node, which has proven to be the one that was asked for.
+    /// Connects to the node. Over the network, its identity is verified.
     pub(super) async fn open(&self) -> Result<SendRequest<Full<Bytes>>, ClientError> {
         match self {
             ApiTransport::Socket(socket) => {
@@ -152,7 +152,7 @@ impl ApiTransport {
     }
 }
 
-/// A name for the handshake. Whose it is does not count: the node's key does.
+/// The server name for the handshake. It is not verified: the node's key is.
 fn server_name(host: &str) -> Option<ServerName<'static>> {
     match host.parse::<IpAddr>() {
         Ok(address) => Some(ServerName::IpAddress(address.into())),

@@ -9,15 +9,15 @@ use wattle_contracts::record::App;
 /// The digests of the signed files of an app.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppFiles {
-    /// Of each component.
+    /// The digest of each component.
     pub artifacts: BTreeMap<LocalName, Digest>,
-    /// Of the adapters of each component that has any, in the order of the manifest.
+    /// The digests of each component's adapters, in the order of the manifest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub adapters: BTreeMap<LocalName, Vec<Digest>>,
 }
 
 impl AppFiles {
-    /// Those of an app that is declared. What nodes have built in is no file of it.
+    /// The files of a declared app, without the adapters that are built into nodes.
     pub fn of(app: &App) -> Self {
         let mut files = Self::default();
         for (name, component) in &app.components {

@@ -5,7 +5,7 @@ use wattle_contracts::id::{AppName, Digest, PublisherKey};
 
 use crate::AppFiles;
 
-/// A manifest, and the artifacts that belong to it; those are at the node already.
+/// A manifest and its artifacts, which have already been uploaded to the node.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ApplyRequest {
     /// The manifest's name in errors.
@@ -21,13 +21,13 @@ pub struct ApplyRequest {
     /// Whether the app may continue without the data of a store that is lost or replaced.
     #[serde(default)]
     pub new_stores: bool,
-    /// Whether every node takes the new version at once, whether that has proven itself or not.
+    /// Whether every node switches to the new version at once, without a health check.
     #[serde(default)]
     pub at_once: bool,
     /// Whether an update stops before its next wave.
     #[serde(default)]
     pub pause: bool,
-    /// The version that the app must be at; 0 where it must not be declared.
+    /// The expected current version of the app; 0 if it must not be declared.
     #[serde(default, rename = "if", skip_serializing_if = "Option::is_none")]
     pub if_version: Option<u64>,
     /// The operator's command, for errors that suggest repeating it with another flag.

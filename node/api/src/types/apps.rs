@@ -19,7 +19,7 @@ pub struct AppsReply {
     /// The names of the nodes. Nodes of version 0.1 don't report them.
     #[serde(default)]
     pub names: Names,
-    /// The evidence that the clock of the node that answers is wrong, if it is.
+    /// The evidence that the responding node's clock is wrong, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_off: Option<String>,
 }
@@ -31,7 +31,7 @@ pub struct CompilingInfo {
     pub component: ComponentId,
     /// The node that compiles it.
     pub node: NodeId,
-    /// For how long; only of the node that answers.
+    /// The time spent so far; only known for the responding node.
     pub millis: Option<u64>,
 }
 
@@ -52,7 +52,7 @@ pub struct AppInfo {
     /// The progress or outcome of its last update; `None` if all nodes took the version at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdateInfo>,
-    /// Whether the caller may ask other nodes about it, too. Nodes of version 0.1 ask no others.
+    /// Whether the caller may also query other nodes about it. Nodes of version 0.1 forward no queries.
     #[serde(default)]
     pub may_ask: bool,
 }
@@ -62,16 +62,16 @@ pub struct AppInfo {
 pub struct UpdateInfo {
     /// The state of the update.
     pub state: UpdateState,
-    /// The same for operators, with the reason for those who may call the app.
+    /// The state as text, with the reason if the caller may call the app.
     pub text: String,
-    /// On how many nodes the new version has proven itself.
+    /// The number of nodes on which the new version is healthy.
     pub proven: usize,
-    /// On how many it is to run.
+    /// The number of nodes that should run it.
     pub nodes: usize,
 }
 
 impl UpdateInfo {
-    /// Whether the new version is everywhere, so that there is nothing more to say.
+    /// Whether the new version runs everywhere.
     pub fn is_done(&self) -> bool {
         self.state == UpdateState::Done
     }
@@ -91,7 +91,7 @@ pub struct TimerInfo {
     pub component: ComponentId,
     /// The schedule, as written in the manifest.
     pub schedule: String,
-    /// The next time, in milliseconds since the Unix epoch; `None` where there is none.
+    /// The next run, in milliseconds since the Unix epoch, if there is one.
     pub next: Option<u64>,
     /// The last known run.
     pub last: Option<TimerRunInfo>,
@@ -139,7 +139,7 @@ pub struct ComponentInfo {
     pub failing: BTreeMap<NodeId, String>,
     /// Its status on the responding node, if it is placed there.
     pub here: Option<Status>,
-    /// Between which numbers its replicas follow the load; `replicas` is the number that they are to have now.
+    /// The autoscaling range. `replicas` is the current target within it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub range: Option<RangeInfo>,
     /// The label over whose values its replicas are spread.
@@ -158,14 +158,14 @@ impl ComponentInfo {
     }
 }
 
-/// A number of replicas that follows the load.
+/// The range within which the number of replicas follows the load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeInfo {
     /// The minimum number of replicas.
     pub min: u32,
     /// The maximum number of replicas.
     pub max: u32,
-    /// The load of the replicas, in percent of the calls that they take at once; `None` where none runs, or none has said.
+    /// The load of the replicas, in percent of their concurrent call limit; `None` if no replica has reported it.
     pub busy_percent: Option<u32>,
 }
 
@@ -187,10 +187,10 @@ pub struct ProviderInfo {
     pub home: Option<NodeId>,
     /// The labels that a node needs to serve it.
     pub on: Labels,
-    /// The nodes that are connected to its broker of messages.
+    /// The nodes that are connected to its message broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub connected: Vec<NodeId>,
-    /// Those that are to be and can't, and why.
+    /// The nodes that fail to connect, with the reasons.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failing: BTreeMap<NodeId, String>,
 }
@@ -201,8 +201,8 @@ pub struct ProviderInfo {
 pub enum Status {
     /// Being fetched, verified or compiled.
     Starting,
-    /// Answering calls.
+    /// Serving calls.
     Running,
-    /// It could not be started; it is tried again.
+    /// It failed to start, and will be retried.
     Failed(String),
 }

@@ -9,7 +9,7 @@ use wattle_contracts::id::NodeId;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupRequest {
-    /// A folder of the node's machine, named from the root.
+    /// The absolute path of a folder on the node's machine.
     pub to: PathBuf,
 }
 

@@ -8,7 +8,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 pub struct CallStats {
     /// The number of calls.
     pub calls: u64,
-    /// Those that failed, among them HTTP requests that were answered with a 5xx status.
+    /// The number of failed calls, including HTTP responses with a 5xx status.
     pub failures: u64,
     /// The most recent failure.
     pub last_failure: Option<LastFailure>,
@@ -36,7 +36,7 @@ pub struct ComponentCalls {
     pub stats: CallStats,
 }
 
-/// The calls that a node has made of another one since it started.
+/// The calls from a node to one peer, since the node started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerCalls {
     /// The other node.

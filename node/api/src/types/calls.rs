@@ -31,7 +31,7 @@ pub struct QuestionRequest {
     pub target: ComponentId,
     /// The name of the query.
     pub question: String,
-    /// JSON, as text: it is signed as it stands.
+    /// The arguments as JSON text, which is signed verbatim.
     pub arguments: String,
     /// The operator's signature, if the query goes to another node of a mesh with operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -41,7 +41,7 @@ pub struct QuestionRequest {
 /// Maximum number of questions in one request.
 pub const MAX_QUESTIONS: usize = 4096;
 
-/// One of the lines in which several nodes answer. One with neither field ends what a question is answered.
+/// One line of the merged responses of several nodes. A line with neither `line` nor `failed` ends a response.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AnswerLine<T> {
     /// The node that was asked.
@@ -54,7 +54,7 @@ pub struct AnswerLine<T> {
     pub failed: Option<String>,
 }
 
-/// For any type, also one without a default.
+/// A serde default that does not require `T: Default`.
 fn none<T>() -> Option<T> {
     None
 }
@@ -112,8 +112,8 @@ pub const QUESTIONS: &str = "wattle:node/questions";
 /// The placeholder for any contract of the component in a call by an operator.
 pub const ANY_CONTRACT: &str = "wattle:any";
 
-/// The contract and the function that an operator means by `name` or `contract#name`. Where no
-/// contract is named, the callee's node looks the function up among all of them.
+/// Parses `name` or `contract#name` into a contract and a function. Without a contract, the callee's node searches
+/// all contracts for the function.
 pub fn addressed(function: &str) -> Result<(ContractId, &str), CallError> {
     let (contract, function) = function.split_once('#').unwrap_or((ANY_CONTRACT, function));
     let contract = contract

@@ -9,13 +9,13 @@ use wattle_contracts::id::{ComponentId, Digest};
 
 use crate::SignedCallRequest;
 
-/// The name by which commands are called between nodes. Those of version 0.1 know no contract of it.
+/// The contract under which nodes forward commands to each other. Version 0.1 does not know it.
 pub const COMMAND: &str = "wattle:command";
 
 /// The function of [`COMMAND`].
 pub const RUN: &str = "run";
 
-/// The most that a command is given as its standard input, in bytes.
+/// Maximum size of a command's standard input, in bytes.
 pub const MAX_STDIN: usize = 16 << 20;
 
 /// A request to run a component as a command. Each line of the response is a [`CommandLine`].
@@ -61,7 +61,7 @@ impl CommandStart {
         Self { arguments, environment, stdin: Digest::of(stdin) }
     }
 
-    /// The same each time: a signature is made of it.
+    /// The deterministic text form, which is signed.
     pub fn text(&self) -> Result<String, CallError> {
         serde_json::to_string(self)
             .map_err(|error| CallError::new(ErrorKind::Internal, error.to_string()))
@@ -72,13 +72,13 @@ impl CommandStart {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CommandLine {
-    /// It has written this to standard output (base64).
+    /// Data written to standard output, in Base64.
     Stdout(String),
-    /// It has written this to standard error (base64).
+    /// Data written to standard error, in Base64.
     Stderr(String),
-    /// It has ended, with this status. The last line.
+    /// The command has exited with this status. This is the last line.
     Exit(u8),
-    /// It did not come to its end. The last line.
+    /// The command did not finish. This is the last line.
     Failed(CallError),
 }
 

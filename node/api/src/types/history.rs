@@ -17,11 +17,11 @@ pub struct HistoryReply {
     pub lost: Vec<Change>,
     /// The changes that are dated in the future, and are held back until then.
     pub held_back: Vec<Change>,
-    /// Of an app, the number of the version that holds; 0 where none is declared. Nodes of version 0.1 don't count, and
-    /// neither does a mesh with one of them.
+    /// For an app, the current version number; 0 if it is not declared. Versions are not counted in a mesh with a
+    /// node of version 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// Of an app, the versions that are kept, the latest first.
+    /// For an app, the retained versions, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<VersionInfo>,
 }
@@ -31,7 +31,7 @@ pub struct HistoryReply {
 pub struct VersionInfo {
     /// The version number, which grows with each change of the app.
     pub number: u64,
-    /// Whether it holds now.
+    /// Whether it is the current version.
     pub is_current: bool,
     /// Its health now, or when it was replaced. Nodes of version 0.2 don't report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -59,7 +59,7 @@ pub struct Change {
     pub writer: NodeId,
     /// The signer's name: `the authority`, an operator's name, or else the node's id.
     pub by: String,
-    /// Whether it deleted what the key names.
+    /// Whether it deleted the record.
     pub is_delete: bool,
     /// The declaration.
     pub body: Option<serde_json::Value>,

@@ -16,14 +16,14 @@ pub struct LogLine {
     pub context: String,
     /// The text, which the node may have truncated.
     pub message: String,
-    /// Tells the lines of a node apart, and grows from each to the next, also over a restart: microseconds since the
-    /// Unix epoch, or a little more. Zero from a node of version 0.1.
+    /// A number that identifies the line on its node and increases, even across restarts: microseconds since the Unix
+    /// epoch, or slightly more. Zero from a node of version 0.1.
     #[serde(default)]
     pub number: u64,
     /// The trace of the call in which it was logged, in hexadecimal digits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_id: Option<String>,
-    /// The span of that call, where the trace is recorded.
+    /// The span of that call, if the trace is recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub span_id: Option<String>,
 }
@@ -40,7 +40,7 @@ pub struct LogQuery {
     /// Selects all lines after this line number, instead of the last `lines`, so that a reader can resume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
-    /// Whether the lines of all components of the app are wanted, where one is named.
+    /// Whether to select all components of the named component's app.
     #[serde(default)]
     pub whole_app: bool,
 }

@@ -21,7 +21,7 @@ pub struct NodesReply {
     /// The error of the responding node's clock, if it is wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_off: Option<String>,
-    /// The peers that refuse to admit the node that answers.
+    /// The peers that refuse to admit the responding node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused_by: Vec<RefusalInfo>,
 }
@@ -49,13 +49,13 @@ pub struct RefusalInfo {
 /// The validity of a node's certificate.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CertificateInfo {
-    /// Until when its certificate is valid, in milliseconds since 1970.
+    /// The expiry of the certificate, in milliseconds since the Unix epoch.
     pub until: u64,
     /// The node that renewed it last.
     pub renewed_by: Option<NodeId>,
     /// Whether it expires soon, and should have been renewed.
     pub late: bool,
-    /// Whether it has expired, by the clock of the node that answers.
+    /// Whether it has expired, by the responding node's clock.
     #[serde(default)]
     pub expired: bool,
 }
@@ -63,9 +63,9 @@ pub struct CertificateInfo {
 /// A disagreement of two nodes about the reachability of a third.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Difference {
-    /// The node that sees it otherwise.
+    /// The node that disagrees.
     pub by: NodeId,
-    /// The node that is seen.
+    /// The node that they disagree about.
     pub of: NodeId,
     /// The view of the responding node.
     pub here: Reachability,
@@ -78,16 +78,15 @@ pub struct Difference {
 pub struct NodeInfo {
     /// The id, which is the node's public key.
     pub id: NodeId,
-    /// Its name. Others may be called the same, and nodes of version 0.1 have none.
+    /// Its name, which need not be unique. Nodes of version 0.1 have none.
     #[serde(default)]
     pub name: Option<String>,
-    /// Whether it is the node that answers.
+    /// Whether it is the responding node.
     #[serde(rename = "self")]
     pub is_self: bool,
     /// The cell that it is in.
     pub cell: CellName,
-    /// Whether it is told of by the summary of its cell, another one than that of the node that
-    /// answers.
+    /// Whether it is in another cell than the responding node, and known from that cell's summary.
     #[serde(rename = "told")]
     pub from_summary: bool,
     /// Whether it is a bridge of its cell.
@@ -98,9 +97,9 @@ pub struct NodeInfo {
     pub status: MemberStatus,
     /// Whether the responding node has a connection to it.
     pub connected: bool,
-    /// Through whom calls to it go, where it is not reached directly.
+    /// The node that relays calls to it, if it is not reached directly.
     pub via: Option<NodeId>,
-    /// Whether its packets arrive while it does not hear the answers.
+    /// Whether its packets arrive, but it does not receive the replies.
     pub one_way: bool,
     /// Whether another node runs with the same key.
     #[serde(default)]
@@ -120,14 +119,14 @@ pub struct NodeInfo {
     pub labels: Labels,
     /// Its release of Wattle.
     pub version: String,
-    /// The newest version of the protocol between nodes that it reads. Nodes of version 0.1 don't tell.
+    /// The newest version of the peer protocol that it reads. Nodes of version 0.1 don't report it.
     #[serde(default)]
     pub reads: Option<u16>,
     /// The address of its HTTP server.
     pub http: Option<String>,
     /// The components and providers that it serves.
     pub runs: Vec<ComponentId>,
-    /// Calls under way.
+    /// The number of calls in progress.
     pub busy: u32,
     /// Resident memory, in bytes.
     pub memory_bytes: u64,
@@ -139,7 +138,7 @@ pub struct NodeInfo {
 /// The effects of machine failures on the apps.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SurviveReply {
-    /// In one sentence.
+    /// A summary in one sentence.
     pub summary: String,
     /// The number of machines.
     pub machines: usize,
@@ -160,14 +159,14 @@ pub struct FailureInfo {
     pub breaks: Vec<Loss>,
 }
 
-/// Something that an app needs and has not, or would not have.
+/// Something that an app needs and lacks, or would lack after a failure.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Loss {
     /// `store`, `component`, `files` (those of a component), `provider` or `http`.
     pub kind: String,
-    /// The component or provider; the app, where it answers HTTP.
+    /// The component or provider; for `http`, the app.
     pub of: String,
-    /// For operators.
+    /// The explanation for operators.
     pub why: String,
 }
 

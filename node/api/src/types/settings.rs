@@ -1,4 +1,4 @@
-//! Declarations beside apps: secrets, links, configuration and publishers.
+//! Declarations other than apps: secrets, links, configuration and publishers.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::SettingOrigin;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SecretRequest {
-    /// The sealed value; none takes the secret back.
+    /// The sealed value; `None` removes the secret.
     pub secret: Option<Secret>,
 }
 
@@ -45,7 +45,8 @@ pub struct SecretInfo {
     pub at: u64,
     /// The nodes that it was sealed to.
     pub sealed_to: Vec<NodeId>,
-    /// Those that may run its component since, and are handed it when that asks.
+    /// The nodes that became eligible to run its component later. They receive the secret when the component reads
+    /// it.
     pub not_sealed_to: Vec<NodeId>,
     /// The node value that it is read from, if any. Such a secret is sealed to no node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -61,7 +62,7 @@ pub struct LinkRequest {
     /// The grants and limits of the link.
     #[serde(default)]
     pub options: LinkOptions,
-    /// Whether what is not known here is expected to come.
+    /// Whether to accept a source or target that this node does not know yet.
     #[serde(default)]
     pub ahead: bool,
 }
@@ -80,7 +81,7 @@ pub struct LinkInfo {
     pub from: ComponentId,
     /// The imported contract.
     pub contract: ContractId,
-    /// Tells apart several links of one import.
+    /// The name that distinguishes several links of one import.
     pub name: LinkName,
     /// The component or provider that serves the import.
     pub to: ComponentId,
@@ -102,9 +103,9 @@ pub struct LinkInfo {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigRequest {
-    /// By name; `null` takes a value of its own back.
+    /// The values by name; `null` removes an override.
     pub values: BTreeMap<String, Option<String>>,
-    /// Whether what is not known here is expected to come.
+    /// Whether to accept a component that this node does not know yet.
     #[serde(default)]
     pub ahead: bool,
 }
@@ -123,7 +124,7 @@ pub struct ConfigInfo {
     pub component: ComponentId,
     /// The name under which it is read.
     pub name: String,
-    /// Empty for a value of the node on which the component runs.
+    /// The value; empty if it is read from the component's node.
     pub value: String,
     /// The node value that it is read from, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -10,17 +10,17 @@ use wattle_node_local::store_report::StoreSize;
 pub struct PlanCopy {
     /// The destination store.
     pub to: ComponentId,
-    /// Whether the apps are to go on there.
+    /// Whether the apps switch to the destination afterwards.
     #[serde(default)]
     pub switch: bool,
 }
 
-/// The nodes that are to be asked. Both may be one.
+/// The nodes that take part in a copy. They may be the same node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyPlan {
-    /// It serves the first store, and copies.
+    /// The node that serves the source, and performs the copy.
     pub from: NodeId,
-    /// It serves the second one.
+    /// The node that serves the destination.
     pub to: NodeId,
 }
 
@@ -56,7 +56,7 @@ pub struct CopyStore {
     pub node: NodeId,
     /// The session on that node, from [`OpenStatus::Open`].
     pub session: u64,
-    /// Whether to delete what the second store alone has.
+    /// Whether to delete keys that only the destination has.
     #[serde(default)]
     pub delete: bool,
     /// Whether the destination replaces the source afterwards.
@@ -88,7 +88,7 @@ pub enum CopyStatus {
         /// The reason why the keys that only the destination has are unknown.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         not_compared: Option<String>,
-        /// Whether the second store answers instead of the first.
+        /// Whether the destination now serves the source's calls.
         switched: bool,
     },
     /// The copy has failed, and the destination may have a part of the data.

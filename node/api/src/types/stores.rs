@@ -24,7 +24,7 @@ pub struct StoreInfo {
     pub store: ComponentId,
     /// The role of the data on this node.
     pub state: StoreState,
-    /// The provider that has its data, where it was switched to one.
+    /// The provider that has its data, if it was switched to one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switched_to: Option<ComponentId>,
     /// Whether damage was found in it. Its size may be incomplete then.
@@ -43,11 +43,11 @@ pub enum StoreState {
     Home,
     /// No app declares it (any more).
     Undeclared,
-    /// It is on its way here.
+    /// The store is being moved to this node.
     Arriving,
     /// The store has another home.
     Copy,
-    /// Another provider answers in its place, and what is here is old.
+    /// Another provider serves its calls, and this data is outdated.
     Switched,
     /// The store has moved away, and another change of its app has made this node its home again.
     Disputed,
@@ -104,11 +104,11 @@ pub struct PlanMove {
 /// The response to [`PlanMove`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MovePlan {
-    /// Its present home, which is to be asked for the move.
+    /// The current home, to which the move request must be sent.
     pub home: NodeId,
     /// Warnings for the operator.
     pub notes: Vec<String>,
-    /// The record of the app, for who signs one with another home in it.
+    /// The app's record, from which an operator derives the one with the new home.
     pub app: Base64Wire,
 }
 
@@ -124,7 +124,7 @@ pub fn with_home(record: &Record, store: &ComponentId, to: NodeId) -> Option<Rec
 pub struct MoveStore {
     /// The new home.
     pub to: NodeId,
-    /// The record that makes that node the home. The present home signs one itself where there are no operators.
+    /// The record that makes that node the home. In a mesh without operators, the current home signs it.
     #[serde(default)]
     pub record: Option<Base64Wire>,
 }
@@ -155,7 +155,7 @@ pub enum MoveStatus {
 /// A request to delete a node's data of a store.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct DeleteStore {
-    /// A copy of a store that has its home elsewhere, too.
+    /// Whether to also delete a copy of a store whose home is another node.
     #[serde(default)]
     pub copies: bool,
 }

@@ -9,7 +9,7 @@ use crate::Base64Wire;
 /// The response header with a notice that the command line prints for the operator.
 pub const NOTICE: &str = "wattle-notice";
 
-/// The header by which a client says that it signs what it asks for itself.
+/// The header by which a client announces that it signs its own declarations.
 pub const DRAFT: &str = "wattle-draft";
 
 /// The value of [`DRAFT`] if the client also signs earlier versions of apps. Version 0.1 sends `1`.
@@ -25,7 +25,7 @@ pub struct DraftsReply {
     pub drafts: Vec<Base64Wire>,
     /// The response that applies once they are signed and submitted.
     pub reply: serde_json::Value,
-    /// Whether the node takes a [`BatchRequest`]. One of version 0.1 does not.
+    /// Whether the node accepts a [`BatchRequest`]. Version 0.1 does not.
     #[serde(default)]
     pub takes_batches: bool,
     /// The records that the drafts replace, if those are dated in the future.
@@ -33,7 +33,7 @@ pub struct DraftsReply {
     pub replaced: Vec<Base64Wire>,
 }
 
-/// Signed configuration values, which share their writes to the disk.
+/// Signed configuration values that are written to disk together.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BatchRequest {
     /// The encoded records.
@@ -82,7 +82,7 @@ pub struct CausalContextReply {
 pub struct FingerprintsReply {
     /// Their encoded fingerprints.
     pub prints: Base64Wire,
-    /// The keys that a node had before, the latest first.
+    /// The node's previous keys, newest first.
     pub former: Vec<NodeId>,
 }
 
@@ -91,7 +91,7 @@ pub struct FingerprintsReply {
 pub struct OperatorsReply {
     /// The key that the mesh's authority has now.
     pub authority: AuthorityKey,
-    /// Those that it had before.
+    /// The authority's previous keys.
     pub former_authorities: Vec<FormerAuthority>,
     /// Whether only operators declare.
     pub only_operators: bool,
@@ -103,12 +103,12 @@ pub struct OperatorsReply {
     pub revoked: Vec<RevokedInfo>,
 }
 
-/// A key that the authority had before.
+/// A previous key of the authority.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FormerAuthority {
     /// The public key.
     pub key: AuthorityKey,
-    /// Until when certificates that it signed are taken, in milliseconds since 1970.
+    /// The time until which its certificates are accepted, in milliseconds since the Unix epoch.
     pub until: u64,
 }
 
@@ -121,7 +121,7 @@ pub struct OperatorInfo {
     pub name: String,
     /// `admin`, `operator` or `viewer`.
     pub role: String,
-    /// Of which apps; every one for an admin, none for a viewer.
+    /// The apps that it may declare. An admin may declare all, and a viewer none.
     pub apps: Vec<String>,
     /// Whether the key was revoked.
     pub revoked: bool,
@@ -135,7 +135,7 @@ pub struct RenewerInfo {
     /// The lifetime of the certificates that it renews, in seconds.
     #[serde(rename = "papers_secs")]
     pub certificate_lifetime_secs: u64,
-    /// Until when it may, in milliseconds since 1970.
+    /// The expiry of this right, in milliseconds since the Unix epoch.
     pub until: u64,
     /// Whether the right was revoked.
     pub revoked: bool,

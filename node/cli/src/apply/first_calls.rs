@@ -1,4 +1,4 @@
-//! The first calls of what was declared: a version may run everywhere, and fail each of them.
+//! Watches the first calls after a declaration: a version may run everywhere and still fail every call.
 
 use std::time::{Duration, Instant};
 
@@ -10,10 +10,10 @@ use crate::NodeArgs;
 use crate::call_stats::{self, Total};
 use crate::questions::Asker;
 
-/// How long they are waited for, where the app was called before: one that is called all the time has its next call soon.
+/// Maximum wait for the first calls, if the app was called before. A busy app gets its next call soon.
 const FIRST_CALLS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Between two looks.
+/// Interval between two queries of the call counters.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Watches the first calls of an app.
@@ -23,7 +23,7 @@ pub(super) struct FirstCalls {
 }
 
 impl FirstCalls {
-    /// To be created before `app` is declared.
+    /// Must be called before `app` is declared.
     pub(super) async fn before(args: &NodeArgs, app: &AppName) -> Result<Self> {
         let asker = Asker::new(args, &args.client()?.get("/v1/nodes").await?)?;
         let known = look(&asker, app).await?;
@@ -46,7 +46,7 @@ impl FirstCalls {
     }
 }
 
-/// The app with its calls on all nodes. `wattle apps` names the nodes that can't be asked.
+/// Fetches the app with its call counters from all nodes. `wattle apps` reports unreachable nodes.
 async fn look(asker: &Asker, app: &AppName) -> Result<AppsReply> {
     let mut reply: AppsReply = asker.client().get("/v1/apps").await?;
     reply.apps.retain(|info| info.name == *app);

@@ -23,11 +23,11 @@ use crate::versions::{self, NOT_COUNTED};
 pub(crate) struct SignedApp {
     /// The manifest's name in errors.
     file: String,
-    /// What an operator has written.
+    /// The manifest as the operator wrote it.
     written: Manifest,
-    /// Which files it is made of.
+    /// The digests of its files.
     files: AppFiles,
-    /// All of them.
+    /// The signed files.
     signed: Vec<SignedFile>,
     /// The command that declares it, if that is known.
     command: Option<String>,
@@ -40,8 +40,8 @@ struct SignedFile {
 }
 
 impl SignedApp {
-    /// Reads a manifest with its components, their adapters, and the programs and models of its providers. Each goes through
-    /// `signed`, which is also told whether it is built here.
+    /// Reads a manifest with its components, their adapters, and the programs and models of its providers. Each file
+    /// is passed to `signed`, along with whether it is built in this project.
     pub(crate) fn read(
         path: &Path,
         signed: impl Fn(bool, Vec<u8>) -> Result<Vec<u8>>,
@@ -118,7 +118,7 @@ impl SignedApp {
         Self { file, written, files, signed: Vec::new(), command: None }
     }
 
-    /// The same with the command that declares it, which errors and notes suggest repeating.
+    /// Sets the command that declares it, which errors and notes suggest repeating.
     pub(crate) fn declared_by(self, command: String) -> Self {
         Self { command: Some(command), ..self }
     }
@@ -138,13 +138,14 @@ impl SignedApp {
         &self.written
     }
 
-    /// What changes with the code of each component.
+    /// A digest of each component's code.
     pub(crate) fn code(&self) -> BTreeMap<LocalName, Digest> {
         let names = self.files.artifacts.keys();
         names.filter_map(|name| Some((name.clone(), self.files.code(name)?))).collect()
     }
 
-    /// Declares it as it is written. The node has the files in `sent` already, and those of this app afterwards.
+    /// Declares the app as written. `sent` lists the files that the node already has; this app's files are added to
+    /// it.
     pub(crate) async fn apply(
         &self,
         client: &Client,
@@ -155,7 +156,7 @@ impl SignedApp {
         self.apply_as(self.written.clone(), client, changes, sent).await
     }
 
-    /// Declares `manifest` in the place of the written one, with the same components.
+    /// Declares `manifest` instead of the written one, with the same components.
     pub(crate) async fn apply_as(
         &self,
         manifest: Manifest,
@@ -164,7 +165,7 @@ impl SignedApp {
         sent: &mut BTreeSet<Digest>,
     ) -> Result<ApplyReply> {
         let text = as_declared(manifest);
-        // With the places of that text, by which the node speaks of it.
+        // Parse it again: the node's errors refer to positions in this text.
         let manifest = Manifest::parse(&self.file, &text)?;
         let sent = self.send(manifest.clone(), text, client, changes, sent).await;
         sent.map_err(|error| {
@@ -240,7 +241,7 @@ async fn declare(
 const UNPROVEN: &str = "another key signed the current version, and the node can't prove that it is an operator's (that needs \
      Wattle 0.3 on the node, and a mesh with an admin)";
 
-/// The text of a manifest, without what only the command line reads.
+/// The text of a manifest, without the keys that only the command line reads.
 pub(crate) fn as_declared(mut manifest: Manifest) -> String {
     for component in manifest.components.values_mut() {
         (component.source, component.build) = (None, None);
@@ -248,8 +249,7 @@ pub(crate) fn as_declared(mut manifest: Manifest) -> String {
     manifest.to_string()
 }
 
-/// What a node says of a place in the manifest that it was sent, with the place where the operator
-/// has written that.
+/// Translates the position in a node's error from the manifest that was sent to the one that the operator wrote.
 fn in_written_lines(
     error: &str,
     file: &str,

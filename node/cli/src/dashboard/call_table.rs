@@ -1,4 +1,4 @@
-//! How calls went, put together from what nodes have reported at different times.
+//! Call counters and rates, merged from reports that nodes made at different times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use wattle_node_api::{CallStats, PeerCallCount};
 
 use super::source::CallReport;
 
-/// Two reports that are closer together say nothing about how many calls there are in a second.
+/// Minimum interval between two reports from which a rate is computed.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The calls between nodes, and of components.
@@ -26,8 +26,8 @@ pub(super) struct Traffic {
     total: u64,
     #[serde(skip_serializing_if = "is_zero")]
     failed: u64,
-    /// How many there were in a second between the last two reports, with two digits that count: so it is not sent anew with
-    /// each call more or less.
+    /// Calls per second between the last two reports. It is rounded to two significant digits, so that small changes
+    /// cause no update.
     #[serde(skip_serializing_if = "is_zero")]
     rate: u64,
     #[serde(skip)]
@@ -39,7 +39,7 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl CallTable {
-    /// Takes over what nodes have reported. What a node that has not answered said before stays, without a rate.
+    /// Merges a report. A node that did not respond keeps its previous counters, without a rate.
     pub(super) fn update(&mut self, now: Instant, report: CallReport) {
         self.components = report.components;
         for traffic in self.peers.values_mut().flat_map(BTreeMap::values_mut) {
@@ -56,7 +56,7 @@ impl CallTable {
         }
     }
 
-    /// Forgets nodes that are known no more.
+    /// Drops the nodes that are no longer known.
     pub(super) fn retain(&mut self, is_known: impl Fn(&NodeId) -> bool) {
         self.peers.retain(|from, others| {
             others.retain(|to, _| is_known(to));
@@ -64,7 +64,7 @@ impl CallTable {
         });
     }
 
-    /// How the calls of a component went on each node that has reported them.
+    /// The call counters of a component on each node that has reported them.
     pub(super) fn of(&self, component: &ComponentId) -> Option<&BTreeMap<NodeId, CallStats>> {
         self.components.get(component)
     }
@@ -79,7 +79,7 @@ impl Traffic {
     fn after(last: Option<&Self>, now: Instant, count: PeerCallCount) -> Self {
         let PeerCallCount { calls: total, failures: failed } = count;
         let rate = match last {
-            // It counts from zero again once it was restarted.
+            // A node's counters start from zero after a restart.
             Some(last) if total >= last.total => {
                 let millis = now.duration_since(last.at).max(SHORTEST_INTERVAL).as_millis();
                 let calls = u128::from(total - last.total) * 1000;
@@ -91,7 +91,7 @@ impl Traffic {
     }
 }
 
-/// The number with its first two digits.
+/// Rounds to two significant digits.
 fn round(number: u64) -> u64 {
     let mut unit = 1;
     while number / unit >= 100 {
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(report(0, Some(1000)), (1000, 0));
         assert_eq!(report(2, Some(3468)), (3468, 1200));
         assert_eq!(report(4, Some(3469)), (3469, 1));
-        // Restarted; then away.
+        // Restarted, then unreachable.
         assert_eq!(report(6, Some(7)), (7, 0));
         assert_eq!(report(8, Some(27)), (27, 10));
         assert_eq!(report(10, None), (27, 0));

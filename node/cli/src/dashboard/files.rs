@@ -1,6 +1,6 @@
-//! The page's files: in this program, so that a node shows them wherever it is.
+//! The dashboard's files, embedded in the binary.
 
-/// A file of the page.
+/// A file of the dashboard.
 pub(super) struct PageFile {
     pub(super) path: &'static str,
     pub(super) content_type: &'static str,
@@ -47,7 +47,7 @@ page_files! {
     "views/overview.js" JAVASCRIPT,
 }
 
-/// The file at `path`, without the slash at its beginning; nothing names the first page.
+/// The file at `path`, which has no leading slash. An empty path means `index.html`.
 pub(super) fn find(path: &str) -> Option<&'static PageFile> {
     let path = if path.is_empty() { "index.html" } else { path };
     FILES.iter().find(|file| file.path == path)

@@ -1,8 +1,8 @@
-//! Who may ask: the browser of the user who started `wattle ui`, and no page but this one.
+//! Access control: only the dashboard itself, in the browser of the user who started `wattle ui`.
 //!
-//! Every user and every program of the machine reaches a port on loopback, and a page from elsewhere can make a browser send
-//! requests there. So each question carries a session's token, which a browser sends for no other page and to no other port,
-//! as it would a cookie.
+//! Every user and program on the machine can reach a loopback port, and another site can make a browser send requests
+//! there. So each query carries a session token. Unlike a cookie, the browser sends it for no other site and to no
+//! other port.
 
 use std::net::SocketAddr;
 
@@ -15,14 +15,14 @@ use wattle_contracts::id::Digest;
 
 use super::source::SourceError;
 
-/// How much randomness is in a token, in bytes.
+/// The number of random bytes in a token.
 const TOKEN_BYTES: usize = 32;
 
-/// Checks requests to a page at one address.
+/// Checks the requests to a dashboard at one address.
 pub(super) struct Guard {
     hosts: [String; 2],
     session: String,
-    /// The token that gets the session, once. Then there is another one.
+    /// The single-use token that is exchanged for the session. It is replaced after each use.
     link: watch::Sender<String>,
 }
 
@@ -37,7 +37,7 @@ impl Guard {
         self.link.subscribe()
     }
 
-    /// Whether a request is meant for this page and comes from it, or from the user who types its address.
+    /// Checks that a request is addressed to the dashboard, and comes from it or from the user's address bar.
     pub(super) fn check_origin(&self, headers: &HeaderMap) -> Result<(), SourceError> {
         let refuse = |status, why: &str| Err(SourceError { status, why: why.into() });
         let host = only(headers, &header::HOST);
@@ -54,7 +54,7 @@ impl Guard {
         }
     }
 
-    /// Whether a request carries the session's token.
+    /// Checks that a request carries the session token.
     pub(super) fn check_session(&self, headers: &HeaderMap) -> Result<(), SourceError> {
         match bearer(headers).is_some_and(|token| is_same(token, &self.session)) {
             true => Ok(()),
@@ -67,7 +67,7 @@ impl Guard {
         }
     }
 
-    /// The session's token for who has the link's.
+    /// Exchanges the link's token for the session token.
     pub(super) fn begin_session(&self, headers: &HeaderMap) -> Result<&str, SourceError> {
         let next = token().map_err(|error| SourceError {
             status: StatusCode::INTERNAL_SERVER_ERROR,
@@ -88,14 +88,14 @@ impl Guard {
     }
 }
 
-/// A token that nobody guesses.
+/// Generates an unguessable token.
 fn token() -> Result<String> {
     let mut bytes = [0; TOKEN_BYTES];
     OsRng.try_fill_bytes(&mut bytes).context("the system has no random numbers")?;
     Ok(Digest::of(&bytes).hex())
 }
 
-/// Compared by their digests: how long that takes says nothing of the token.
+/// Compares digests, so that the timing reveals nothing about the token.
 fn is_same(shown: &str, token: &str) -> bool {
     Digest::of(shown.as_bytes()) == Digest::of(token.as_bytes())
 }
@@ -104,7 +104,7 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     only(headers, &header::AUTHORIZATION)?.strip_prefix("Bearer ")
 }
 
-/// The value of a header that stands there once.
+/// The value of a header that occurs exactly once.
 fn only<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h str> {
     let mut all = headers.get_all(name).iter();
     match (all.next(), all.next()) {

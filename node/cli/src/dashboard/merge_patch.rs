@@ -1,8 +1,8 @@
-//! Differences of JSON documents, as JSON merge patches (RFC 7396): only what has changed is sent to the page.
+//! JSON merge patches (RFC 7396), so that only changes are sent to the dashboard.
 
 use serde_json::{Map, Value};
 
-/// What makes `new` of `old`; `None` where they are the same. No part of `new` may be `null`, which deletes.
+/// The patch from `old` to `new`; `None` if they are equal. `new` must not contain `null`, which means deletion.
 pub(super) fn difference(old: &Value, new: &Value) -> Option<Value> {
     let Value::Object(new_parts) = new else { return (old != new).then(|| new.clone()) };
     let nothing = Map::new();
@@ -25,7 +25,7 @@ mod tests {
 
     use super::*;
 
-    /// As RFC 7396 has it, and `page/merge.js`.
+    /// Applies a patch as RFC 7396 and `page/merge.js` do.
     fn merge(target: &mut Value, patch: &Value) {
         let Value::Object(parts) = patch else {
             *target = patch.clone();

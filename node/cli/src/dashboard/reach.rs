@@ -1,25 +1,25 @@
-//! Who reaches whom, by what the nodes say: where a mesh is cut, the two sides of it see different things.
+//! Reachability between nodes, as they report it. The two sides of a partition report different things.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::NodeId;
 use wattle_node_api::{MemberStatus, NodeInfo, Reachability};
 
-/// The nodes that anybody reaches, each with its cell. Of one that nobody does, each other node would say the same.
+/// The nodes that at least one node reaches, each with its cell. All nodes would report the same about the others.
 pub(super) struct Reached<'a>(BTreeMap<NodeId, &'a str>);
 
-/// That a node reaches another one neither directly nor through a third.
+/// A partition: a node reaches another neither directly nor through a relay.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Cut {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
-    /// Whether the other one does not reach it, either.
+    /// Whether the reverse direction fails too.
     pub(super) is_mutual: bool,
 }
 
 impl<'a> Reached<'a> {
     pub(super) fn of(nodes: &'a [NodeInfo]) -> Self {
-        // What two nodes last said of each other before both were lost is no sign of life of either.
+        // If two nodes were lost together, their last reports about each other prove neither alive.
         let is_heard =
             |node: &&NodeInfo| node.is_self || node.connected || node.status == MemberStatus::Alive;
         let by_id: BTreeMap<NodeId, &NodeInfo> = nodes.iter().map(|node| (node.id, node)).collect();
@@ -41,26 +41,26 @@ impl<'a> Reached<'a> {
         Self(nodes.iter().filter(is_reached).map(|node| (node.id, node.cell.as_str())).collect())
     }
 
-    /// Whether anybody reaches a node.
+    /// Whether any node reaches `node`.
     pub(super) fn contains(&self, node: NodeId) -> bool {
         self.0.contains_key(&node)
     }
 
-    /// How `node` sees those of its cell that it does not reach directly, but others do.
+    /// The view that `node` has of the nodes in its cell that others reach, but it does not reach directly.
     pub(super) fn missed_by(&self, node: &'a NodeInfo) -> BTreeMap<NodeId, &'a Reachability> {
         if !self.contains(node.id) {
-            // What it said when it was last heard of.
+            // Its report is outdated.
             return BTreeMap::new();
         }
         let is_near = |other: &NodeId| self.0.get(other) == Some(&node.cell.as_str());
-        // Of whom a node has only heard, it may not have wanted a connection yet.
+        // A node that has only heard of another may not have needed a connection yet.
         let is_missed =
             |how: &Reachability| !matches!(how, Reachability::Direct | Reachability::HeardOf);
         let missed = node.sees.iter().filter(|(other, how)| is_near(other) && is_missed(how));
         missed.map(|(other, how)| (*other, how)).collect()
     }
 
-    /// The cuts between two nodes, each of them once.
+    /// The partitions between pairs of nodes, each listed once.
     pub(super) fn cuts(&self, nodes: &'a [NodeInfo]) -> Vec<Cut> {
         let is_cut =
             |how: &Reachability| matches!(how, Reachability::Suspect | Reachability::Unreachable);

@@ -1,4 +1,4 @@
-//! The page's server: on loopback alone, for a few browsers.
+//! The dashboard's HTTP server. It listens only on loopback, for a few browsers.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -29,27 +29,27 @@ use super::merge_patch::difference;
 use super::source::{MeshSource, SourceError};
 use super::watcher::Watcher;
 
-/// Browsers make six connections to one server; one that has no place waits for it.
+/// Maximum number of connections; further ones wait. A browser opens six per server.
 const MAX_CONNECTIONS: usize = 64;
 
-/// A browser has so long for the head of each request; a connection on which none comes ends.
+/// Timeout for the head of each request. It also closes idle connections.
 const REQUEST_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long the server rests when it can't accept connections: usually, there are no file handles.
+/// Pause after a failure to accept a connection, which usually means a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Nothing is loaded from elsewhere, no markup brings scripts or styles with it, and no page shows this one in a frame.
+/// Forbids resources from other origins, inline scripts and styles, and framing.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                                        connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                                        require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// What the page may ask the node's API: what shows, and changes nothing.
+/// The read-only API paths that the dashboard may query.
 const QUESTIONS: &[&str] = &["/v1/links", "/v1/outbox", "/v1/outbox/parked"];
 
-/// The same of each app, whose name stands behind it.
+/// The prefix of the path of an app's history, which the dashboard may query too.
 const APP_HISTORY: &str = "/v1/history/app/";
 
-/// Serves the page.
+/// Serves the dashboard.
 pub(crate) struct PageServer {
     listener: TcpListener,
     address: SocketAddr,
@@ -63,7 +63,7 @@ struct Shared {
 }
 
 impl PageServer {
-    /// Listens on `address`, for a page that shows what `source` says.
+    /// Listens on `address`, for a dashboard that shows the data of `source`.
     pub(crate) async fn bind(address: SocketAddr, source: Arc<dyn MeshSource>) -> Result<Self> {
         let listener = TcpListener::bind(address).await.with_context(|| {
             format!("can't serve the page on {address}; name another port with --port")
@@ -73,14 +73,14 @@ impl PageServer {
         Ok(Self { listener, address, shared: Arc::new(Shared { source, guard, watcher }) })
     }
 
-    /// The links that open the page. Each works once; then there is another one.
+    /// The links that open the dashboard. Each works once, and is followed by a new one.
     pub(crate) fn links(&self) -> impl Stream<Item = String> + Send + use<> {
         let (address, tokens) = (self.address, self.shared.guard.links());
         futures::stream::unfold((tokens, true), move |(mut tokens, is_first)| async move {
             if !is_first {
                 tokens.changed().await.ok()?;
             }
-            // Behind the `#`, it is sent to no server and stands in no log.
+            // A URL fragment is not sent to the server, and so appears in no log.
             let link = format!("http://{address}/#link={}", *tokens.borrow_and_update());
             Some((link, (tokens, false)))
         })
@@ -112,7 +112,7 @@ async fn accept(listener: TcpListener, app: Router) {
 }
 
 async fn converse(stream: TcpStream, app: Router) -> Result<(), hyper::Error> {
-    // Small answers must not wait for more to send with them.
+    // Send small responses without delay.
     let _ = stream.set_nodelay(true);
     http1::Builder::new()
         .timer(TokioTimer::new())
@@ -190,7 +190,7 @@ async fn summary(State(shared): State<Arc<Shared>>) -> Response {
     lines(changes(shared.watcher.subscribe()).map(Ok))
 }
 
-/// All of it first, and then what changes.
+/// The whole summary, followed by a patch for each change.
 fn changes(summary: watch::Receiver<Arc<Value>>) -> impl Stream<Item = Value> + Send {
     futures::stream::unfold((summary, Arc::new(Value::Null)), |(mut summary, sent)| async move {
         loop {
@@ -233,7 +233,7 @@ fn answer(answer: Result<Value, SourceError>) -> Response {
     answer.map(Json).into_response()
 }
 
-/// A value on each line, as they come. An error is the last one.
+/// Streams the values as JSON lines. An error is the last line.
 fn lines(values: impl Stream<Item = Result<Value, SourceError>> + Send + 'static) -> Response {
     let line = |value: Result<Value, SourceError>| {
         let value = value.unwrap_or_else(|error| json!({ "error": error.why }));

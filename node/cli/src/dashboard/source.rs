@@ -1,4 +1,4 @@
-//! Where the page has its answers from.
+//! The source of the dashboard's data.
 
 use std::collections::BTreeMap;
 
@@ -13,46 +13,46 @@ use wattle_node_api::{AppsReply, CallStats, NodesReply, PeerCalls};
 pub(crate) struct MeshState {
     pub(crate) nodes: NodesReply,
     pub(crate) apps: AppsReply,
-    /// Where apps answer on the node that is asked, whatever host a request names.
+    /// The apps' URLs on the queried node, for routes that match any host.
     pub(crate) urls: BTreeMap<AppName, Vec<String>>,
-    /// Which machines may fail, in a sentence, where the node says it.
+    /// A sentence about the machine failures that the apps survive, if the node reports it.
     pub(crate) survival: Option<String>,
 }
 
-/// How calls went, as far as the nodes have answered.
+/// The call counters of the nodes that responded.
 #[derive(Default)]
 pub(crate) struct CallReport {
-    /// Of each component, on each node that runs it.
+    /// The counters of each component, on each node that runs it.
     pub(crate) components: BTreeMap<ComponentId, BTreeMap<NodeId, CallStats>>,
-    /// From each node to others.
+    /// The counters of each node's calls to its peers.
     pub(crate) peers: BTreeMap<NodeId, Vec<PeerCalls>>,
 }
 
-/// Why there is no answer.
+/// A failed query.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{why}")]
 pub(crate) struct SourceError {
     pub(crate) status: StatusCode,
-    /// For the operator who looks at the page.
+    /// The message that the dashboard shows.
     pub(crate) why: String,
 }
 
-/// A node that can be asked.
+/// A node that the dashboard can query.
 pub(crate) trait MeshSource: Send + Sync + 'static {
-    /// The flags with which `wattle` asks the same node.
+    /// The flags with which `wattle` reaches the same node.
     fn flags(&self) -> Vec<String>;
 
-    /// How the mesh is now.
+    /// The current state of the mesh.
     fn state(&self) -> BoxFuture<'_, Result<MeshState, SourceError>>;
 
-    /// How calls went, by what the nodes in `state` say.
+    /// The call counters of the nodes in `state`.
     fn calls(&self) -> BoxFuture<'_, Result<CallReport, SourceError>>;
 
-    /// What the node's API answers to GET `path`.
+    /// The response of the node's API to GET `path`.
     fn ask<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Value, SourceError>>;
 
-    /// What the components of `app` log on all nodes, or what all of them log on the node that is asked: the last lines, and
-    /// those that follow.
+    /// Follows the logs of `app` on all nodes or, without an app, of all components on the queried node. It starts
+    /// with the most recent lines.
     fn logs(&self, app: Option<AppName>) -> BoxStream<'static, Result<Value, SourceError>>;
 
     /// The last entries of the node's audit log.

@@ -1,4 +1,5 @@
-//! What the page is sent: small enough to be sent whole once, and so even that at rest almost nothing of it changes.
+//! The summary that the dashboard receives. It is small enough to be sent whole once, and hardly changes while the
+//! mesh is idle.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use super::reach::Reached;
 use super::source::MeshState;
 use super::verdict::{Called, Verdict, called};
 
-/// The whole mesh as the page draws it. `page/types.d.ts` has the same for its scripts.
+/// The whole mesh as the dashboard draws it. `page/types.d.ts` has the same types for the scripts.
 #[derive(Serialize)]
 pub(super) struct Summary<'a> {
     mesh: &'a str,
@@ -23,7 +24,7 @@ pub(super) struct Summary<'a> {
     here: Option<NodeId>,
     verdict: Verdict,
     flags: &'a [String],
-    /// Why this is not the present.
+    /// The reason why the summary is outdated, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     stale: Option<&'a str>,
     nodes: BTreeMap<NodeId, NodeSummary<'a>>,
@@ -67,10 +68,10 @@ struct AppSummary<'a> {
     providers: BTreeMap<&'a str, ProviderSummary<'a>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     timers: BTreeMap<&'a str, TimerSummary<'a>>,
-    /// How its update is doing, unless that is over and done.
+    /// The state of its update, unless that is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     update: Option<&'a str>,
-    /// Where it answers on the node at hand.
+    /// Its URLs on the queried node.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     urls: &'a [String],
     /// Its other routes.
@@ -136,7 +137,7 @@ fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-/// Puts what was measured `last` in the place of what has hardly changed since: almost every node would else be sent anew each
+/// Keeps the `last` measurements where they have hardly changed. Otherwise almost every node would be resent each
 /// time.
 pub(super) fn hold_still(last: &MeshState, next: &mut MeshState) {
     let last: BTreeMap<NodeId, &NodeInfo> =
@@ -205,7 +206,7 @@ fn summarize<'a>(node: &'a NodeInfo, called: &Called, reached: &Reached<'a>) -> 
     }
 }
 
-/// How the node that answers sees this one, in the words in which nodes say how they see others.
+/// The reachability of `node` from the responding node, in the words that nodes use for it.
 fn seen(node: &NodeInfo) -> &str {
     match &node.status {
         _ if node.is_self => "here",
@@ -217,7 +218,7 @@ fn seen(node: &NodeInfo) -> &str {
     }
 }
 
-/// A round trip with one digit that counts.
+/// Formats a round trip with one significant digit.
 fn round_trip(micros: u64) -> String {
     let mut unit = 100;
     while micros / unit >= 10 {
@@ -363,7 +364,7 @@ mod tests {
     fn a_large_mesh_at_rest_costs_nothing_and_no_part_of_it_is_null() {
         let any = json!({});
         let at = |tick: u64| {
-            // Each measurement is a little more or less than the last one.
+            // Each measurement differs slightly from the last one.
             let noise = |number: u64| 96 + (number * 7 + tick * 13) % 9;
             let nodes: Vec<Value> = (1..=200)
                 .map(|number: u8| {

@@ -1,4 +1,4 @@
-//! How the mesh is, in a sentence or two: the first thing that the page says.
+//! The health of the mesh in a sentence or two: the dashboard's headline.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use wattle_node_api::{AppInfo, ComponentInfo, MemberStatus, NodeInfo};
 use super::reach::{Cut, Reached};
 use super::source::MeshState;
 
-/// So many notices are shown; more are counted.
+/// Maximum number of notices shown; the rest are counted.
 const MAX_NOTICES: usize = 20;
 
-/// So many names stand in a sentence.
+/// Maximum number of names in a sentence.
 const MAX_NAMES: usize = 3;
 
-/// What nodes are called: by their names, and by their ids besides where two have the same.
+/// The display names of nodes. A name that is not unique is followed by the short id.
 pub(super) type Called = BTreeMap<NodeId, String>;
 
-/// What is said first.
+/// The headline and the notices below it.
 #[derive(Debug, Serialize)]
 pub(super) struct Verdict {
     level: Level,
@@ -33,11 +33,11 @@ pub(super) struct Verdict {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Level {
-    /// Nobody has to do anything.
+    /// No action is needed.
     Good,
-    /// Everything serves, and something is not as it should be.
+    /// All apps are serving, but something is wrong.
     Attention,
-    /// Some app does not serve.
+    /// At least one app is down.
     Bad,
 }
 
@@ -57,7 +57,7 @@ impl Notice {
     }
 }
 
-/// What nodes are called.
+/// Computes the display names of nodes.
 pub(super) fn called(nodes: &[NodeInfo]) -> Called {
     let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
     for name in nodes.iter().filter_map(|node| node.name.as_deref()) {
@@ -92,7 +92,7 @@ impl Verdict {
     }
 }
 
-/// Whether each component that is wanted runs somewhere.
+/// Whether each component that should have replicas runs on at least one node.
 fn serves(app: &AppInfo) -> bool {
     app.components.iter().all(|component| component.replicas == 0 || !component.running.is_empty())
 }
@@ -117,7 +117,7 @@ fn how_apps_are(apps: &[AppInfo], stopped: &[&AppInfo]) -> String {
     }
 }
 
-/// Which machines may fail, by what is known of all: a store is on one node, and some components run only where labels are.
+/// Describes the machine failures that the apps survive. A store is on one node, and some components need labels.
 fn survival(state: &MeshState, called: &Called) -> String {
     let alive: Vec<&NodeInfo> = state
         .nodes
@@ -138,7 +138,7 @@ fn survival(state: &MeshState, called: &Called) -> String {
     }
 }
 
-/// Whether something of the apps can be nowhere but on `node`.
+/// Whether a store or a component has no other possible node than `node`.
 fn is_needed(node: NodeId, alive: &[&NodeInfo], apps: &[AppInfo]) -> bool {
     let only_there = |component: &ComponentInfo| {
         let mut others = alive.iter().filter(|other| other.id != node);
@@ -151,7 +151,7 @@ fn is_needed(node: NodeId, alive: &[&NodeInfo], apps: &[AppInfo]) -> bool {
     })
 }
 
-/// What needs an operator: first what does not run, then machines.
+/// The problems that need an operator: those of components first, then those of machines.
 fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
     let name = |node: &NodeId| called.get(node).cloned().unwrap_or_else(|| node.short());
     let mut found = Vec::new();
@@ -170,7 +170,7 @@ fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
         };
         found.push((running > 0, Notice { text, app: Some(component.id.app.clone()), node: None }));
     }
-    // What does not run at all comes first.
+    // Components without any replica come first.
     found.sort_by_key(|(runs, _)| *runs);
     let mut notices: Vec<Notice> = found.into_iter().map(|(_, notice)| notice).collect();
     for provider in state.apps.apps.iter().flat_map(|app| &app.providers) {
@@ -317,7 +317,7 @@ pub(super) mod tests {
         assert_eq!(verdict(&state(&nodes, &[])), (Level::Good, "No app is declared yet.".into()));
         let alone = state(&nodes[..1], &[("shop", shop.clone(), vec![])]);
         assert_eq!(verdict(&alone).1, "The app shop serves. All of it is on this one machine.");
-        // Only one of them has the disk that it asks for.
+        // Only one node has the disk that it requires.
         let bound = vec![component("shop/basket", 1, &[id(3)], &json!({"disk": "c"}))];
         let bound = state(&nodes, &[("shop", bound, vec![])]);
         assert_eq!(verdict(&bound).1, "The app shop serves. Any one machine may fail, except c.");

@@ -1,4 +1,4 @@
-//! Asks the node how the mesh is, for as long as somebody looks at the page.
+//! Polls the state of the mesh while the dashboard is open.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,20 +13,20 @@ use super::call_table::CallTable;
 use super::source::{MeshSource, MeshState, SourceError};
 use super::summary::{Summary, hold_still};
 
-/// Between two looks at the mesh, and between two at the calls, for which all nodes are asked.
+/// Polling intervals of the mesh's state, and of the call counters, for which all nodes are queried.
 const STATE_INTERVAL: Duration = Duration::from_secs(1);
 const CALLS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// In a large mesh, answering takes its time: it is asked again after so many times that.
+/// The pause after a query is at least this multiple of its duration, which is long in a large mesh.
 const MOST_BUSY: u32 = 10;
 
-/// How the mesh is, as the page is to be sent it.
+/// Maintains the summary that is sent to the dashboard.
 pub(super) struct Watcher {
     source: Arc<dyn MeshSource>,
     flags: Vec<String>,
     known: Mutex<Known>,
     summary: watch::Sender<Arc<Value>>,
-    /// Somebody looks again.
+    /// Notified when a browser subscribes.
     wanted: Notify,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Watcher {
 struct Known {
     state: Option<MeshState>,
     calls: CallTable,
-    /// Why the state is not the present one.
+    /// The reason why the state is outdated, if it is.
     stale: Option<String>,
 }
 
@@ -49,14 +49,14 @@ impl Watcher {
         }
     }
 
-    /// The summary as it changes; `null` until the node has answered once.
+    /// Subscribes to the summary, which is `null` until the node's first response.
     pub(super) fn subscribe(&self) -> watch::Receiver<Arc<Value>> {
         let summary = self.summary.subscribe();
         self.wanted.notify_waiters();
         summary
     }
 
-    /// Asks until the future is dropped.
+    /// Polls until the future is dropped.
     pub(super) async fn run(&self) {
         tokio::join!(self.watch_state(), self.watch_calls());
     }
@@ -81,7 +81,7 @@ impl Watcher {
     async fn watch_calls(&self) {
         loop {
             let begun = Instant::now();
-            // Where it is not answered, the state isn't either, and says why.
+            // If this fails, so does the query of the state, which reports the reason.
             if let Ok(report) = self.source.calls().await {
                 self.change(|known| known.calls.update(Instant::now(), report));
             }
@@ -89,7 +89,7 @@ impl Watcher {
         }
     }
 
-    /// Waits before the node is asked again, and until somebody wants to know.
+    /// Waits for the next poll, and until there is a subscriber.
     async fn pause(&self, interval: Duration, took: Duration) {
         sleep(interval.max(took.saturating_mul(MOST_BUSY))).await;
         loop {
@@ -113,7 +113,7 @@ impl Watcher {
                 let summary = Summary::new(state, calls, &self.flags, stale.as_deref());
                 serde_json::to_value(summary).unwrap_or_default()
             }
-            // Nothing was ever known: the page shows that alone.
+            // Without any state, the dashboard shows only the error.
             None => stale.as_ref().map_or(Value::Null, |why| serde_json::json!({ "stale": why })),
         };
         self.summary.send_if_modified(|last| {

@@ -1,4 +1,4 @@
-//! The demo's nodes, each behind a network that can be cut.
+//! The demo's nodes, each behind a forwarder that can partition it.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ pub(super) struct DemoNode {
     process: NodeProcess,
 }
 
-/// What all nodes of the demo share.
+/// The settings that all nodes of the demo share.
 pub(super) struct Site {
     pub(super) folder: PathBuf,
     pub(super) mesh_key: PathBuf,
@@ -27,7 +27,7 @@ pub(super) struct Site {
 impl DemoNode {
     /// Starts a node that carries the label `role`.
     pub(super) async fn start(site: &Site, role: &'static str, http: bool) -> Result<Self> {
-        // The port must be known before the node is there, since the forwarder sends to it.
+        // The port must be known before the node starts, since the forwarder sends to it.
         let free = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).context("can't open a UDP port")?;
         let inside = free.local_addr()?;
         drop(free);
@@ -58,7 +58,7 @@ impl DemoNode {
         self.process.data()
     }
 
-    /// What the node knows of the mesh; `None` while it is not up yet.
+    /// The node's view of the mesh; `None` while it is starting.
     pub(super) async fn nodes(&mut self) -> Result<Option<NodesReply>> {
         self.process.nodes().await
     }

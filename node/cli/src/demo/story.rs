@@ -1,4 +1,4 @@
-//! What happens in the demo, told as it happens. Every sentence is checked before it is said.
+//! The steps of the demo, narrated as they happen. Every statement is verified before it is printed.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -45,16 +45,16 @@ to = "counts"
 component = "counter"
 "#;
 
-/// Nothing that the demo waits for may take longer than this.
+/// Timeout of one step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Nor may a whole part of it take longer than this: a node that does not answer at all is to be told, too.
+/// Timeout of a whole chapter, which also catches a node that never responds.
 const CHAPTER_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) struct Story {
     begun: Instant,
     nodes: Vec<DemoNode>,
-    /// Theirs, with their logs. It goes after them.
+    /// The folder with the nodes' data and logs. It is dropped after them.
     folder: Option<TempDir>,
 }
 
@@ -63,7 +63,7 @@ impl Story {
         Self { begun: Instant::now(), nodes: Vec::new(), folder: None }
     }
 
-    /// Up to where everything has been shown; gives back where the app is served.
+    /// Runs all chapters, and returns the address at which the app is served.
     pub(super) async fn play(&mut self) -> Result<SocketAddr> {
         println!("A Wattle mesh on this machine: three processes, no broker, no leader.\n");
         let folder = tempfile::Builder::new().prefix("wattle-demo-").tempdir()?;
@@ -82,7 +82,7 @@ impl Story {
         Ok(http)
     }
 
-    /// Stops everything; before that, it waits for Ctrl-C if all is to be `kept`.
+    /// Stops all nodes. If `kept`, it first waits for Ctrl-C.
     pub(super) async fn end(&mut self, http: SocketAddr, kept: bool) -> Result<()> {
         if kept {
             self.keep(http).await?;
@@ -126,7 +126,7 @@ impl Story {
         loop {
             let node = self.node(at)?;
             if let Some(reply) = node.nodes().await? {
-                // A node's labels come by gossip: it must have spoken, not only be connected.
+                // A node's labels arrive by gossip, so a connection alone is not enough.
                 let known = |node: &wattle_node_api::NodeInfo| {
                     node.is_self
                         || (node.status == MemberStatus::Alive
@@ -290,7 +290,7 @@ impl Story {
     }
 }
 
-/// Waits for `part` for no longer than `limit`; after that, `late` says what was not to be.
+/// Waits for `part` for at most `limit`. `late` is the start of the timeout error.
 async fn in_time<T>(
     limit: Duration,
     late: &str,
@@ -309,7 +309,7 @@ fn seconds(since: Instant) -> String {
 #[derive(Debug)]
 struct Answer {
     status: u16,
-    /// The kind of error, as the gateway tells it.
+    /// The kind of error, as the gateway reports it.
     kind: Option<String>,
     body: String,
 }

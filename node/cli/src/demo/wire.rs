@@ -1,6 +1,5 @@
-//! The demo's network: a UDP forwarder in front of each node. Nodes only ever hear each other's
-//! forwarder addresses, so every packet between two nodes passes one, and a partition is a
-//! partition: packets vanish, nothing is reset, nobody is told.
+//! The demo's network: a UDP forwarder in front of each node. Nodes only learn each other's forwarder addresses, so
+//! every packet passes through one. A partition is realistic: packets vanish, with no reset or notification.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The largest UDP payload.
 const DATAGRAM: usize = 65_535;
-/// How many peers one forwarder serves; the demo has two for each.
+/// Maximum number of peers of one forwarder; the demo has two for each.
 const MAX_FLOWS: usize = 64;
 
 /// The forwarder in front of one node.
@@ -23,7 +22,7 @@ pub(super) struct Wire {
     _task: AbortOnDropHandle<()>,
 }
 
-/// Where packets are dropped.
+/// A partition around one node.
 #[derive(Clone, Default)]
 pub(super) struct Cut {
     /// The partitioned node's own address, from which it sends.
@@ -32,7 +31,7 @@ pub(super) struct Cut {
 }
 
 impl Cut {
-    /// Cuts `node` off from now on.
+    /// Partitions the node behind `wire` from the others.
     pub(super) fn around(&self, wire: &Wire) {
         let _ = self.node.set(wire.inside);
         self.active.store(true, Ordering::SeqCst);
@@ -60,7 +59,7 @@ impl Wire {
         Ok(Self { host_services, inside, _task: AbortOnDropHandle::new(task) })
     }
 
-    /// The address that other nodes are told.
+    /// The address that is advertised to other nodes.
     pub(super) fn host_services(&self) -> SocketAddr {
         self.host_services
     }
@@ -71,7 +70,7 @@ impl Wire {
     }
 }
 
-/// A peer's packets on their way to the node, and the answers on their way back.
+/// A peer's packets to the node, and the replies.
 struct Flow {
     to_node: Arc<UdpSocket>,
     _back: AbortOnDropHandle<()>,
@@ -81,7 +80,7 @@ async fn forward(host_services: Arc<UdpSocket>, node: SocketAddr, cut: Cut) {
     let mut flows: HashMap<SocketAddr, Flow> = HashMap::new();
     let mut buffer = vec![0; DATAGRAM];
     loop {
-        // An error here is an ICMP message about an earlier packet: UDP goes on.
+        // An error here is an ICMP message about an earlier packet; the socket still works.
         let Ok((length, peer)) = host_services.recv_from(&mut buffer).await else { continue };
         if cut.drops(peer, node) {
             continue;

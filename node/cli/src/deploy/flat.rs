@@ -1,4 +1,4 @@
-//! A manifest as parts with settings, all of them text, which can be compared one by one.
+//! Flattens a manifest into parts with text settings, which can be compared one by one.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use wattle_contracts::manifest::{Manifest, quoted};
 /// The settings of each part of an app.
 pub(super) type Parts = BTreeMap<String, BTreeMap<String, String>>;
 
-/// So much of a digest is shown, in characters.
+/// The number of characters of a digest that are shown.
 const SHOWN: usize = 12;
 
-/// The parts of `manifest`, whose components have these digests. Its own text is taken apart, so that nothing that a
-/// manifest can say is left out.
+/// The parts of `manifest`, whose components have these digests. It parses the manifest's own text, so that no
+/// setting is missed.
 pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Digest>) -> Parts {
     let mut table = toml::from_str::<Table>(&manifest.to_string()).unwrap_or_default();
     let mut parts = Parts::new();
@@ -22,7 +22,7 @@ pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Di
         for elsewhere in ["wasm", "source", "build", "adapters", "files"] {
             settings.remove(elsewhere);
         }
-        // One is as usual, and not written.
+        // The default of one replica is not serialized.
         settings.entry("replicas".into()).or_insert_with(|| "1".into());
         let code = digest(name).map(|digest| digest.hex().chars().take(SHOWN).collect());
         settings.extend(code.map(|code| ("code".to_string(), code)));
@@ -67,7 +67,7 @@ pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Di
     parts
 }
 
-/// Adds a part whose name may be taken, so that it hides no change of the other one.
+/// Adds a part under a unique name, so that it hides no change of another part with the same name.
 fn add(parts: &mut Parts, name: String, settings: BTreeMap<String, String>) {
     let (mut unique, mut count) = (name.clone(), 1);
     while parts.contains_key(&unique) {
@@ -94,7 +94,7 @@ fn list(table: &mut Table, kind: &str) -> Vec<Table> {
     tables.collect()
 }
 
-/// Each value with its whole name: `limits.memory`.
+/// Flattens a table into dotted names, such as `limits.memory`.
 fn settings(table: Table) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
     for (name, value) in table {
@@ -109,7 +109,7 @@ fn settings(table: Table) -> BTreeMap<String, String> {
     settings
 }
 
-/// A value as it stands in the manifest.
+/// A value as it is written in the manifest.
 fn text(value: &Value) -> String {
     match value {
         Value::String(text) => quoted(text),

@@ -1,4 +1,4 @@
-//! What applying a manifest would change: its text, part by part, beside that of what is declared.
+//! Compares a manifest with the declared app, part by part.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use wattle_node_api::AppFiles;
 
 use super::flat::{Parts, flat};
 
-/// What applying a manifest would change.
+/// The changes that applying a manifest would make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Plan {
     /// Whether no app of this name is declared.
@@ -19,12 +19,12 @@ pub(crate) struct Plan {
     pub(crate) changes: Vec<Change>,
 }
 
-/// A part of an app that would be added, removed or set otherwise.
+/// A part of an app that would be added, removed or changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Change {
     pub(crate) part: String,
     pub(crate) kind: Kind,
-    /// What is in it, or becomes another value, by the names that the manifest has for it.
+    /// Its settings that are new or changed, under their names in the manifest.
     pub(crate) settings: Vec<Setting>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) enum Kind {
     Removed,
 }
 
-/// A value before and after; none, where it is not said.
+/// A value before and after; `None` if it is not set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Setting {
     pub(crate) name: String,
@@ -44,11 +44,11 @@ pub(crate) struct Setting {
     pub(crate) after: Option<String>,
 }
 
-/// The name under which a component's file stands among its settings.
+/// The name of the setting that holds a component's digest.
 pub(crate) const CODE: &str = "code";
 
 impl Plan {
-    /// What changes when `manifest` is applied with components of this code, where `declared` is what is there.
+    /// Compares `manifest`, whose components have this code, with the `declared` app.
     pub(crate) fn new(
         declared: Option<&App>,
         manifest: &Manifest,
@@ -63,7 +63,7 @@ impl Plan {
         Self { is_new: before.is_none(), changes }
     }
 
-    /// What was changed from one version of an app to the next; all of it is new where there was none before.
+    /// The changes from one version of an app to the next. Without a previous version, everything is new.
     pub(crate) fn between(before: Option<&App>, after: &App) -> Self {
         let files = AppFiles::of(after);
         let code = after.components.keys();
@@ -71,8 +71,7 @@ impl Plan {
         Self::new(before, &manifest_of(after), &code.collect())
     }
 
-    /// Whether it only adds, and puts new code in the place of old: nothing that an operator has
-    /// set is lost.
+    /// Whether it only adds parts and replaces code, so that no setting of an operator is lost.
     pub(crate) fn is_harmless(&self) -> bool {
         self.is_new
             || self.changes.iter().all(|change| match change.kind {
@@ -109,7 +108,7 @@ fn changes(before: &Parts, after: &Parts) -> Vec<Change> {
     changes.collect()
 }
 
-/// The manifest by which `app` would be declared. Where its files are, nobody knows any more.
+/// The manifest that would declare `app`. The paths of its files are no longer known.
 pub(crate) fn manifest_of(app: &App) -> Manifest {
     let components = app.components.iter().map(|(name, spec)| {
         let component = ManifestComponent {
@@ -156,7 +155,7 @@ impl std::fmt::Display for Plan {
                 Kind::Removed => '-',
             };
             writeln!(f, "  {sign} {part}")?;
-            // Of what goes as a whole, the name says enough.
+            // A removed part is shown by its name alone.
             for setting in settings.iter().filter(|_| *kind != Kind::Removed) {
                 writeln!(f, "      {setting}")?;
             }

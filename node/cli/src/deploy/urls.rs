@@ -1,4 +1,4 @@
-//! Where an app answers: on every node that serves HTTP.
+//! The URLs of an app, on every node that serves HTTP.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -6,18 +6,18 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::record::HttpRoute;
 use wattle_node_api::{MemberStatus, NodeInfo};
 
-/// An address at which an app answers.
+/// A URL at which an app is served.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct Url {
     pub(crate) node: NodeId,
     pub(crate) url: String,
-    /// The host that a request must ask for, where it can't be any.
+    /// The host that a request must name, if the route has one.
     pub(crate) host: Option<String>,
     /// Whether only programs on that machine reach it.
     pub(crate) local: bool,
 }
 
-/// The addresses of these routes on all nodes that are there.
+/// The URLs of these routes on all live nodes.
 pub(crate) fn urls(nodes: &[NodeInfo], routes: &[HttpRoute]) -> Vec<Url> {
     let nodes = nodes.iter().filter(|node| node.is_self || node.status == MemberStatus::Alive);
     let served = nodes.filter_map(|node| Some((node, served_at(node)?)));
@@ -55,8 +55,7 @@ fn ip_of(address: &str) -> Option<IpAddr> {
     parts.nth(1)?.parse().ok()
 }
 
-/// Which of a node's addresses to name: one of IPv4 first, which users can type, and the machine's
-/// own last.
+/// The sort key of a node's addresses: IPv4 first, because it is easy to type, and loopback last.
 fn distance(ip: &IpAddr) -> (bool, bool) {
     (ip.is_loopback(), ip.is_ipv6())
 }

@@ -3,8 +3,8 @@
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{HttpRoute, ProviderKind};
 
-/// The same app where there is one node, which carries no labels and knows no services elsewhere: all of it runs
-/// there, its providers are those that every node has in itself, and each route answers for any host, too.
+/// Adapts an app to a single node without labels or external services. Everything runs there, with built-in
+/// providers, and each route also matches any host.
 pub(super) fn alone(written: &Manifest) -> Manifest {
     let mut manifest = written.clone().without_brokers();
     for component in manifest.components.values_mut() {

@@ -1,4 +1,4 @@
-//! From an edit to its answer.
+//! The loop of `wattle dev`: from an edit to the running version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -24,10 +24,10 @@ use crate::apply::{Changes, SignedApp, as_declared};
 use crate::output::{notes, print};
 use crate::{build, logs};
 
-/// Between two looks whether the new version runs.
+/// Interval between two checks whether the new version runs.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A project under work, and the node that it runs on.
+/// A project under development, and the node that runs it.
 pub(super) struct Session {
     folder: PathBuf,
     key: SigningKey,
@@ -36,12 +36,12 @@ pub(super) struct Session {
     data: PathBuf,
     watcher: Watcher,
     sources: BTreeMap<LocalName, Sources>,
-    /// What the node has.
+    /// The files that were uploaded to the node.
     sent: BTreeSet<Digest>,
     running: Option<Running>,
 }
 
-/// What was declared last.
+/// The version that was declared last.
 #[derive(PartialEq)]
 struct Running {
     app: AppName,
@@ -85,7 +85,7 @@ impl Session {
                 }
             };
             match done {
-                // Nothing that is edited here mends that.
+                // No edit of the project fixes a missing tool.
                 Err(error) if is_first && is_missing_tool(&error) => return Err(error),
                 Err(error) => self.failed(&error),
                 Ok(()) => {}
@@ -103,7 +103,7 @@ impl Session {
         eprintln!("{rest}");
     }
 
-    /// Builds what was edited, and runs what came of it.
+    /// Builds the edited components, and runs the result.
     async fn round(&mut self) -> Result<()> {
         let project = Project::find(&self.folder)?;
         self.watcher.watch(project.clone());
@@ -147,7 +147,7 @@ impl Session {
         }
     }
 
-    /// Builds a component if it was edited, and says whether.
+    /// Builds a component if it was edited. Returns whether it did.
     async fn build(&mut self, part: &Part) -> Result<bool> {
         let sources = self.sources.entry(part.component.clone()).or_default();
         let before = files(part.sources());
@@ -167,7 +167,7 @@ impl Session {
         Ok(true)
     }
 
-    /// Waits until all of an app runs as it is declared now.
+    /// Waits until all components of an app run the declared version.
     async fn until_running(&self, app: &AppName) -> Result<()> {
         loop {
             let reply: AppsReply = self.client.get("/v1/apps").await?;
@@ -197,7 +197,7 @@ impl Session {
         Ok(())
     }
 
-    /// How the app is reached.
+    /// Explains how to reach the app.
     fn welcome(&self, manifest: &Manifest) -> String {
         let (app, http, data) = (&manifest.app, self.http, self.data.display());
         let routes = manifest.http.iter().filter(|route| route.host.is_none());

@@ -1,5 +1,4 @@
-//! What a component is built from, by what is in the files: builds touch files and write some
-//! again, and neither is an edit.
+//! Tracks a component's sources by content. Builds touch and rewrite files, and neither is an edit.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use wattle_contracts::id::Digest;
 
-/// So many builds in a row may find files changed while they ran. Then it is taken for their own doing.
+/// Maximum number of consecutive builds during which files change. After that, the changes are attributed to the
+/// build.
 const MAX_REPEATS: u32 = 3;
 
 /// The files of a component at some moment.
 pub(super) type Files = BTreeMap<PathBuf, Digest>;
 
-/// What one component was last built from.
+/// The sources from which a component was last built.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
     built: Option<Files>,
@@ -21,7 +21,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// The files that are other ones `now` than they were when the last build began; `None` if nothing is to be built.
+    /// The files that have changed since the last build began; `None` if no build is needed.
     pub(super) fn edited<'a>(&self, now: &'a Files) -> Option<Vec<&'a Path>> {
         let Some(built) = &self.built else { return Some(Vec::new()) };
         let new = now.iter().filter(|(path, digest)| built.get(*path) != Some(digest));
@@ -30,8 +30,8 @@ impl Sources {
         (!is_same).then_some(new)
     }
 
-    /// Takes note of a build, with the files from before it and after it. What was edited meanwhile is built next: gives
-    /// back the files that are taken for written by the build itself, and are not.
+    /// Records a build, with the files before and after it. Files edited meanwhile trigger another build. Returns the
+    /// files whose changes are attributed to the build itself, and so trigger none.
     pub(super) fn built(&mut self, before: Files, after: Files) -> Vec<PathBuf> {
         if before == after {
             (self.built, self.repeats) = (Some(after), 0);
@@ -49,13 +49,13 @@ impl Sources {
     }
 }
 
-/// What is in all files below `paths`.
+/// The digests of all files below `paths`.
 pub(super) fn files(paths: Vec<PathBuf>) -> Files {
     let read = |path: PathBuf| fs::read(&path).ok().map(|content| (path, Digest::of(&content)));
     self::paths(paths).into_iter().filter_map(read).collect()
 }
 
-/// All files that are `paths` or below them, without those that editors keep beside the edited ones.
+/// All files at or below `paths`, without editors' temporary files.
 pub(super) fn paths(paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     let (mut files, mut left) = (Vec::new(), Vec::from_iter(paths));
     while let Some(path) = left.pop() {
@@ -69,7 +69,7 @@ pub(super) fn paths(paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     files
 }
 
-/// Whether it is hidden, a backup, or what vim tries whether it can write with.
+/// Whether it is hidden, a backup, or vim's write test.
 fn is_aside(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.starts_with(['.', '#']) || name.ends_with('~') || name == "4913"

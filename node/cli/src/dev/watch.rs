@@ -1,4 +1,4 @@
-//! Waiting for edits, by looking: that sees them on any file system, and however editors save.
+//! Detects edits by polling, which works on any file system and with any editor.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,23 +10,22 @@ use wattle_project::Project;
 
 use super::sources;
 
-/// Between two looks.
+/// The polling interval.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Looking takes this part of the time at most, where there are very many files.
+/// Polling takes at most one in this many parts of the time, even with very many files.
 const LOOK_SHARE: u32 = 20;
 
-/// Editors and version control change several files, or one in several steps: when nothing has changed for so long,
-/// they are done.
+/// The debounce time. Editors and version control change several files, or one in several steps.
 const QUIET: Duration = Duration::from_millis(15);
 
-/// What tells that a file is another one, without reading it: its time, its size and its number on the disk.
+/// The metadata that reveals a change without reading the file: its modification time, size and inode.
 type Marks = BTreeMap<PathBuf, (Option<SystemTime>, u64, u64)>;
 
-/// Says when a project was edited.
+/// Detects edits of a project.
 pub(super) struct Watcher {
     project: Project,
-    /// What is part of the app, and built elsewhere.
+    /// The app's files that are built elsewhere.
     others: Vec<PathBuf>,
     seen: Marks,
 }
@@ -38,7 +37,7 @@ impl Watcher {
         Self { project, others, seen }
     }
 
-    /// Watches what the project has become.
+    /// Replaces the watched project with its current state.
     pub(super) fn watch(&mut self, project: Project) {
         self.project = project;
     }
@@ -48,7 +47,7 @@ impl Watcher {
         self.others = files;
     }
 
-    /// Waits until something is other than it was the last time, and then for some moments nothing.
+    /// Waits for a change, and then for a short time without changes.
     pub(super) async fn edited(&mut self) {
         loop {
             let begun = Instant::now();

@@ -1,11 +1,10 @@
-//! Words that other tools have for something: not verbs here, but an operator who types them is
-//! told what to type.
+//! Command names of other tools. They are not commands here, but a user who types one gets a hint.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use wattle_contracts::redact::{REDACTED, redact};
 use wattle_node_local::input::may_be_secret;
 
-/// The word, and what leads to the same here.
+/// The names, and the hint to Wattle's equivalent.
 const ELSEWHERE: &[(&[&str], &str)] = &[
     (&["init", "create"], "`wattle new NAME` makes a project, and `wattle up -d` a mesh"),
     (
@@ -39,13 +38,13 @@ const ELSEWHERE: &[(&[&str], &str)] = &[
     (&["version"], "`wattle --version`"),
 ];
 
-/// Ends the program with what is wrong with the command line, or prints the help that was asked for.
+/// Prints the usage error or the requested help, and exits.
 pub(crate) fn explain(error: clap::Error) -> ! {
     let word = match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(word)) if error.kind() == ErrorKind::InvalidSubcommand => word,
         _ => exit(&error),
     };
-    // `wattle mesh init` is a verb, `wattle mesh plan` a mistake of another kind.
+    // `wattle mesh init` is a command, and `wattle mesh plan` a different kind of mistake.
     let is_first = std::env::args().nth(1).as_ref() == Some(word);
     match known(word).filter(|_| is_first) {
         Some(instead) => {

@@ -1,6 +1,6 @@
-//! An example or two for each verb, at the end of its help. The tests read each as the command line does.
+//! An example or two for each command, at the end of its help. The tests parse each of them.
 
-/// The examples of a verb, such as `mesh init`.
+/// The examples of a command, such as `mesh init`.
 pub(crate) fn of(verb: &str) -> &'static [&'static str] {
     EXAMPLES.iter().find(|(name, _)| *name == verb).map_or(&[], |(_, examples)| examples)
 }
@@ -143,7 +143,7 @@ mod tests {
         assert!(found.is_empty(), "no example in the help of {found:?}");
     }
 
-    /// Words as a shell makes them of a line without anything but quotes, up to where something is sent elsewhere.
+    /// Splits a line into words as a shell does, up to the first redirection. Only quotes are supported.
     fn words(line: &str) -> Vec<String> {
         let line = line.split(" < ").next().and_then(|line| line.split(" > ").next()).unwrap();
         let mut words = vec![String::new()];

@@ -18,13 +18,13 @@ use super::{NodeLine, Wanted};
 use crate::NodeArgs;
 use crate::questions::{Answer, Asker, name_unanswered};
 
-/// How often it is asked which nodes run the components.
+/// Interval between two queries of the nodes that run the components.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long until a node is asked again that could not be asked.
+/// Delay before a node that failed is queried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many lines may wait to be merged, between the nodes and the screen.
+/// Capacity of the queue of lines that wait to be merged.
 const QUEUE: usize = 1024;
 
 type News = (NodeId, Answer<LogLine>);
@@ -32,7 +32,7 @@ type News = (NodeId, Answer<LogLine>);
 /// A node, and the number of its last line that was read.
 type ReadNode = (NodeId, u64);
 
-/// Hands the last `count` lines of an app on all nodes to `show`, and then those that follow.
+/// Passes the last `count` lines of an app on all nodes to `show`, and then all new ones.
 pub(crate) async fn follow_app(
     node: &NodeArgs,
     app: &AppName,
@@ -48,7 +48,7 @@ pub(crate) async fn follow_app(
     follow(reader, last, |line, _| show(line)).await
 }
 
-/// Hands what comes after the `last` lines to `show`, until the node that the command line speaks to ends.
+/// Passes the lines after `last` to `show`, until the node that the command line is connected to stops.
 pub(super) async fn follow(
     reader: LogReader,
     last: LastLines,
@@ -91,14 +91,14 @@ pub(super) async fn follow(
     buffer.take_all().iter().try_for_each(|line| show(line, &nodes.names))
 }
 
-/// How far each node was read, and which are being read now.
+/// The position in each node's log, and the nodes that are being read.
 struct FollowedNodes {
     /// The number of the last line.
     read: BTreeMap<NodeId, u64>,
-    /// Where a node is read from that has not answered yet: this moment, by its own clock.
+    /// The starting position for a node that has not responded yet: the current time, by its own clock.
     start: u64,
     followed: BTreeSet<NodeId>,
-    /// Nodes that could not be asked, and when they are asked again.
+    /// The nodes that failed, and the time of the next attempt.
     failed: BTreeMap<NodeId, Instant>,
     names: Names,
 }
@@ -115,7 +115,8 @@ impl FollowedNodes {
         })
     }
 
-    /// The nodes that run the components and are not read, each with how far it was: the one at hand, and the others.
+    /// The nodes that run the components and are not being read, with their positions: the connected node, and the
+    /// others.
     fn take_unread(&mut self, reader: &LogReader, reply: &NodesReply) -> [Vec<ReadNode>; 2] {
         let (mut here, mut others) = (Vec::new(), Vec::new());
         let now = Instant::now();
@@ -131,7 +132,7 @@ impl FollowedNodes {
         [here, others]
     }
 
-    /// Takes note of news, and gives back the line in it.
+    /// Records an event of a node, and returns the line in it, if any.
     fn receive(&mut self, (node, news): News) -> Option<NodeLine> {
         match news {
             Answer::Line(line) => {
@@ -141,7 +142,7 @@ impl FollowedNodes {
                 return Some(NodeLine { node, line });
             }
             Answer::Failed(why) => {
-                // Named once, until it has answered again.
+                // Reported once, until it has responded again.
                 if self.failed.insert(node, Instant::now() + RETRY_INTERVAL).is_none() {
                     name_unanswered("log lines", &BTreeMap::from([(node, why)]), &self.names);
                 }
@@ -152,7 +153,7 @@ impl FollowedNodes {
     }
 }
 
-/// Reads the lines of some nodes, each after the one of this number, until each has ended.
+/// Reads the logs of `nodes`, each after the given line number, until all have ended.
 async fn read_on(reader: Arc<LogReader>, nodes: Vec<ReadNode>, news: mpsc::Sender<News>) {
     let mut left: BTreeSet<NodeId> = nodes.iter().map(|(node, _)| *node).collect();
     let reading = async {

@@ -1,4 +1,4 @@
-//! One order for the lines of several nodes, whose clocks differ a little and whose lines take their time to arrive.
+//! Merges the lines of several nodes, whose clocks differ slightly and whose lines arrive with a delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use wattle_contracts::id::NodeId;
 
 use super::NodeLine;
 
-/// How long a line waits for earlier ones of other nodes.
+/// The time for which a line waits for earlier ones of other nodes.
 const MERGE_WINDOW: Duration = Duration::from_millis(300);
 
-/// How many lines wait at most.
+/// Maximum number of waiting lines.
 const MAX_WAITING: usize = 10_000;
 
-/// Where a line stands among those of all nodes. Those of one node always stay in their order.
+/// The sort key of a line among those of all nodes. The lines of one node always keep their order.
 fn position(NodeLine { node, line }: &NodeLine) -> (u64, NodeId) {
     (line.number.max(line.at.saturating_mul(1000)), *node)
 }
@@ -45,7 +45,7 @@ pub(super) struct MergeBuffer {
 }
 
 impl MergeBuffer {
-    /// Takes lines in, each with the moment of its arrival.
+    /// Adds lines, each with its arrival time.
     pub(super) fn extend(&mut self, lines: impl IntoIterator<Item = (Instant, NodeLine)>) {
         for (arrived, line) in lines {
             self.count += 1;
@@ -53,7 +53,7 @@ impl MergeBuffer {
         }
     }
 
-    /// When the next line has waited long enough.
+    /// The time at which the next line is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let first = self.waiting.values().map(|(arrived, _)| *arrived).min()?;
         Some(first + if self.waiting.len() > MAX_WAITING { Duration::ZERO } else { MERGE_WINDOW })
@@ -73,7 +73,7 @@ impl MergeBuffer {
         std::mem::replace(&mut self.waiting, later).into_values().map(|(_, line)| line).collect()
     }
 
-    /// All that still wait.
+    /// Takes all waiting lines.
     pub(super) fn take_all(&mut self) -> Vec<NodeLine> {
         std::mem::take(&mut self.waiting).into_values().map(|(_, line)| line).collect()
     }

@@ -1,4 +1,4 @@
-//! Reading the lines of each node, through the one that the command line speaks to.
+//! Reads the log of each node, through the node that the command line is connected to.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use super::merge::in_order;
 use super::{NodeLine, Wanted};
 use crate::questions::{Answer, Answers, Asker};
 
-/// How long the nodes may take to send their last lines.
+/// Timeout for the nodes to send their last lines.
 const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads what some components log on any node.
+/// Reads the logs of some components on any node.
 pub(super) struct LogReader {
     asker: Asker,
     wanted: Wanted,
-    /// The node that the command line speaks to.
+    /// The node that the command line is connected to.
     here: NodeId,
 }
 
@@ -29,9 +29,9 @@ pub(super) struct LogReader {
 pub(super) struct LastLines {
     /// In order of time.
     pub(super) lines: Vec<NodeLine>,
-    /// The number of the last line of each node that has answered; 0 if it has none.
+    /// The number of the last line of each node that responded; 0 if it has none.
     pub(super) read: BTreeMap<NodeId, u64>,
-    /// The nodes that have not answered, and why.
+    /// The nodes that did not respond, with the reasons.
     pub(super) failed: BTreeMap<NodeId, String>,
 }
 
@@ -40,24 +40,24 @@ impl LogReader {
         Self { asker, wanted, here }
     }
 
-    /// The nodes as the one that is asked first sees them now.
+    /// The nodes as the connected node sees them now.
     pub(super) async fn nodes(&self) -> Result<NodesReply, ClientError> {
         self.asker.client().get("/v1/nodes").await
     }
 
-    /// Whether what is wanted runs on `node`, as far as that is known.
+    /// Whether a selected component is known to run on `node`.
     pub(super) fn runs_on(&self, node: &NodeInfo) -> bool {
         node.runs.iter().any(|id| self.wanted.covers(id))
     }
 
-    /// The last `count` lines of each node that is there.
+    /// The last `count` lines of each live node.
     pub(super) async fn last_lines(
         &self,
         nodes: &NodesReply,
         count: usize,
     ) -> Result<LastLines, ClientError> {
         let query = LogQuery { lines: count, ..LogQuery::default() };
-        // Of a node that is away it only matters if the components run there.
+        // An unreachable node only matters if the components run there.
         let asked = nodes.nodes.iter().filter(|node| is_there(node) || self.runs_on(node));
         let asked: Vec<NodeId> = asked.map(|node| node.id).collect();
         let others = asked.iter().filter(|node| **node != self.here);
@@ -87,7 +87,7 @@ impl LogReader {
         Ok(LastLines { lines, read, failed })
     }
 
-    /// What these nodes log after the line of this number, as it comes. The node at hand stands alone.
+    /// Follows the logs of `nodes` after the given line numbers. The connected node must be passed alone.
     pub(super) async fn follow(
         &self,
         nodes: &[(NodeId, u64)],
@@ -111,14 +111,14 @@ impl LogReader {
         self.asker.question(node, target, "logs", &query)
     }
 
-    /// The same question for the node at hand: one of version 0.1 answers it, too.
+    /// The same query as a path on the connected node, which version 0.1 supports too.
     fn path(&self, LogQuery { lines, follow, after, .. }: &LogQuery) -> String {
         let after = after.map(|after| format!("&after={after}")).unwrap_or_default();
         format!("/v1/logs?lines={lines}&follow={follow}&of={}{after}", self.wanted.name())
     }
 }
 
-/// Whether a node can be asked.
+/// Whether a node can be queried.
 pub(super) fn is_there(node: &NodeInfo) -> bool {
     node.is_self || node.status == MemberStatus::Alive
 }

@@ -1,19 +1,19 @@
-//! Tables that fit where they are shown: on a terminal ids are shortened, and the rest is wrapped; a file or another program
-//! gets everything in one line.
+//! Table layout. On a terminal, ids are shortened and other cells are wrapped; a file or a pipe gets each row on one
+//! line.
 
 use textwrap::core::{Word, display_width};
 use textwrap::{Options, WordSeparator, wrap};
 
-/// Between two columns.
+/// The gap between two columns.
 const GAP: usize = 2;
 
-/// No column is made narrower than this: it is what a short id takes.
+/// Minimum width of a column: that of a short id.
 const NARROWEST: usize = 8;
 
-/// A word as long as this, without a mark in it, is an id or a key: its last characters tell it from others.
+/// A word of this length without punctuation is an id or a key, which its last characters identify.
 const ID_LENGTH: usize = 40;
 
-/// What is told below a table with shortened ids.
+/// The note below a table with shortened ids.
 const WHOLE: &str =
     "(ids are shortened to fit; with --json, or in a pipe such as | cat, they are whole)\n";
 
@@ -42,7 +42,7 @@ pub(super) fn lay_out<const N: usize>(
     }
 }
 
-/// A column, and how wide it is to be.
+/// A column and its width.
 struct Column<'a> {
     header: &'a str,
     cells: Vec<&'a str>,
@@ -85,7 +85,7 @@ fn fitted(mut columns: Vec<Column<'_>>, limit: usize) -> String {
     while total(&columns) > limit {
         let can_give =
             columns.iter_mut().zip(&narrowest).filter(|(one, least)| one.width > **least);
-        // A short id is as good as a long one, so ids give first.
+        // A short id is as good as a long one, so ids shrink first.
         let Some((widest, _)) = can_give.max_by_key(|(one, _)| (one.has_ids(), one.width)) else {
             break;
         };
@@ -141,7 +141,7 @@ fn text(columns: &[Column<'_>], count: usize) -> String {
     text
 }
 
-/// The lines of a cell that is to be so wide.
+/// Fits a cell into lines of `width` columns.
 fn fit(cell: &str, width: usize) -> Vec<String> {
     if display_width(cell) <= width {
         return vec![cell.to_owned()];
@@ -153,7 +153,7 @@ fn fit(cell: &str, width: usize) -> Vec<String> {
     wrap(cell, options).into_iter().map(Into::into).collect()
 }
 
-/// Where text may be broken: after a blank, and within lists, names and addresses.
+/// Splits text at its break points: after a space, and within lists, names and addresses.
 fn parts(line: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
     Box::new(line.split_inclusive([' ', ',', '/']).map(Word::from))
 }

@@ -1,4 +1,4 @@
-//! What the nodes would do once an app is declared otherwise: placement by the old declaration and by the new one.
+//! Predicts the nodes' actions by comparing the placements of the old and the new declaration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,13 @@ use wattle_mesh_core::routing::carries;
 use crate::deploy::{Kind, Plan};
 use crate::output::labels;
 
-/// What one node would do about a component or a store.
+/// One node's action on a component or a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Step {
     pub(super) of: ComponentId,
     pub(super) action: Action,
     pub(super) node: NodeId,
-    /// Where it runs now, if it moves.
+    /// The node that runs it now, if it moves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) from: Option<NodeId>,
     pub(super) why: String,
@@ -29,7 +29,7 @@ pub(super) struct Step {
 pub(super) enum Action {
     Start,
     Stop,
-    /// Run the new declaration in the place of the old one.
+    /// Replace the old declaration with the new one.
     Change,
     Move,
     /// Hold the data of a new store.
@@ -38,14 +38,14 @@ pub(super) enum Action {
     Stay,
 }
 
-/// What no node could do.
+/// A component or store that no node could take.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Unplaced {
     pub(super) of: ComponentId,
     pub(super) why: String,
 }
 
-/// On how many nodes a component is to run, and on which.
+/// The desired replica count and placement of a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Wanted {
     replicas: u32,
@@ -53,7 +53,7 @@ struct Wanted {
     spread: Option<String>,
 }
 
-/// What the nodes would do about `manifest`, where `declared` is what they do now and `plan` what differs.
+/// The actions that `manifest` would cause. `declared` is the current app, and `plan` lists the differences.
 pub(super) fn steps(
     declared: Option<&App>,
     manifest: &Manifest,
@@ -87,7 +87,7 @@ pub(super) fn steps(
     (steps, unplaced)
 }
 
-/// The settings of a component that would be others.
+/// The settings of a component that would change.
 pub(super) fn changed_settings(plan: &Plan, component: &LocalName) -> Vec<String> {
     let part = format!("component {component}");
     let changes = plan.changes.iter();
@@ -113,7 +113,7 @@ fn staying(declared: &App, manifest: &Manifest, nodes: &[Candidate<'_>]) -> Vec<
     stores.collect()
 }
 
-/// The homes of the stores that an app has not yet. Those that it has stay where they are.
+/// The homes of the app's new stores. Existing stores stay where they are.
 fn homes(
     declared: Option<&App>,
     manifest: &Manifest,
@@ -184,7 +184,7 @@ impl Component<'_> {
         steps
     }
 
-    /// Why more nodes run it.
+    /// The reason why more nodes run it.
     fn why_more(&self) -> String {
         match (self.before, self.after) {
             (Some(before), Some(after)) if before.replicas < after.replicas => {
@@ -195,7 +195,7 @@ impl Component<'_> {
         }
     }
 
-    /// Why `node` does not run it any more.
+    /// The reason why `node` no longer runs it.
     fn why_not(&self, node: NodeId) -> String {
         let Some(after) = self.after else { return "it is removed".into() };
         let candidate = self.nodes.iter().find(|candidate| candidate.node == node);

@@ -1,4 +1,4 @@
-//! Reading a file with settings.
+//! Reads a settings file.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -12,7 +12,7 @@ use wattle_node_local::input::read_file;
 
 use super::{Kind, OFF, Said, Setting};
 
-/// What a file says, with the place of each value in it.
+/// The settings of a file, with the position of each value.
 #[derive(Debug)]
 pub(crate) struct SettingsFile {
     path: PathBuf,
@@ -21,7 +21,7 @@ pub(crate) struct SettingsFile {
 }
 
 impl SettingsFile {
-    /// Reads a file. One that is not there says nothing.
+    /// Reads a file. A missing file has no settings.
     pub(crate) fn read(path: &Path, known: &[Setting]) -> Result<Self> {
         let bytes = match read_file(path, MAX_TEXT_FILE) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
@@ -60,7 +60,7 @@ impl SettingsFile {
         self.settings.iter().map(|(name, (said, _))| (name.as_str(), said))
     }
 
-    /// What is wrong with the value of `name`, and where.
+    /// An error about the value of `name`, with its position.
     pub(crate) fn error(&self, name: &str, why: &str) -> anyhow::Error {
         let span = self.settings.get(name).map_or(0..0, |(_, span)| span.clone());
         let file = self.path.display().to_string();
@@ -68,7 +68,7 @@ impl SettingsFile {
     }
 }
 
-/// A relative path in a file begins where the file is.
+/// Resolves a relative path against the folder of the settings file.
 fn from_here(settings: &Path, file: &str) -> String {
     match (file, settings.parent()) {
         (OFF, _) | (_, None) => file.into(),

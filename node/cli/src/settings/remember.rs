@@ -1,4 +1,4 @@
-//! Writing down what a node was told, so that it need not be told again.
+//! Saves a node's settings for its next start.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -31,8 +31,7 @@ pub(crate) fn remember<'a>(
     let mut document: DocumentMut = text.parse().map_err(|error: toml_edit::TomlError| {
         Text { file: &name, text: &text }.error(error.span().unwrap_or(0..0), error.message())
     })?;
-    // Comments that stand alone belong to the end of the file for the library, and to its beginning
-    // for operators.
+    // The library treats standalone comments as the end of the file, but operators mean them as its header.
     let head = match document.is_empty() {
         true => document.trailing().as_str().unwrap_or_default().to_owned(),
         false => String::new(),
@@ -72,7 +71,7 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
 fn put(document: &mut DocumentMut, setting: &Setting, said: &Said) {
     let mut value = written(setting, said);
     match document.get_mut(&setting.name) {
-        // What stands behind it in its line stays.
+        // Keep the comment at the end of the line.
         Some(Item::Value(old)) => {
             *value.decor_mut() = old.decor().clone();
             *old = value;
@@ -85,7 +84,7 @@ fn put(document: &mut DocumentMut, setting: &Setting, said: &Said) {
     }
 }
 
-/// What is said of a setting as it stands in a file.
+/// The values of a setting as TOML.
 pub(crate) fn written(setting: &Setting, said: &Said) -> Value {
     let scalar = |text: &String| match text.parse::<i64>() {
         Ok(number) if number.to_string() == *text => Value::from(number),

@@ -35,7 +35,7 @@ pub(crate) struct FromMesh {
     node: NodeArgs,
 }
 
-/// What was written.
+/// A summary of the files that were written.
 #[derive(Serialize)]
 struct Written {
     scenario: PathBuf,
@@ -92,7 +92,7 @@ impl FromMesh {
         if self.node.json { print_json(&written) } else { print(&told(&written)) }
     }
 
-    /// Every round trip that the nodes asked have measured.
+    /// Every round trip that the queried nodes have measured.
     async fn measured(&self, reply: &NodesReply) -> Result<Measured> {
         let mut measured = Measured::default();
         measured.add(&reply.nodes);
@@ -114,14 +114,14 @@ impl FromMesh {
         Ok(measured)
     }
 
-    /// What is written must run: it is read as `sim run` reads it.
+    /// Checks that `sim run` can read the scenario.
     fn check(&self, text: &str, files: &BTreeMap<String, String>) -> Result<()> {
         parse(&self.out, text, files)
             .map(drop)
             .context("this mesh can't be written as a scenario; nothing was written")
     }
 
-    /// The manifests first: a scenario that is there can be run.
+    /// Writes the manifests first, so that an existing scenario can always be run.
     fn write(&self, text: &str, files: &BTreeMap<String, String>) -> Result<Vec<PathBuf>> {
         let folder = self.out.parent().unwrap_or(Path::new(""));
         let manifests: Vec<PathBuf> = files.keys().map(|name| folder.join(name)).collect();
@@ -150,7 +150,7 @@ pub(super) fn parse(
     Ok(Scenario::parse(&file.display().to_string(), text, &read)?)
 }
 
-/// Where the node keeps components, as other programs find it.
+/// The absolute path of the node's artifact folder.
 pub(super) fn artifacts(data: &Path) -> PathBuf {
     let folder = data.join("artifacts");
     folder.canonicalize().unwrap_or(folder)

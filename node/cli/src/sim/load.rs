@@ -1,5 +1,5 @@
-//! What the nodes of a rehearsed mesh are to do: a call for each link, a request for each way in
-//! from outside, a message for each subscription.
+//! The load of a rehearsed mesh: a call for each link, a request for each HTTP route, and a message for each
+//! subscription.
 
 use http::Uri;
 use wattle_contracts::id::{ComponentId, SubjectPattern};
@@ -54,7 +54,7 @@ fn request(route: &HttpRoute, topology: &Topology) -> String {
     text + "every = \"5s\"\n"
 }
 
-/// What is called along a link: what the component imports, as far as it is known.
+/// The contract and the function to call along a link, from the component's known imports.
 fn called(app: &App, link: &LinkSpec) -> (String, String) {
     let imports = app.components.get(&link.from).map(|spec| spec.imports.as_slice());
     let mut imports = imports.unwrap_or_default().iter();
@@ -63,23 +63,23 @@ fn called(app: &App, link: &LinkSpec) -> (String, String) {
     let functions = import.map(|import| import.functions.as_slice()).unwrap_or_default();
     let is_granted = |name: &&String| link.options.grant.allows_function(name).is_ok();
     let functions: Vec<&String> = functions.iter().filter(is_granted).collect();
-    // Those of resources need one of it first: `[method]bucket.get`.
+    // Methods of resources, such as `[method]bucket.get`, need an instance first.
     let plain = functions.iter().find(|name| !name.starts_with('['));
     let function = plain.or(functions.first()).copied().or(link.options.grant.functions.first());
     (contract, function.cloned().unwrap_or_else(|| "call".into()))
 }
 
-/// A subject that fits.
+/// A subject that matches `pattern`.
 fn subject(pattern: &SubjectPattern) -> String {
     let token = |token: &str| if matches!(token, "*" | ">") { "any" } else { token }.to_string();
     let tokens: Vec<String> = pattern.as_str().split('.').map(token).collect();
     tokens.join(".")
 }
 
-/// Changes by hand, what must hold, and how to let something go wrong.
+/// The rest of the scenario: manual edits, expectations, and an example fault.
 pub(super) fn rest(topology: &Topology, no_apps: bool) -> String {
     let group = topology.groups.first().map_or("all", |group| group.name.as_str());
-    // Who may be cut off from whom is up to the operator who rehearses.
+    // The choice of partitions is left to the operator.
     let place = if no_apps { "" } else { "place = \"60s\"     # until everything runs again\n" };
     format!(
         "\n# Somebody changes a configuration value, or takes one back.\n[[edit]]\nevery = \

@@ -1,5 +1,5 @@
-//! An update that is rehearsed before anybody applies it: in a copy of the mesh, with its real components, each time with a
-//! part of the mesh cut off and a node that crashes while nodes change over.
+//! Rehearses an update in a simulated copy of the mesh, with its real components. Each run has a partition and a node
+//! crash during the rollout.
 
 mod outcome;
 mod overrides;
@@ -22,13 +22,13 @@ use super::from_mesh::{artifacts, declaration};
 use super::topology::{Measured, Topology};
 use super::undeclare::{Around, undeclare};
 
-/// The most rehearsals: for more, there is `wattle sim explore`.
+/// Maximum number of rehearsals. `wattle sim explore` can run more.
 pub(crate) const MAX_SEEDS: u64 = 1000;
 
-/// The new version is declared so long after the start: the one before runs by then.
+/// The time at which the new version is declared. The previous one is running by then.
 const DECLARED_AT: Duration = Duration::from_secs(30);
-/// An update has to prove itself for no longer than this, and has no more time in all, in milliseconds: in what order things
-/// happen does not depend on how long they take, and a rehearsal does.
+/// Caps on an update's health period and deadline, in milliseconds. Longer times would slow a rehearsal down without
+/// changing the order of events.
 const MAX_HEALTHY_AFTER_MILLIS: u64 = 2_000;
 const MAX_DEADLINE_MILLIS: u64 = 60_000;
 
@@ -36,18 +36,18 @@ const MAX_DEADLINE_MILLIS: u64 = 60_000;
 pub(crate) struct Rehearsal<'a> {
     /// The app as it is declared now.
     pub(crate) before: Option<&'a App>,
-    /// As it is to be.
+    /// The new manifest.
     pub(crate) after: &'a Manifest,
-    /// Where the files that it names are.
+    /// The folder against which its paths are resolved.
     pub(crate) folder: &'a Path,
-    /// Those of its components that run otherwise than before.
+    /// The components whose declaration changes.
     pub(crate) changed: BTreeSet<LocalName>,
-    /// Those with other files than before.
+    /// The components whose files change.
     pub(crate) recoded: BTreeSet<LocalName>,
 }
 
 impl Rehearsal<'_> {
-    /// Copies the mesh of this node, whose data is in `data`, and rehearses the update there so many times.
+    /// Copies the mesh of the node whose data is in `data`, and rehearses the update once for each seed.
     pub(crate) async fn run(
         &self,
         client: &Client,
@@ -81,7 +81,7 @@ impl Rehearsal<'_> {
             let (manifest, _) =
                 undeclare(&declaration(client, other.name.as_str()).await?, &around);
             script.declare(format!("app-{}.toml", other.name), &manifest, None);
-            // No link of a scenario leads from one app to another: it does not matter to this one what they answer.
+            // A scenario has no links between apps, so stubs are enough for the other apps.
             for name in manifest.components.into_keys() {
                 script.make_up(ComponentId::new(other.name.clone(), name), None);
             }
@@ -97,8 +97,8 @@ impl Rehearsal<'_> {
         script.rehearse(seeds).context("this update can't be rehearsed")
     }
 
-    /// The version that runs. Where this node does not hold a component's files, they are those of the new version, if these
-    /// are the same.
+    /// The running version. If this node lacks a component's files, it uses those of the new version if they are the
+    /// same.
     fn with_files(&self, mut running: Manifest, artifacts: &Path) -> Manifest {
         for (name, component) in &mut running.components {
             let is_held =
@@ -113,14 +113,14 @@ impl Rehearsal<'_> {
                     component.adapters =
                         adapters.map(|path| in_other_words(&self.absolute(path))).collect();
                 }
-                // And not what may be called so where the operator stands.
+                // Not a file of the same name in the working directory.
                 None => component.wasm = artifacts.join(&component.wasm),
             }
         }
         running
     }
 
-    /// The new version, beside the manifest of the one before. Versions are told apart by the names of their files.
+    /// The manifest of the new version. The simulator distinguishes versions by the names of their files.
     fn next(&self, before: &Manifest) -> Manifest {
         let mut next = self.after.clone();
         for (name, component) in &mut next.components {
@@ -155,7 +155,7 @@ impl Rehearsal<'_> {
     }
 }
 
-/// The same file under another name.
+/// A different path to the same file.
 fn in_other_words(path: &Path) -> PathBuf {
     match (path.parent(), path.file_name()) {
         (Some(folder), Some(file)) => folder.join(".").join(file),

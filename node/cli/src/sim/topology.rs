@@ -1,4 +1,4 @@
-//! The nodes of a mesh as groups of a scenario, and what was measured between them as links.
+//! Converts the nodes of a mesh into the groups of a scenario, and their round trips into links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,18 +17,18 @@ const NAMING: [&str; 6] = ["name", "site", "zone", "region", "cell", "role"];
 pub(super) struct Measured(BTreeMap<(NodeId, NodeId), u64>);
 
 impl Measured {
-    /// What one node tells of its own.
+    /// Adds the measurements of one node.
     pub(super) fn add(&mut self, told: &[NodeInfo]) {
         let Some(by) = told.iter().find(|node| node.is_self) else { return };
         for node in told.iter().filter(|node| !node.is_self) {
             let Some(rtt) = node.rtt_micros else { continue };
-            // Both ends may have measured: the shorter one is nearer to the way's own time.
+            // If both ends have measured, the shorter time is closer to the network's latency.
             let known = self.0.entry(pair(by.id, node.id)).or_insert(rtt);
             *known = rtt.min(*known);
         }
     }
 
-    /// How many pairs were measured.
+    /// The number of measured pairs.
     pub(super) fn pairs(&self) -> usize {
         self.0.len()
     }
@@ -41,23 +41,23 @@ pub(super) struct Group {
     labels: Labels,
     nodes: Vec<NodeId>,
     serves_http: bool,
-    /// Some do not answer now.
+    /// The number of nodes that are not responding.
     silent: usize,
 }
 
-/// A mesh as a scenario has it.
+/// A mesh in the terms of a scenario.
 #[derive(Debug)]
 pub(super) struct Topology {
     pub(super) groups: Vec<Group>,
     nodes: BTreeMap<NodeId, Labels>,
     cells: usize,
-    /// Between the groups of these numbers, one way.
+    /// The one-way latency between two groups, by their indices.
     links: BTreeMap<(usize, usize), Duration>,
     usual: Option<Duration>,
 }
 
 impl Topology {
-    /// The mesh of these nodes. Who has left is not in it.
+    /// The topology of these nodes, without those that have left.
     pub(super) fn of(told: &[NodeInfo], measured: &Measured) -> Self {
         let there: Vec<&NodeInfo> =
             told.iter().filter(|node| node.status != MemberStatus::Left).collect();
@@ -100,7 +100,7 @@ impl Topology {
         self.groups.iter().find(|group| group.serves_http)
     }
 
-    /// What is otherwise than in the mesh.
+    /// The differences from the real mesh.
     pub(super) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if self.cells > 1 {
@@ -128,7 +128,7 @@ impl Topology {
         notes
     }
 
-    /// How many pairs of nodes have a link of their own.
+    /// The number of node pairs that have their own link.
     fn known_pairs(&self) -> usize {
         let size = |group: &usize| self.groups.get(*group).map_or(0, |group| group.nodes.len());
         let pairs = self.links.keys().map(|(one, other)| match one == other {
@@ -149,7 +149,7 @@ impl Topology {
         head + &self.nodes_and_links("")
     }
 
-    /// The nodes and what is between them. `settings` are further lines about the whole mesh.
+    /// The nodes and their links. `settings` are further lines about the whole mesh.
     pub(super) fn nodes_and_links(&self, settings: &str) -> String {
         let links = self.usual.map(|usual| {
             let usual = written(usual);
@@ -184,14 +184,14 @@ impl Topology {
     }
 }
 
-/// Half of the middle one of these round trips.
+/// Half of the median of these round trips.
 fn one_way(mut rtts: Vec<u64>) -> Option<Duration> {
     rtts.sort_unstable();
     let middle = *rtts.get(rtts.len() / 2)?;
     Some(Duration::from_micros((middle / 2).max(1)))
 }
 
-/// As a scenario has it.
+/// Formats a duration for a scenario.
 fn written(time: Duration) -> String {
     format!("{}us", time.as_micros())
 }
@@ -278,7 +278,7 @@ mod tests {
         let notes = topology.notes();
         assert!(notes.len() == 1 && notes[0].contains("of 1 of 6 pairs"), "{notes:?}");
 
-        // The other side of it was asked, too.
+        // The other side was queried too.
         let told = [
             node(3, true, &dc, None),
             node(4, false, &dc, Some(600)),

@@ -1,5 +1,4 @@
-//! A declared app turned back into the manifest that declares it, with its overrides
-//! since.
+//! Converts a declared app back into a manifest, including its overrides.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,19 +10,19 @@ use wattle_node_api::{ConfigInfo, LinkInfo};
 
 use crate::deploy::manifest_of;
 
-/// What else is known of the mesh.
+/// The state of the mesh around the app.
 pub(super) struct Around<'a> {
-    /// Where imports go now, by whatever record.
+    /// The links in effect, including overrides.
     pub(super) links: &'a [LinkInfo],
-    /// What components read now.
+    /// The configuration values in effect.
     pub(super) values: &'a [ConfigInfo],
     /// The nodes and their labels.
     pub(super) nodes: &'a BTreeMap<NodeId, Labels>,
-    /// Where a node keeps the signed components.
+    /// The node's folder of signed components.
     pub(super) artifacts: &'a Path,
 }
 
-/// The manifest, and what is otherwise in it than in the mesh.
+/// The manifest, and notes about its differences from the real mesh.
 pub(super) fn undeclare(app: &App, around: &Around<'_>) -> (Manifest, Vec<String>) {
     let mut notes = Vec::new();
     let id = |name: &LocalName| ComponentId::new(app.name.clone(), name.clone());
@@ -33,7 +32,7 @@ pub(super) fn undeclare(app: &App, around: &Around<'_>) -> (Manifest, Vec<String
         let values = around.values.iter().filter(|value| value.component == id);
         let said = values.filter(|value| value.from_node.is_none());
         component.config = said.map(|value| (value.name.clone(), value.value.clone())).collect();
-        // An override takes precedence over what a node has.
+        // An override takes precedence over a node's value.
         component.from_node.config.retain(|name, _| !component.config.contains_key(name.as_str()));
         component.wasm = file_of(&id, spec.digest, around, &mut notes);
         let adapters = spec.artifacts().skip(1);
@@ -47,7 +46,7 @@ pub(super) fn undeclare(app: &App, around: &Around<'_>) -> (Manifest, Vec<String
     (manifest, notes)
 }
 
-/// Where a file of the component is. With it, the rehearsal can run the component (`--wasm`).
+/// The path of a component's file, which a rehearsal needs to run it (`--wasm`).
 fn file_of(
     id: &ComponentId,
     digest: Digest,
@@ -90,7 +89,7 @@ fn provider_on(
     labels.clone()
 }
 
-/// What a provider asks for, as long as a node has it.
+/// The labels that a provider requires, if any node has them.
 fn kept_if_carried(spec: &ProviderSpec, around: &Around<'_>) -> Labels {
     let carries = |of: &Labels| spec.on.iter().all(|(key, value)| of.get(key) == Some(value));
     match around.nodes.values().any(carries) {
@@ -99,7 +98,7 @@ fn kept_if_carried(spec: &ProviderSpec, around: &Around<'_>) -> Labels {
     }
 }
 
-/// Where the app's imports go now: overrides take precedence over the app's own links.
+/// The app's links in effect: overrides take precedence over its own links.
 fn links(app: &App, around: &Around<'_>, notes: &mut Vec<String>) -> Vec<LinkSpec> {
     let own = around.links.iter().filter(|link| link.from.app == app.name);
     let mut all = Vec::new();
@@ -120,11 +119,11 @@ fn links(app: &App, around: &Around<'_>, notes: &mut Vec<String>) -> Vec<LinkSpe
     all
 }
 
-/// A link as it stands in a manifest.
+/// A link in the form of a manifest.
 pub(super) fn in_manifest(link: &LinkInfo, leads_to_provider: bool) -> LinkSpec {
     let mut options = link.options.clone();
     if leads_to_provider {
-        // Calls of a provider are never made again.
+        // Calls to a provider are never retried.
         options = LinkOptions { idempotent: Vec::new(), hedge_millis: None, ..options };
     }
     LinkSpec {
@@ -216,7 +215,7 @@ mod tests {
         assert_eq!(notes.len(), 2, "{notes:?}");
         assert!(notes[0].contains("does not hold the file of `shop/web`"));
         assert!(notes[1].contains("to `other/db` is an override"));
-        // And it is a manifest.
+        // The result is a valid manifest.
         Manifest::parse("m.toml", &manifest.to_string()).unwrap();
     }
 }

@@ -35,14 +35,14 @@ pub(crate) struct Copy {
     node: NodeArgs,
 }
 
-/// What has become of a copy, in JSON.
+/// The output in JSON.
 #[derive(Serialize)]
 struct Done<'a> {
     from: &'a ComponentId,
     to: &'a ComponentId,
     #[serde(flatten)]
     status: &'a CopyStatus,
-    /// The links that lead to the copy since then.
+    /// The links that now lead to the destination.
     links: &'a [String],
 }
 
@@ -65,7 +65,7 @@ impl Copy {
         print(&self.told(&done, &moved))
     }
 
-    /// Has the nodes copy, and shows how far they are.
+    /// Starts the copy on the nodes, and shows its progress.
     async fn copy(&self, asker: &Asker, plan: &CopyPlan, names: &Names) -> Result<CopyStatus> {
         let stopped = |node| {
             anyhow!(
@@ -73,7 +73,7 @@ impl Copy {
                 names.short(node)
             )
         };
-        // The second store may be used as long as this answer is read.
+        // The destination stays open for as long as this response is read.
         let by = OpenStore { by: plan.from };
         let open = asker.ask::<OpenStatus, _>(plan.to, &self.to, "open-store", &by);
         let mut open = Box::pin(open.await.map_err(|error| refused(error, plan.to, names))?);
@@ -108,8 +108,7 @@ impl Copy {
         Err(stopped(plan.from))
     }
 
-    /// Has the links that lead to the first store lead to the second one, which has its data. Until they do, the node of the
-    /// first store passes their calls on.
+    /// Redirects the source's links to the destination. Until then, the source's node forwards their calls.
     async fn change_links(&self, client: &Client) -> Result<Vec<LinkInfo>> {
         let links: LinksReply = client.get("/v1/links").await?;
         let (mut moved, mut failed) = (Vec::new(), Vec::new());
@@ -132,7 +131,7 @@ impl Copy {
         Ok(moved)
     }
 
-    /// What has become of it, in words.
+    /// The result as text.
     fn told(&self, done: &CopyStatus, moved: &[LinkInfo]) -> String {
         let (from, to) = (&self.from, &self.to);
         let CopyStatus::Copied { count, not_compared, switched } = done else {
@@ -165,10 +164,10 @@ impl Copy {
         text + &notes(&remarks)
     }
 
-    /// What to change in the manifest of an app, so that it says the same as its links.
+    /// Advice on how to make the app's manifest match the redirected link.
     fn remark(&self, link: &LinkInfo) -> Option<String> {
         let is_in_manifest = link.origin == SettingOrigin::Manifest || link.instead_of.is_some();
-        // A manifest has links within its app alone.
+        // A manifest only has links within its own app.
         let may_be_there = is_in_manifest && link.from.app == self.to.app;
         let LinkInfo { from, contract, name, .. } = link;
         let is_named = *name != LinkName::default();
@@ -188,7 +187,7 @@ fn key(link: &LinkInfo) -> LinkKey {
     LinkKey { from: from.clone(), contract: contract.clone(), name: name.clone() }
 }
 
-/// Why a node was not asked; of one that has no such question, what to do.
+/// Explains a failed request, with advice if the node does not support copying.
 fn refused(error: ClientError, node: NodeId, names: &Names) -> anyhow::Error {
     match error {
         ClientError::Refused(ApiError { error, kind: Some(ErrorKind::NotLinked) }) => {

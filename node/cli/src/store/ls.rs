@@ -19,10 +19,10 @@ use crate::NodeArgs;
 use crate::output::{print, print_json, shown, table};
 use crate::questions::Asker;
 
-/// How many nodes are asked at a time.
+/// The number of nodes that are queried concurrently.
 const ASKED_AT_ONCE: usize = 32;
 
-/// How long a node may take to count what is in its stores.
+/// Timeout for a node to count the contents of its stores.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
@@ -33,7 +33,7 @@ pub(crate) struct Ls {
     node: NodeArgs,
 }
 
-/// What of a store is on one node.
+/// The data of one store on one node.
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
     pub(super) store: ComponentId,
@@ -42,12 +42,12 @@ pub(super) struct Row {
     pub(super) reachable: bool,
     /// `home`, `undeclared`, `arriving`, `copy`, `switched` or `disputed`.
     pub(super) state: StoreState,
-    /// The provider that answers in the place of one that is switched.
+    /// The provider that it was switched to, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) switched_to: Option<ComponentId>,
     /// Whether damage was found in it.
     pub(super) damaged: bool,
-    /// The number of keys, rows or objects; `null` where the node has not said it.
+    /// The number of keys, rows or objects; `null` if the node has not reported it.
     pub(super) entries: Option<u64>,
     /// The bytes of keys and values.
     pub(super) bytes: Option<u64>,
@@ -59,7 +59,7 @@ impl Ls {
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let apps: AppsReply = client.get("/v1/apps").await?;
         let (mut rows, failed) = stored(&self.node, &nodes, self.app.as_ref()).await?;
-        // What an app declares is listed too where its home does not answer, or has nothing yet.
+        // A declared store is listed even if its home does not respond, or has no data yet.
         let known: BTreeSet<(ComponentId, NodeId)> =
             rows.iter().map(|row| (row.store.clone(), row.node)).collect();
         let providers = apps.apps.iter().flat_map(|app| &app.providers);
@@ -105,7 +105,7 @@ impl Ls {
     }
 }
 
-/// What all nodes have of stores, and which of them did not say it.
+/// The stores on all nodes, and the nodes that did not respond.
 pub(super) async fn stored(
     args: &NodeArgs,
     nodes: &NodesReply,

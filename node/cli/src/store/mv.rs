@@ -39,7 +39,7 @@ impl Mv {
         if !self.node.json {
             eprint!("{}", notes(&plan.notes));
         }
-        // It goes to the present home, which publishes it once the data is there.
+        // The record goes to the current home, which publishes it once the data has moved.
         let record =
             drafts.into_iter().next().map(|draft| self.sign(draft, &plan, to)).transpose()?;
         let request = MoveStore { to, record };

@@ -1,4 +1,4 @@
-//! How far a store is on its way.
+//! Shows the progress of moving or copying a store.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
@@ -7,10 +7,10 @@ use wattle_node_local::store_report::StoreSize;
 
 use super::bytes;
 
-/// How often progress is told in a line of its own, where the output is no terminal.
+/// Interval between two progress lines, if the output is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Shows how far a move or a copy is: in one line of a terminal, or now and then in a line of a log.
+/// Shows progress: in one updating line on a terminal, and otherwise in occasional lines.
 pub(super) struct Progress {
     begun: Instant,
     is_terminal: bool,
@@ -23,7 +23,7 @@ impl Progress {
         Self { begun: Instant::now(), is_terminal, told: None }
     }
 
-    /// So much is copied, of so much where that is known.
+    /// Shows the amount copied, and the total if it is known.
     pub(super) fn show(&mut self, done: StoreSize, of: Option<StoreSize>) {
         let millis = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
         let rate = bytes(done.bytes.saturating_mul(1000) / millis);
@@ -39,7 +39,7 @@ impl Progress {
         });
     }
 
-    /// Tells it, unless it was told something a moment ago.
+    /// Prints a progress line, unless one was printed very recently.
     pub(super) fn tell(&mut self, line: impl FnOnce() -> String) {
         let pause = if self.is_terminal { Duration::from_millis(100) } else { LINE_INTERVAL };
         if self.told.is_some_and(|told| told.elapsed() < pause) {

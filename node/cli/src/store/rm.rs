@@ -79,7 +79,7 @@ impl Rm {
         }
     }
 
-    /// Asks an operator at a terminal; anybody else has to have said `--yes`.
+    /// Prompts for confirmation on a terminal; otherwise `--yes` is required.
     fn confirm(&self, rows: &[Row], names: &Names) -> Result<()> {
         if self.yes {
             return Ok(());

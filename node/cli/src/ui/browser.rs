@@ -1,14 +1,14 @@
-//! Opens the user's browser, where there is one.
+//! Opens the user's browser, if there is one.
 
 use std::env;
 use std::process::Stdio;
 
 use tokio::process::Command;
 
-/// Opens `link`, or says that the user has to.
+/// Opens `link`, or asks the user to.
 pub(super) fn open(link: &str) {
     let has_screen = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| env::var_os(name).is_some());
-    // A browser that runs as root is no browser to look at other pages with.
+    // A browser must not run as root, since it would be used for other sites too.
     let is_root = rustix::process::geteuid().is_root();
     let opened = has_screen && !is_root && start(link).is_ok();
     if !opened {
@@ -19,6 +19,6 @@ pub(super) fn open(link: &str) {
 fn start(link: &str) -> std::io::Result<()> {
     let mut command = Command::new("xdg-open");
     command.arg(link).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    // Ctrl-C ends the page, and not the browser.
+    // Ctrl-C stops the dashboard, but not the browser.
     command.process_group(0).spawn().map(drop)
 }

@@ -1,4 +1,4 @@
-//! What the page shows, as a node answers it.
+//! Fetches the dashboard's data from a node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use crate::deploy::urls::urls;
 use crate::questions::Asker;
 use crate::{NodeArgs, audit, call_stats, logs};
 
-/// How long the nodes may take to say how many calls they have made.
+/// Timeout for the nodes to report their call counters.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// So many lines of a log are shown that were there before.
+/// The number of past log lines that are shown.
 const LAST_LINES: usize = 200;
 
-/// So many lines may wait for the browser. One that is slower than the log gets its end, and reads it anew.
+/// Maximum number of lines that wait for the browser. If it falls behind, the stream ends and it reconnects.
 const MAX_WAITING_LINES: usize = 4096;
 
-/// So many entries of the audit log are shown.
+/// The number of audit log entries that are shown.
 const LAST_ENTRIES: usize = 1000;
 
-/// The node that a command speaks to.
+/// The node that the command is connected to.
 pub(super) struct NodeSource {
     args: Arc<NodeArgs>,
 }
@@ -46,7 +46,7 @@ impl NodeSource {
         let client = self.args.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let apps: AppsReply = client.get("/v1/apps").await?;
-        // Older nodes don't say it.
+        // Older nodes don't report it.
         let survival = client.get::<Value>("/v1/survive").await.ok();
         let survival = survival.and_then(|said| {
             Some(format!("{}.", said.get("summary")?.as_str()?.trim_end_matches('.')))
@@ -85,7 +85,7 @@ impl NodeSource {
     }
 }
 
-/// Where an app answers on the node at hand, for requests to any host.
+/// An app's URLs on the connected node, for routes that match any host.
 fn urls_of(app: &AppInfo, nodes: &NodesReply) -> Vec<String> {
     let here: Vec<NodeId> =
         nodes.nodes.iter().filter(|node| node.is_self).map(|node| node.id).collect();
@@ -93,7 +93,7 @@ fn urls_of(app: &AppInfo, nodes: &NodesReply) -> Vec<String> {
     urls.filter(|url| here.contains(&url.node) && url.host.is_none()).map(|url| url.url).collect()
 }
 
-/// The calls from each node to others. Whoever may ask about any app may ask that.
+/// The calls from each node to its peers. Anyone who may query any app may query these.
 async fn find_peer_calls(
     asker: &Asker,
     nodes: &NodesReply,
@@ -113,7 +113,7 @@ async fn find_peer_calls(
     Ok(peers)
 }
 
-/// Not one of those that say something of the page's own session.
+/// Uses a status that the dashboard can't mistake for a problem with its session.
 fn failed(error: anyhow::Error) -> SourceError {
     SourceError { status: StatusCode::BAD_GATEWAY, why: format!("{error:#}") }
 }
@@ -150,7 +150,7 @@ impl MeshSource for NodeSource {
     }
 }
 
-/// What all components log on the node that is asked.
+/// The logs of all components on the connected node.
 async fn lines_here(args: &NodeArgs) -> Result<BoxStream<'static, Result<Value, SourceError>>> {
     let path = format!("/v1/logs?lines={LAST_LINES}&follow=true");
     let lines = args.client()?.lines::<LogLine>(&path).await?;
@@ -158,14 +158,14 @@ async fn lines_here(args: &NodeArgs) -> Result<BoxStream<'static, Result<Value, 
     Ok(lines.map_err(failed).boxed())
 }
 
-/// What the components of an app log on all nodes.
+/// The logs of an app's components on all nodes.
 fn lines_of(args: Arc<NodeArgs>, app: AppName) -> BoxStream<'static, Result<Value, SourceError>> {
     let (queue, lines) = mpsc::channel(MAX_WAITING_LINES);
     let show = move |line: &logs::NodeLine| -> Result<()> {
         queue.try_send(serde_json::to_value(line)?).context("the browser does not read so fast")
     };
     let following = async move { logs::follow_app(&args, &app, LAST_LINES, show).await };
-    // It ends with the stream.
+    // The task ends with the stream.
     let following = AbortOnDropHandle::new(tokio::spawn(following));
     let lines = unfold((lines, Some(following)), |(mut lines, mut following)| async move {
         if let Some(line) = lines.recv().await {

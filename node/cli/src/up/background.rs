@@ -1,4 +1,4 @@
-//! Who looks after a node that runs in the background: systemd, for the machine or for its user, or nobody.
+//! Runs a node in the background: as a systemd service of the machine or the user, or as a plain process.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -18,7 +18,7 @@ use crate::user_keys::config_folder;
 
 const UNIT: &str = "wattle.service";
 
-/// Where packages and administrators put the unit of the machine's service (systemd.unit(5)).
+/// The folders in which packages and administrators install the system service's unit (systemd.unit(5)).
 const UNIT_FOLDERS: [&str; 4] = [
     "/etc/systemd/system",
     "/run/systemd/system",
@@ -26,44 +26,44 @@ const UNIT_FOLDERS: [&str; 4] = [
     "/usr/lib/systemd/system",
 ];
 
-/// A log that is longer than this starts over with the next start.
+/// A log larger than this starts over at the next start.
 const MAX_LOG: u64 = 16 << 20;
 
-/// The file in a data folder with the log of a node that nobody else looks after.
+/// The log file in the data folder, for a node that is not a service.
 pub(super) const LOG: &str = "node.log";
 
-/// Between two looks how a node is.
+/// Interval between two checks of a node's state.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// So long a node that was told to stop may take.
+/// Timeout for a node to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How a node runs in the background.
+/// The way in which a node runs in the background.
 #[derive(Debug)]
 pub(super) enum Background {
     /// As the machine's service.
     Machine,
     /// As a service of this user.
     User,
-    /// As a process that nobody starts again.
+    /// As a process that nothing restarts.
     Process(Option<Started>),
 }
 
-/// A node that was just started, and where what it has written since begins in its log.
+/// A node that was just started, and the offset of its output in the log.
 #[derive(Debug)]
 pub(super) struct Started {
     process: Child,
     log_start: u64,
 }
 
-/// Whether `wattle up -d` speaks of the node that is the machine's service.
+/// Whether `wattle up -d` manages the system service.
 pub(super) fn is_service_of_machine() -> bool {
     let has_unit = || UNIT_FOLDERS.iter().any(|folder| Path::new(folder).join(UNIT).exists());
     rustix::process::geteuid().is_root() && Path::new("/run/systemd/system").is_dir() && has_unit()
 }
 
 impl Background {
-    /// How the node with the data folder `data` runs.
+    /// Chooses the way to run the node with the data folder `data`.
     pub(super) fn of(data: &Path) -> Self {
         if is_service_of_machine() && data == Path::new(SERVICE_DATA) {
             return Self::Machine;
@@ -76,7 +76,7 @@ impl Background {
         }
     }
 
-    /// Starts the node. What it needs to know is in its data folder.
+    /// Starts the node, which reads its settings from its data folder.
     pub(super) fn start(&mut self, data: &Path) -> Result<()> {
         match self {
             Self::Machine => {
@@ -103,7 +103,7 @@ impl Background {
         }
     }
 
-    /// Why the node has ended instead of starting, if it has.
+    /// The reason why the node has exited during startup, if it has.
     pub(super) fn ended(&mut self, data: &Path) -> Result<Option<String>> {
         let (is_user, unit) = match self {
             Self::Process(None) => return Ok(None),
@@ -131,7 +131,7 @@ impl Background {
         Ok(Some(failure_in(&lines.unwrap_or_default())))
     }
 
-    /// Stops what was just started.
+    /// Stops the node that was just started.
     pub(super) fn stop(&mut self) {
         let stopped = match self {
             Self::Machine => systemctl(false, ["disable", "--now", UNIT]).map(drop),
@@ -142,7 +142,7 @@ impl Background {
                     let stop = id.map(|id| kill_process(id, Signal::TERM));
                     stop.transpose().map(drop).map_err(Into::into)
                 }
-                // Its id may be another one's by now.
+                // Its process id may have been reused by now.
                 _ => Ok(()),
             },
             Self::Process(None) => Ok(()),
@@ -152,7 +152,7 @@ impl Background {
         }
     }
 
-    /// Waits until the node that was stopped has ended. Says whether it has.
+    /// Waits until the stopped node has exited. Returns whether it has.
     pub(super) async fn has_stopped(&mut self) -> Result<bool> {
         // systemd has waited for it.
         let Self::Process(Some(started)) = self else { return Ok(true) };
@@ -166,7 +166,7 @@ impl Background {
         Ok(true)
     }
 
-    /// Until when the node runs, in words that go after "it runs".
+    /// A phrase about the node's lifetime, to follow "it runs".
     pub(super) fn lasts(&self) -> String {
         match self {
             Self::Machine => "and starts with this machine".into(),
@@ -262,7 +262,7 @@ fn systemctl<const N: usize>(user: bool, args: [&str; N]) -> Result<Output> {
     ran(&mut command)
 }
 
-/// Runs a command to its end. An error, if it fails.
+/// Runs a command to completion, and fails if it does.
 fn ran(command: &mut Command) -> Result<Output> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output =

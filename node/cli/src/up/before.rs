@@ -1,4 +1,4 @@
-//! What a data folder held before `wattle up -d`, to be put back where that comes to nothing.
+//! A snapshot of a data folder before `wattle up -d`, which is restored if that fails.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -20,7 +20,7 @@ pub(super) struct Before {
     settings: Option<Vec<u8>>,
     otel_variables: Option<Vec<u8>>,
     certificate: Option<Vec<u8>>,
-    /// The names of all that was there.
+    /// The names of the entries that existed.
     entries: BTreeSet<OsString>,
 }
 
@@ -54,14 +54,14 @@ impl Before {
         self.certificate.is_some()
     }
 
-    /// Puts back what the settings were.
+    /// Restores the previous settings.
     pub(super) fn put_back_settings(&self) {
         self.put_back_file(FILE, self.settings.as_deref());
         self.put_back_file(OtelVariables::FILE, self.otel_variables.as_deref());
     }
 
-    /// Puts everything back, after a mesh has refused the node, which does not run any more. A folder that was no
-    /// member's is none again: it can join any mesh.
+    /// Restores everything after a mesh has refused the node, which must have stopped. A folder that belonged to no
+    /// mesh can then join any mesh again.
     pub(super) fn put_back(&self) {
         self.put_back_settings();
         self.put_back_file(CERTIFICATE, self.certificate.as_deref());
@@ -87,7 +87,7 @@ impl Before {
     }
 }
 
-/// Says what stays there, if something does.
+/// Warns if a file could not be restored.
 fn told<E: Into<anyhow::Error>>(path: &Path, put_back: Result<(), E>) {
     let Err(error) = put_back else { return };
     let error: anyhow::Error = error.into();

@@ -1,4 +1,4 @@
-//! `wattle up -d`: from nothing to a node that goes on by itself.
+//! `wattle up -d`: sets up a node, and starts it in the background.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -23,27 +23,27 @@ use crate::output::print;
 use crate::settings::{self, FILE, InEffect};
 use crate::user_keys::UserKeys;
 
-/// Where apps are served unless something else is said: the first of these ports that is free.
+/// The default HTTP ports. The first free one is used.
 const HTTP_PORTS: std::ops::Range<u16> = 8080..8100;
 
-/// After so long without an answer the operator is told that it takes time.
+/// Delay after which the user is told that the node is still starting.
 const SLOW_START_NOTICE_DELAY: Duration = Duration::from_secs(10);
 
-/// A node's way into a mesh.
+/// The way in which a node is admitted to a mesh.
 struct Admission {
     mesh: MeshId,
-    /// The key of that mesh, where the operator has it.
+    /// The key of that mesh, if the operator has it.
     authority: Option<(Authority, PathBuf)>,
-    /// Whether it is made just now.
+    /// Whether the mesh is being created now.
     is_new_mesh: bool,
-    /// Whether the node came by an invitation, now or before: the mesh was there, and has its admin.
+    /// Whether the node joined by an invitation, now or earlier. The mesh then already has its admin.
     is_guest: bool,
-    /// Where the mesh is, if the node is invited now.
+    /// The addresses of the mesh, if the node is invited now.
     invited_to: Option<Vec<JoinTarget>>,
 }
 
 pub(super) async fn run(mut complete: Complete) -> Result<()> {
-    // Keys pass through here: nothing of them goes to a file in a crash.
+    // Keys pass through here, so disable core dumps.
     let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
     // The process in the background has another working directory.
     complete.options.data = std::path::absolute(&complete.options.data)?;
@@ -84,7 +84,7 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
                 Ok(()) => started(&client, &mut background, &data).await,
                 Err(error) => Err(error),
             };
-            // As if nothing had been said.
+            // Discard this attempt's settings on failure.
             let nodes = nodes.inspect_err(|_| before.put_back_settings())?;
             let nodes = match &admission.invited_to {
                 None => nodes,
@@ -110,7 +110,7 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
         && *path == user_keys.mesh_key_path()
         && !admission.is_guest
     {
-        // Also where an earlier attempt had made the key, and no more.
+        // This also covers an earlier attempt that only created the key.
         let is_new = admission.is_new_mesh;
         admission.is_new_mesh = ownership::claim(&client, authority, &user_keys, is_new).await?;
     }
@@ -146,7 +146,7 @@ fn warn_of_edits(complete: &Complete, data: &Path) {
     }
 }
 
-/// Gives the node all that it needs to start by itself: a certificate and settings.
+/// Saves everything that the node needs to start by itself: a certificate and settings.
 fn prepare(complete: &mut Complete, user_keys: &UserKeys, before: &Before) -> Result<Admission> {
     let Complete { options, settings, known } = complete;
     if !before.has_settings() && ["http", "https"].iter().all(|name| settings.get(name).is_none()) {
@@ -163,7 +163,7 @@ fn prepare(complete: &mut Complete, user_keys: &UserKeys, before: &Before) -> Re
     let addresses = up.join.len();
     let certificate = process::admit(&mut up)?;
     let mesh = certificate.body.mesh;
-    // The invitation says where the mesh is.
+    // The invitation has the addresses of the mesh.
     if up.join.len() > addresses {
         settings.say("join", up.join.iter().map(ToString::to_string).collect());
     }
@@ -205,7 +205,7 @@ fn free_http() -> Result<String> {
     Ok(format!("0.0.0.0:{port}"))
 }
 
-/// Waits until the node answers. Where it ends instead, or the operator gives up, nothing goes on.
+/// Waits until the node responds. If it exits or the user interrupts, nothing is left running.
 async fn started(client: &Client, background: &mut Background, data: &Path) -> Result<NodesReply> {
     let begun = Instant::now();
     let mut is_told = false;
@@ -233,7 +233,7 @@ async fn started(client: &Client, background: &mut Background, data: &Path) -> R
     }
 }
 
-/// What the operator should know.
+/// The summary for the operator.
 fn report(
     nodes: &NodesReply,
     admission: &Admission,
@@ -275,7 +275,7 @@ fn report(
     Ok(text)
 }
 
-/// Where this machine reaches what listens on `http`.
+/// The URL at which this machine reaches the listen address `http`.
 fn url(http: &str) -> String {
     match http.strip_prefix("0.0.0.0:").or_else(|| http.strip_prefix("[::]:")) {
         Some(port) => format!("http://localhost:{port}, on all addresses of this machine"),

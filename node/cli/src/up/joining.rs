@@ -1,4 +1,4 @@
-//! What becomes of a node that was invited: others admit it, or refuse it, or nobody answers.
+//! Waits for an invited node to be admitted or refused, or to time out.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use wattle_node_daemon::process::DEFAULT_PORT;
 
 use super::background::POLL_INTERVAL;
 
-/// So long an invited node has to reach another one before the operator is told that it does not.
+/// Timeout for an invited node to reach another one, after which the operator is told.
 const MEETING_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// So long the others have to admit a node that one refuses: they may not know the same.
+/// The time for other nodes to admit a node that one has refused. Their records may differ.
 const SECOND_OPINION_TIME: Duration = Duration::from_secs(2);
 
-/// How it went.
+/// The outcome of joining.
 #[derive(Debug)]
 pub(super) enum Joining {
-    /// It is connected, or goes on trying.
+    /// The node is connected, or keeps trying.
     GoesOn(NodesReply),
     /// The mesh refuses it, for this reason.
     Refused(String),
@@ -62,8 +62,8 @@ pub(super) async fn join(
     }
 }
 
-/// Why a mesh does not take the node. Nodes of other meshes count where the invitation leads: at all of its addresses, or,
-/// when the time `is_over`, at one.
+/// The reason why a mesh refuses the node. Nodes of other meshes count if they are at all of the invitation's
+/// addresses or, once the time `is_over`, at one.
 fn refusal(refused_by: &[RefusalInfo], invited_to: &[JoinTarget], is_over: bool) -> Option<String> {
     if let Some(RefusalInfo { node, reason, .. }) = refused_by.iter().find(|one| !one.other_mesh) {
         let remedy = remedy(reason);
@@ -88,7 +88,7 @@ fn refusal(refused_by: &[RefusalInfo], invited_to: &[JoinTarget], is_over: bool)
 
 const ASK_AGAIN: &str = "Ask for another invitation: `wattle invite` prints one, on the machine where the mesh was made";
 
-/// What helps against a refusal, which is in the words of a node of any version.
+/// Advice for a refusal, whose text may come from a node of any version.
 fn remedy(reason: &str) -> String {
     if Reason::NodeRevoked.matches(reason) {
         ", and stays out. To join as a new one, move its data folder away, or name another one with --data".into()
@@ -99,7 +99,7 @@ fn remedy(reason: &str) -> String {
     }
 }
 
-/// What to look at where nobody has answered.
+/// Advice for the case that no node has responded.
 pub(super) fn silence(invited_to: &[JoinTarget]) -> String {
     let addresses: Vec<String> = invited_to.iter().map(JoinTarget::host_and_port).collect();
     match addresses.is_empty() {
@@ -114,7 +114,7 @@ pub(super) fn silence(invited_to: &[JoinTarget]) -> String {
     }
 }
 
-/// An error, unless a node that runs already has joined the mesh to which it is invited.
+/// Fails unless the running node has already joined the mesh of the invitation.
 pub(super) fn joined_before(
     nodes: &NodesReply,
     mesh: MeshId,

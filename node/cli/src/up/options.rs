@@ -1,4 +1,4 @@
-//! What `wattle up` is told, in its final form.
+//! The parsed options of `wattle up`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -186,7 +186,7 @@ impl Options {
         }
     }
 
-    /// The same as the node takes it.
+    /// Converts them into the node's options.
     pub(super) fn read(self) -> Result<UpOptions> {
         let variables = OtelVariables::load(&self.data).unwrap_or_else(|error| {
             tracing::warn!("ignoring the saved OTEL_* variables: {error:#}");
@@ -271,7 +271,7 @@ fn node_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// What the machine is called, or nothing that says more than that it has no name.
+/// The machine's host name, or `node` if that is not a valid node name.
 pub(super) fn machine_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     if names::is_name(&name) { name } else { "node".into() }
@@ -284,7 +284,7 @@ fn network(text: &str) -> Result<IpNet, String> {
     text.parse().or_else(|_| address(text)).map_err(|_| expected.into())
 }
 
-/// IP:PORT, or a port of this machine alone.
+/// Parses IP:PORT, or a port on loopback.
 fn metrics_address(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<u16>() {
         Ok(port) => Ok((Ipv4Addr::LOCALHOST, port).into()),

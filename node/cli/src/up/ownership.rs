@@ -1,5 +1,5 @@
-//! Whose mesh it is that `wattle up -d` has made: its owner is the admin, and what the owner signs runs on every node. A
-//! node that is stolen can then declare nothing.
+//! Sets the owner of a mesh that `wattle up -d` has created. The owner is the admin, and components that the owner
+//! signs run on every node. A stolen node can then declare nothing.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use wattle_node_api::{Client, OperatorsReply};
 use crate::operator::{prints, put};
 use crate::user_keys::UserKeys;
 
-/// So long the records of a mesh that was there before may need to arrive.
+/// Maximum wait for the records of an existing mesh to arrive.
 const RECORD_ARRIVAL_TIME: Duration = Duration::from_secs(3);
 
-/// Makes the owner of `user_keys` the admin of the mesh of `authority`, and a publisher, unless it
-/// has an admin. Says whether it did.
+/// Makes the owner of `user_keys` the admin of the mesh of `authority`, and a publisher, unless it has an admin.
+/// Returns whether it did.
 pub(super) async fn claim(
     client: &Client,
     authority: &Authority,
@@ -50,7 +50,7 @@ pub(super) async fn claim(
     let records = [
         (RecordKey::Publisher(publisher), RecordBody::Publisher(Box::new(trusted))),
         (RecordKey::Admin(operator), RecordBody::Admin(admin)),
-        // Last: it says that all of it was done.
+        // This record is last, because it marks the setup as complete.
         (
             RecordKey::OperatorsOnly,
             RecordBody::OperatorsOnly(OperatorsOnlyPolicy {
@@ -64,7 +64,7 @@ pub(super) async fn claim(
     Ok(true)
 }
 
-/// What the operator is called on this machine, as far as that is a name here.
+/// The user's login name, if it is a valid name here.
 fn login_name() -> Result<LocalName> {
     let from = |name: &str| std::env::var(name).ok()?.to_lowercase().parse().ok();
     match from("SUDO_USER").or_else(|| from("USER")) {

@@ -10,7 +10,7 @@ use super::{Complete, NO_SETTINGS, command, options::machine_name};
 use crate::output::print;
 use crate::settings::{Origin, written};
 
-/// Prints all settings as they would stand in a file, each with where it is from.
+/// Prints all settings in the syntax of the file, each with its source.
 pub(super) fn show(complete: &Complete) -> Result<()> {
     let data = complete.options.data.display();
     let mut text = format!("# the node with the data folder {data}\n");

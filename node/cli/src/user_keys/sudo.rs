@@ -1,4 +1,4 @@
-//! Who is behind sudo.
+//! Finds the user who invoked sudo.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::process::Command;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) home: PathBuf,
-    /// Those of the user and of their group.
+    /// The user id and the group id.
     pub(super) ids: (u32, u32),
 }
 
@@ -19,14 +19,14 @@ impl Account {
         }
         let number = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
         let account = number("SUDO_UID").filter(|id| *id != 0).and_then(Self::of)?;
-        // Root's or the user's own, as sudo is set up.
+        // `$HOME` is root's or the user's own, depending on sudo's configuration.
         let is_usual =
             |home: &Path| home == account.home || Self::of(0).is_some_and(|root| root.home == home);
         home.is_none_or(is_usual).then_some(account)
     }
 
     fn of(id: u32) -> Option<Self> {
-        // By the system's own rules (nsswitch.conf): not everybody stands in /etc/passwd.
+        // Use the system's own lookup (nsswitch.conf): not every user is listed in /etc/passwd.
         let output = Command::new("getent").args(["passwd", &id.to_string()]).output().ok()?;
         Self::read(&String::from_utf8(output.stdout).ok()?)
     }

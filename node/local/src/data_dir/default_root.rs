@@ -1,4 +1,4 @@
-//! Where a node's data is when no folder is named.
+//! The default data folder.
 
 use std::env;
 use std::ffi::OsString;
@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use super::{NODE_KEY, OPERATOR_KEY};
 
-/// Where the data is of those who have neither `$HOME` nor an entry in the system's list of users; and where version 0.1
-/// put it for all who lack `$HOME`.
+/// The data folder of users who have neither `$HOME` nor an entry in the user database. Version 0.1 used it whenever
+/// `$HOME` was unset.
 const IN_CURRENT_FOLDER: &str = "wattle-data";
 
-/// `$WATTLE_DATA`, or below the user's data folder (XDG Base Directory Specification). Service managers and cron start
-/// programs without `$HOME`: then it is the home that the system has for the user.
+/// `$WATTLE_DATA`, or a folder below the user's data folder (XDG Base Directory Specification). Service managers and
+/// cron start programs without `$HOME`; then the home from the user database is used.
 pub(super) fn default_root() -> PathBuf {
     choose(|name| env::var_os(name), env::home_dir(), Path::new(IN_CURRENT_FOLDER))
 }
@@ -60,7 +60,7 @@ mod tests {
         assert_eq!(root(&[], Some("/home/ada")), below("/home/ada"));
         assert_eq!(root(&[("HOME", "")], Some("/home/ada")), below("/home/ada"));
         assert_eq!(root(&[], None), here);
-        // A user's folder of that name is none of a node's.
+        // An unrelated folder of that name is not a data folder.
         fs::create_dir(&here).unwrap();
         assert_eq!(root(&[], Some("/home/ada")), below("/home/ada"));
 

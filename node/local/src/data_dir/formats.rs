@@ -1,8 +1,8 @@
-//! The format of each thing in a data folder, by number: so a version that can't read one says so before it opens anything,
-//! and one that changes a format knows which it has before it.
+//! The format version of each kind of data in a data folder. A release that can't read a format fails before it opens
+//! anything, and one that changes a format knows which it finds.
 //!
-//! The file `formats` has a line for each, `NAME NUMBER`. Without the file, as in a folder of version 0.1, all are the
-//! first.
+//! The file `formats` has a line `NAME NUMBER` for each. Without the file, as in a folder of version 0.1, all formats
+//! are the first.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -19,7 +19,7 @@ const CHECKSUMS: &str = "checksums";
 /// The file beside an SQL database with the checksums of its pages, which version 0.2 leaves outdated.
 const SQL_CHECKSUMS: &str = "checksums";
 
-/// What this version writes, and the newest that it reads.
+/// The formats that this release writes, which are also the newest that it reads.
 const OWN: [(&str, u32); 13] = [
     (CHECKSUMS, 1),
     ("artifacts", 1),
@@ -36,7 +36,7 @@ const OWN: [(&str, u32); 13] = [
     ("versions", 1),
 ];
 
-/// Checks that all formats in the folder can be read, and stores which they are.
+/// Checks that all formats in the folder can be read, and records the formats in use.
 pub(super) fn check(root: &Path) -> Result<()> {
     let path = root.join(FILE);
     let text = read_lines(&path)?;
@@ -54,7 +54,7 @@ pub(super) fn check(root: &Path) -> Result<()> {
                 root.display(),
                 env!("CARGO_PKG_VERSION")
             ),
-            // A later version keeps something here that this one does not touch.
+            // Data of a later version, which this one does not touch.
             None => others.extend([line, "\n"]),
         }
     }

@@ -1,4 +1,4 @@
-//! Small files of a data folder that have a line for each thing: `NAME VALUE`.
+//! Small files in a data folder with lines of the form `NAME VALUE`.
 
 use std::fmt::Display;
 use std::fs;
@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 
 use super::replace_file;
 
-/// The text of such a file; empty where there is none.
+/// The text of such a file; empty if it is missing.
 pub fn read_lines(path: &Path) -> Result<String> {
     match fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),

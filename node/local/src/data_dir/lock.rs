@@ -1,8 +1,8 @@
-//! Who may work on a data folder: one node at a time, and only a version of Wattle that can read all of it.
+//! The lock on a data folder: one node at a time, and only a version of Wattle that can read all of it.
 //!
-//! `lock` is a file as long as version 0.1 can read the folder. Before anything is written there that it can't, a folder
-//! takes the place of that file, with a file in it that is named after the version which is needed: version 0.1 then
-//! stops before it opens anything, with an error that names the path.
+//! `lock` is a file as long as version 0.1 can read the data folder. Before a newer format is written, the file is
+//! replaced by a folder that contains a file named after the required version. Version 0.1 then stops before it opens
+//! anything, with an error that names the path.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
@@ -18,19 +18,19 @@ use super::{make_private_folder, replace_file};
 
 const LOCK: &str = "lock";
 
-/// What is to take its place, until it does.
+/// The temporary name of the folder that replaces the lock file.
 const NEXT: &str = "lock.next";
 
-/// How the file begins whose name ends with the version that is needed: `needs-wattle-0.2`.
+/// The prefix of the file that names the required version: `needs-wattle-0.2`.
 const NEEDS: &str = "needs-wattle-";
 
 /// A version of Wattle, as far as formats depend on it: its first two numbers.
 pub type Release = (u32, u32);
 
-/// A process keeps its lock for some moments after it has said that its node stopped, and the next start may come at once.
+/// Maximum wait for the lock. A process holds it briefly after reporting that its node has stopped.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Held while a node runs on a folder: two on one would be one identity in two places.
+/// Held while a node runs on a folder. Two nodes on one folder would share an identity.
 #[derive(Debug)]
 pub struct DataDirLock {
     root: PathBuf,
@@ -38,8 +38,8 @@ pub struct DataDirLock {
 }
 
 impl DataDirLock {
-    /// Keeps other nodes off the folder until this is dropped. An error if there is one already, or if the folder
-    /// needs a later version than `own`.
+    /// Locks the folder until this is dropped. Fails if another node holds the lock, or if the folder needs a later
+    /// version than `own`.
     pub(super) fn take(root: &Path, own: Release) -> Result<Self> {
         let path = root.join(LOCK);
         let opened = match path.is_dir() {
@@ -62,8 +62,7 @@ impl DataDirLock {
         }
     }
 
-    /// From when this returns on, versions before `release` leave the folder alone. To be called before anything is
-    /// written that they can't read.
+    /// Makes versions before `release` refuse the folder. Call it before writing anything that they can't read.
     pub fn require(&self, release: Release) -> Result<()> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let (path, name) = (self.root.join(LOCK), format!("{NEEDS}{}.{}", release.0, release.1));
@@ -76,13 +75,13 @@ impl DataDirLock {
         }
         let next = self.root.join(NEXT);
         let replace = || -> Result<File> {
-            // What a crash has left there may be either of the two.
+            // A crash may have left either a file or a folder.
             let _ = fs::remove_file(&next);
             make_private_folder(&next)?;
             replace_file(&next.join(&name), text.as_bytes())?;
             let folder = File::open(&next)?;
             flock(&folder, FlockOperation::NonBlockingLockExclusive)?;
-            // At once, where the file system can: so there is no moment at which another node finds nothing.
+            // Swap atomically if the file system can, so that another node never finds the lock missing.
             match renameat_with(CWD, &next, CWD, &path, RenameFlags::EXCHANGE) {
                 Ok(()) => fs::remove_file(&next)?,
                 Err(_) => {
@@ -96,13 +95,13 @@ impl DataDirLock {
         let folder = replace().with_context(|| {
             format!("can't mark {} as one that earlier versions can't read", self.root.display())
         })?;
-        // The file that was there stays locked as well: another process may have opened it a moment ago.
+        // The old file stays locked too: another process may have just opened it.
         held.push(folder);
         Ok(())
     }
 }
 
-/// Whether `own` is as late as all that the folder asks for.
+/// Fails if the folder requires a later release than `own`.
 fn check_release(root: &Path, lock: &Path, own: Release) -> Result<()> {
     let entries = match fs::read_dir(lock) {
         Ok(entries) => entries,
@@ -112,7 +111,7 @@ fn check_release(root: &Path, lock: &Path, own: Release) -> Result<()> {
     let names = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
     let needed: Vec<String> =
         names.filter_map(|name| name.strip_prefix(NEEDS).map(Into::into)).collect();
-    // A name that can't be read is one of a version to come.
+    // An unparsable name belongs to a future version.
     let is_later = |needed: &&String| release(needed).is_none_or(|needed| needed > own);
     match needed.iter().filter(is_later).max_by_key(|needed| release(needed)) {
         None => Ok(()),
@@ -172,14 +171,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let lock = DataDirLock::take(folder.path(), OWN).unwrap();
         assert!(folder.path().join(LOCK).is_file());
-        // As a crash in the middle may leave it.
+        // The state after a crash in the middle.
         fs::write(folder.path().join(NEXT), "").unwrap();
         lock.require(OWN).unwrap();
         lock.require((0, 4)).unwrap();
         drop(lock);
         assert!(folder.path().join("lock/needs-wattle-0.2").is_file());
         assert!(!folder.path().join(NEXT).exists());
-        // What version 0.1 does first.
+        // The first step of version 0.1.
         let opened = OpenOptions::new()
             .create(true)
             .truncate(false)

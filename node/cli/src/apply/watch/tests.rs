@@ -6,7 +6,7 @@ use super::*;
 
 const DEADLINE: Duration = Duration::from_secs(600);
 
-/// The report of an app with one running replica, and an update in this state on so many of 3 nodes.
+/// The report of an app with one running replica, and an update in the given state on some of 3 nodes.
 fn report(update: Option<(&str, usize)>) -> AppsReply {
     let node = NodeId::from_bytes([1; 32]);
     let web = json!({
@@ -20,7 +20,7 @@ fn report(update: Option<(&str, usize)>) -> AppsReply {
     serde_json::from_value(json!({ "apps": [shop] })).unwrap()
 }
 
-/// The verdict on a report that is the same at the start and after so many seconds.
+/// The verdict on a report that is unchanged after `seconds`.
 fn verdict(reply: &AppsReply, pause: bool, seconds: u64) -> Result<Option<State>, NotRunning> {
     let mut watch = Watch::new("shop".parse().unwrap(), "again".into(), None, pause, DEADLINE);
     watch.step(Duration::ZERO, reply)?;

@@ -1,4 +1,4 @@
-//! What came of a rehearsal, for an operator and for scripts.
+//! The result of a rehearsal, as text and as JSON.
 
 use std::fmt;
 
@@ -7,41 +7,41 @@ use wattle_contracts::id::ComponentId;
 
 use crate::output;
 
-/// What came of it.
+/// The result of a rehearsal.
 #[derive(Debug, Serialize)]
 pub(crate) struct Rehearsed {
     #[serde(flatten)]
     pub(crate) outcome: RehearsalOutcome,
-    /// What was otherwise than in the mesh.
+    /// The differences from the real mesh.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) notes: Vec<String>,
 }
 
-/// How it would end.
+/// The predicted outcome of the update.
 #[derive(Debug, Serialize)]
 #[serde(tag = "outcome", rename_all = "kebab-case")]
 pub(crate) enum RehearsalOutcome {
     /// There was nothing to rehearse.
     Skipped { why: &'static str },
-    /// However it went, all nodes ran the same version afterwards.
+    /// All nodes ran the same version after every rehearsal.
     Safe { rehearsals: u64 },
-    /// The same, but too little of the app's code ran to judge the new version itself.
+    /// Like `Safe`, but too little of the app's code ran to judge the new version itself.
     Inconclusive {
         rehearsals: u64,
         /// The components that had to run and did not. Empty if none of the app's code ran.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         untested: Vec<ComponentId>,
     },
-    /// The same, and that is the version before: the new one fails although nothing else does.
+    /// All nodes rolled back: the new version fails even without faults.
     GoesBack { why: String, rehearsals: u64 },
-    /// The new version fails, and the app leaves it to the operators to go back.
+    /// The new version fails, and the app leaves the rollback to the operators.
     Stops { why: String },
-    /// Once, something did not hold.
+    /// A promise was broken in one rehearsal.
     Unsafe {
         seed: u64,
-        /// What happened, in order.
+        /// The events, in order.
         sequence: Vec<String>,
-        /// The command that does the same again.
+        /// The command that replays the run.
         replay: String,
     },
 }

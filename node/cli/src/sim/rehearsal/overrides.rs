@@ -1,4 +1,4 @@
-//! What operators have set in the place of an app's own links and values: it holds for every version.
+//! Operators' overrides of an app's links and values, which apply to every version.
 
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::manifest::Manifest;
@@ -6,8 +6,8 @@ use wattle_node_api::SettingOrigin;
 
 use crate::sim::undeclare::{Around, in_manifest};
 
-/// Lays it over a new version. Gives back the components with a link that can't stand in a manifest, each with where
-/// that leads.
+/// Applies the overrides to a new version. Returns the components with a link that a manifest can't express, each
+/// with the link's target.
 pub(super) fn lay_over(
     next: &mut Manifest,
     around: &Around<'_>,

@@ -21,25 +21,26 @@ use super::{DECLARED_AT, Topology};
 use crate::sim::from_mesh::parse;
 use crate::sim::{apart, bar, stores};
 
-/// So many rehearsals take some seconds, in a mesh of up to so many nodes; in a larger one, fewer do.
+/// The default number of rehearsals, and the mesh size up to which it applies. A larger mesh gets fewer, so that they
+/// still take only seconds.
 const USUAL_SEEDS: usize = 10;
 const USUAL_NODES: usize = 10;
 
-/// When something goes wrong, in milliseconds since the start: from just before the new version is declared until nodes
-/// have had the time to change over one after the other.
+/// The start of a fault, in milliseconds: from just before the new version is declared until the rollout has had time
+/// to finish.
 const FAULT_AT_MILLIS: RangeInclusive<u64> = 28_000..=50_000;
-/// For how long, in milliseconds: until long before the update's deadline, or until after it.
+/// The duration of a fault, in milliseconds. It may end long before the update's deadline, or after it.
 const FAULT_MILLIS: RangeInclusive<u64> = 2_000..=90_000;
-/// Twice the deadline after the new version was declared, and two minutes more, however an update ends it has ended
-/// everywhere: then it is looked at.
+/// The length of a run: until twice the deadline after the declaration, plus two minutes. By then the update has
+/// ended everywhere, and the result is checked.
 const RUN: Duration = Duration::from_secs(285);
 
-/// What must hold of an update. The other promises are about load, of which there is none.
+/// The promises that an update must keep. The others are about load, and a rehearsal has none.
 const PROMISES: [&str; 3] = ["converge", "records-kept", "one-version"];
 /// The scenario's file.
 const SCENARIO: &str = "mesh.toml";
 
-/// Why a component may fail here and not in the mesh.
+/// The reasons why a component may fail in a rehearsal but not in the mesh.
 const OTHERWISE: &str =
     "in a rehearsal, stores are empty, and secrets and values of nodes are their own names";
 
@@ -47,7 +48,7 @@ const OTHERWISE: &str =
 pub(super) struct Script {
     text: String,
     manifests: BTreeMap<String, String>,
-    /// The components that are made up, with the reason where an operator wants to know it.
+    /// The components that are stubs, with the reason if the operator should see it.
     made_up: BTreeMap<ComponentId, Option<String>>,
 }
 
@@ -55,7 +56,7 @@ impl Script {
     pub(super) fn new(app: &str, mesh: &str, topology: &Topology) -> Self {
         let name = quoted(&format!("An update of {app} in the mesh {mesh}"));
         let run = RUN.as_secs();
-        // Who gossips by what code makes no difference to an update, and the stand-in takes half the time.
+        // The gossip implementation makes no difference to an update, and the stand-in takes half the time.
         let nodes = topology.nodes_and_links("gossip = \"stand-in\"\n");
         let text = format!(
             "name = {name}\nabout = \"Written by `wattle plan --rehearse`.\"\nrun = \"{run}s\"\n{nodes}\n[expect]\n{}",
@@ -64,19 +65,19 @@ impl Script {
         Self { text, manifests: BTreeMap::new(), made_up: BTreeMap::new() }
     }
 
-    /// Has an app declared; at the usual time, if none is given. The last one is the new version.
+    /// Declares an app, at the default time if none is given. The last one is the new version.
     pub(super) fn declare(&mut self, file: String, manifest: &Manifest, at: Option<Duration>) {
         self.text += &format!("\n[[app]]\nmanifest = {}\n", quoted(&file));
         self.text += &at.map(|at| format!("at = \"{}s\"\n", at.as_secs())).unwrap_or_default();
         self.manifests.insert(file, manifest.to_string());
     }
 
-    /// Has a component made up in all its versions.
+    /// Replaces all versions of a component with a stub.
     pub(super) fn make_up(&mut self, component: ComponentId, why: Option<String>) {
         self.made_up.insert(component, why);
     }
 
-    /// Runs it once without faults, where only the new version can fail, and then with so many seeds that each have some.
+    /// Runs once without faults, so that only the new version can fail, and then with faults for each seed.
     pub(super) fn rehearse(mut self, seeds: Option<u64>) -> Result<Rehearsed> {
         let code = self.load()?;
         let scenario = self.with(&[])?;
@@ -92,7 +93,7 @@ impl Script {
         }
         let untested = untested(&scenario);
         let outcome = match failure {
-            // Nodes with different versions are what the app has asked for.
+            // The app has disabled automatic rollback, so mixed versions are expected.
             Some(why) if new.is_some_and(|new| new.update.is_manual) => {
                 RehearsalOutcome::Stops { why }
             }
@@ -109,7 +110,7 @@ impl Script {
         Ok(Rehearsed { outcome, notes })
     }
 
-    /// The real components, if some can be run here. The others are made up from now on.
+    /// Loads the real components that can run here. The others become stubs.
     fn load(&mut self) -> Result<Option<Code>> {
         let scenario = self.with(&[])?;
         let spinner = ProgressBar::new_spinner().with_message("compiling the components");
@@ -121,7 +122,7 @@ impl Script {
         Ok((!code.is_empty()).then_some(code))
     }
 
-    /// What is otherwise than in the mesh. `new` is the new version, if real components run.
+    /// The differences from the real mesh. `new` is the new version, if real components run.
     fn notes(&self, new: Option<&Declared>) -> Vec<String> {
         let made_up = self.made_up.iter().filter_map(|(id, why)| Some((id, why.as_ref()?)));
         let made_up: Vec<String> = made_up.map(|(id, why)| format!("`{id}` ({why})")).collect();
@@ -133,7 +134,8 @@ impl Script {
         made_up.into_iter().chain(unasked).collect()
     }
 
-    /// Looks for a seed with which something does not hold. `failure` is why the new version fails anyway, if it does.
+    /// Searches for a seed that breaks a promise. `failure` is the reason why the new version fails anyway, if it
+    /// does.
     fn explore(
         &self,
         scenario: &Scenario,
@@ -184,7 +186,7 @@ impl Script {
         self.text.clone() + &made_up.collect::<String>() + faults
     }
 
-    /// Writes it with these faults into a folder of its own, where it stays.
+    /// Writes the scenario with these faults into a new folder, which is kept.
     fn write(&self, faults: String) -> Result<PathBuf> {
         let folder = tempfile::Builder::new().prefix("wattle-rehearsal-").tempdir();
         let folder = folder.context("can't make a folder for the scenario")?.keep();
@@ -199,14 +201,14 @@ impl Script {
     }
 }
 
-/// What must hold, and by when, as a scenario has it.
+/// The expectations and their deadlines, in the syntax of a scenario.
 fn expected() -> String {
     let off = oracle::NAMES.iter().filter(|name| !PROMISES.contains(name));
     let off: Vec<String> = off.map(|name| quoted(name)).collect();
     format!("converge = \"60s\"\nplace = \"60s\"\noff = [{}]\n", off.join(", "))
 }
 
-/// The made-up components on which the verdict depends: those that the update changes, and those that use SQL.
+/// The stubs on which the verdict depends: those that the update changes, and those that use SQL.
 fn untested(scenario: &Scenario) -> Vec<ComponentId> {
     let [.., Declared { app: old, .. }, Declared { app: new, .. }] = scenario.apps.as_slice()
     else {
@@ -231,17 +233,17 @@ fn run_without_faults(scenario: &Scenario, code: &Code) -> Outcome {
     apart(|| wattle_sim::run(scenario, &options, |_| {}))
 }
 
-/// How many rehearsals take some seconds in a mesh of so many nodes.
+/// The number of rehearsals that take a few seconds in a mesh of this size.
 fn usual_seeds(nodes: usize) -> u64 {
     let seeds = USUAL_SEEDS * USUAL_NODES / nodes.max(USUAL_NODES);
     u64::try_from(seeds.max(2)).unwrap_or(2)
 }
 
-/// What goes wrong with this seed, as a scenario has it: a group or a node is cut off from the others, and a node crashes.
+/// The faults of a seed, in the syntax of a scenario: a partition of a group or a node, and a crash.
 fn draw(scenario: &Scenario, seed: u64) -> [String; 2] {
     let mut rng = Seeded::new(seed);
     let nodes: Vec<&String> = scenario.nodes.iter().map(|node| &node.name).collect();
-    // Where all are in one group, nobody is left to cut it off from.
+    // A single group can't be partitioned from anything.
     let groups = scenario.groups.keys().filter(|_| scenario.groups.len() > 1);
     let parts: Vec<&String> = groups.chain(nodes.iter().copied()).collect();
     let mut fault = |kind: &str, whom: &[&String]| {
@@ -253,7 +255,7 @@ fn draw(scenario: &Scenario, seed: u64) -> [String; 2] {
     [fault("cut", &parts), fault("crash", &nodes)]
 }
 
-/// What led to the first promise that was broken, and that.
+/// The events up to and including the first broken promise.
 fn sequence(found: &Found) -> Vec<String> {
     let faults = found.faults.iter().map(|fault| {
         (fault.at, format!("{} for {:?}", fault.text, fault.lasts.unwrap_or_default()))
@@ -316,7 +318,7 @@ mod tests {
         std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
     }
 
-    /// With a guest that answers as it is asked to.
+    /// Uses a guest whose response the request determines.
     #[test]
     fn a_new_version_that_fails_by_itself_is_foreseen() {
         let files = [guest("", "streamer"), guest(".", "streamer")];

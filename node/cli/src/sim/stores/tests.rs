@@ -69,7 +69,7 @@ impl Mesh {
         self.wait(30);
     }
 
-    /// Runs `act` while the home is cut off.
+    /// Runs `act` while the home is partitioned.
     fn partitioned(&mut self, act: impl FnOnce(&mut Self)) {
         let cuts = [(FRONT, HOME), (HOME, FRONT)]
             .map(|(from, to)| self.0.block(NodeSet::of([from]), NodeSet::of([to])));
