@@ -46,7 +46,7 @@ pub struct Client {
 pub enum ClientError {
     /// No node is listening on the socket.
     #[error(
-        "no node answers at {}: {why}. Is it running (wattle up)? For another data folder, say \
+        "no node answers at {}: {why}. Is it running (wattle up)? For another data folder, use \
          --data", .socket.display()
     )]
     NoNode {
@@ -57,15 +57,15 @@ pub enum ClientError {
     },
     /// The user has no permission to open the socket of the system service.
     #[error(
-        "this machine's node is for root and for the group `wattle`: sudo adduser $USER wattle, and log in \
-         again ({} can't be opened)", .socket.display()
+        "this machine's node is only accessible to root and the group `wattle`: run sudo adduser \
+         $USER wattle, and log in again ({} can't be opened)", .socket.display()
     )]
     NotInGroup {
         /// The path of the API's socket.
         socket: PathBuf,
     },
     /// The remote node is unreachable, or a different node responded.
-    #[error("the node at {at} is not asked: {why}")]
+    #[error("can't connect to the node at {at}: {why}")]
     NotReached {
         /// The node's address.
         at: String,
@@ -90,7 +90,7 @@ pub enum ClientError {
     #[error("this was not signed, so nothing was changed: {0}")]
     Unsigned(String),
     /// The connection failed, or the response is invalid.
-    #[error("the node's answer can't be read: {0}")]
+    #[error("can't read the node's response: {0}")]
     Broken(String),
 }
 
@@ -253,7 +253,8 @@ impl Client {
         let (status, bytes) = self.exchange(method, path, body).await?;
         if status == StatusCode::ACCEPTED {
             let why =
-                "the node asks for a signature, where nothing was to be declared; do not trust it";
+                "the node requested a signature although nothing was to be declared; do not \
+                 trust it";
             return Err(ClientError::Unsigned(why.into()));
         }
         serde_json::from_slice(&bytes).map_err(ClientError::broken)

@@ -30,7 +30,7 @@ where
             match parts.next().await? {
                 Ok(part) if buffer.len() + part.len() > MAX_LINE => {
                     return Some((
-                        Err(broken(format!("a line of more than {MAX_LINE} bytes"))),
+                        Err(broken(format!("a line is longer than {MAX_LINE} bytes"))),
                         None,
                     ));
                 }

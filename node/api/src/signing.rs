@@ -86,8 +86,8 @@ pub fn sign_draft(
 ) -> Result<Record> {
     if !asked.covers(&draft) {
         bail!(
-            "the node asks for a signature of {} that says something else than was asked for; do not \
-             trust this node",
+            "the node requested a signature for a version of {} that differs from your request; \
+             do not trust this node",
             draft.key
         );
     }
@@ -122,8 +122,9 @@ pub fn sign(
         Err(error) if !follows => return Err(error),
         Err(_) if std::env::var_os(REPLACE_FUTURE).is_some_and(|value| value == "1") => {}
         Err(_) => bail!(
-            "the node says that the last change of {about} is dated {}, which is in the future by this machine's \
-             clock. If this clock is right and another one was wrong, run the command again with {REPLACE_FUTURE}=1",
+            "the node reports that the last change of {about} is dated {}, which is in the \
+             future by this machine's clock. If this clock is right and another one was wrong, \
+             run the command again with {REPLACE_FUTURE}=1",
             rfc3339(at.millis)
         ),
     }
@@ -137,8 +138,8 @@ pub fn moment(causal_context: &CausalContext) -> Result<UnixMillis> {
     if apart > NodeCertificate::CLOCK_TOLERANCE {
         let which = if at > now { "ahead of" } else { "behind" };
         bail!(
-            "the node's clock is {apart:?} {which} this machine's; what is signed with its time \
-             would count too long or not at all: set the clocks right"
+            "the node's clock is {apart:?} {which} this machine's; a signature with its time \
+             would be valid for too long or not at all: correct the clocks"
         );
     }
     Ok(UnixMillis(at))

@@ -45,7 +45,7 @@ pub fn server(key: &SigningKey) -> Result<ServerConfig> {
     let node = NodeId::from_bytes(key.public());
     let certificate = CertificateParams::new([node.to_string()])
         .and_then(|params| params.self_signed(&pair))
-        .context("can't make the API's certificate")?;
+        .context("can't create the API's certificate")?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&version::TLS13])?
         .with_no_client_auth()
@@ -81,7 +81,7 @@ struct Pinned {
 
 /// A different node than the expected one responded.
 #[derive(Debug, thiserror::Error)]
-#[error("{theirs} answers there, and not node {ours}")]
+#[error("expected node {ours}, but found {theirs}")]
 struct AnotherNode {
     theirs: String,
     ours: NodeId,
@@ -109,7 +109,7 @@ impl ServerCertVerifier for Pinned {
         let key = public.strip_prefix(PUBLIC.as_slice());
         let theirs = match key.and_then(|key| <[u8; 32]>::try_from(key).ok()) {
             Some(key) => format!("node {}", NodeId::from_bytes(key)),
-            None => "something that is no node".into(),
+            None => "a server that is not a Wattle node".into(),
         };
         let why = OtherError(Arc::new(AnotherNode { theirs, ours: self.node }));
         Err(Error::InvalidCertificate(CertificateError::Other(why)))

@@ -36,7 +36,7 @@ pub(super) struct Apply {
 /// The options of every command that declares an app.
 #[derive(Args, Debug, Clone, Copy)]
 pub(super) struct Declare {
-    /// How long to wait until the app runs, in seconds or with a unit (5min). The default is 30, plus the time for
+    /// Time to wait until the app runs, in seconds or with a unit (5min). The default is 30, plus the time for
     /// compiling and for an update. With 0, exit status 0 only means that the app is declared.
     #[arg(long, value_name = "SECONDS", value_parser = duration(SECONDS, 0..=u32::MAX))]
     wait: Option<Duration>,
@@ -47,18 +47,18 @@ pub(super) struct Declare {
 /// The permitted side effects and the preconditions of a declaration.
 #[derive(Args, Debug, Clone, Copy, Default)]
 pub(crate) struct Changes {
-    /// Change nothing unless the app is still at this version, as `wattle history` numbers them; 0 for an app that is not
-    /// declared.
+    /// Change nothing unless the app is still at this version, as listed by `wattle history`; 0 if it must not be
+    /// declared yet.
     #[arg(long = "if", value_name = "VERSION")]
     if_version: Option<u64>,
-    /// Take HTTP routes over that belong to other apps.
+    /// Take over HTTP routes that belong to other apps.
     #[arg(long)]
     take_over: bool,
-    /// Continue without the data of a store whose home is revoked, which another store replaces, or which a removed app
-    /// left on an unreachable node.
+    /// Continue without the data of a store if its home is revoked, another store replaces it, or a removed app left
+    /// it on an unreachable node.
     #[arg(long)]
     new_stores: bool,
-    /// Have all nodes take the new version of an app that runs at once, whether it works or not.
+    /// Switch all nodes to the new version at once, without checking that it works.
     #[arg(long, conflicts_with = "pause")]
     at_once: bool,
     /// Pause an update after its first nodes; exit status 0 then only means that it is healthy there. The same command

@@ -27,7 +27,7 @@ impl Apps {
             return print_json(&reply);
         }
         if let Some(off) = &reply.clock_off {
-            print(&format!("{off}: set it right\n\n"))?;
+            print(&format!("{off}: correct the clock\n\n"))?;
         }
         if reply.apps.is_empty() {
             return print(

@@ -20,13 +20,14 @@ use super::output::{print, print_json, rfc3339};
 
 #[derive(Subcommand)]
 pub(super) enum AuditVerb {
-    /// Check that nothing in the log was changed, taken out or put in.
+    /// Verify that no entry was changed, removed or inserted.
     ///
-    /// Of several logs, exported on several nodes, also that each holds what the others have seen of it.
+    /// Given the exported logs of several nodes, also verify that each contains the entries that the others have
+    /// witnessed.
     Verify(Verify),
     /// Show entries.
     Query(Query),
-    /// Export the log as it is, to be checked or kept elsewhere.
+    /// Export the log unchanged, to verify or archive it elsewhere.
     Export(Export),
 }
 
@@ -46,48 +47,46 @@ impl Data {
 
 #[derive(Args)]
 pub(super) struct Verify {
-    /// Exported logs; the log in the data folder if none is given.
+    /// Exported logs. Default: the log in the data folder.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     #[command(flatten)]
     data: Data,
-    /// Answer in JSON.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Args)]
 pub(super) struct Query {
-    /// Only entries of this kind, for instance `refused`. Repeatable.
+    /// Only entries of this kind, such as `refused`. Repeatable.
     #[arg(long, value_name = "NAME")]
     what: Vec<String>,
-    /// Only entries with this text in them: a node, an app, a key ...
+    /// Only entries that contain this text, such as a node, an app or a key.
     #[arg(long, value_name = "TEXT")]
     about: Option<String>,
-    /// Only entries that are not older than this: a time such as `2h` or `7d`, or a moment such as
-    /// 2026-01-31T12:00:00Z.
+    /// Only entries since this time: an age such as `2h` or `7d`, or a timestamp such as 2026-01-31T12:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     since: Option<u64>,
-    /// Only entries that are older than this.
+    /// Only entries before this time.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     until: Option<u64>,
-    /// How many entries to show, the last ones.
+    /// Number of most recent entries to show.
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 100)]
     last: usize,
     #[command(flatten)]
     data: Data,
-    /// Answer in JSON, one entry per line.
+    /// Print JSON, one entry per line.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Args)]
 pub(super) struct Export {
-    /// Begin with the first entry that is not older: a time such as `2h` or `7d`, or a moment such
-    /// as 2026-01-31T12:00:00Z.
+    /// Start at this time: an age such as `2h` or `7d`, or a timestamp such as 2026-01-31T12:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     since: Option<u64>,
-    /// Write to this file, which must not be there yet; to standard output if none is given.
+    /// Write to this file, which must not exist. Default: standard output.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -207,7 +206,7 @@ impl Query {
             print(&(line + "\n"))?;
         }
         if !is_whole {
-            eprintln!("wattle: this log is not whole: see `wattle audit verify`");
+            eprintln!("wattle: this log is not intact: see `wattle audit verify`");
             return Ok(ExitCode::FAILURE);
         }
         Ok(ExitCode::SUCCESS)
@@ -228,7 +227,7 @@ impl Export {
         let mut out: Box<dyn Write> = match &self.out {
             Some(path) => {
                 let file = File::create_new(path)
-                    .with_context(|| format!("can't make {}", path.display()))?;
+                    .with_context(|| format!("can't create {}", path.display()))?;
                 Box::new(BufWriter::new(file))
             }
             None => Box::new(BufWriter::new(std::io::stdout().lock())),
@@ -248,7 +247,7 @@ impl Export {
         })?;
         out.flush()?;
         if !report.is_good() {
-            eprintln!("wattle: this log is not whole: see `wattle audit verify`");
+            eprintln!("wattle: this log is not intact: see `wattle audit verify`");
             return Ok(ExitCode::FAILURE);
         }
         Ok(ExitCode::SUCCESS)
@@ -261,7 +260,7 @@ fn moment(text: &str) -> Result<u64, String> {
         Ok(at) => at,
         Err(_) => {
             let ago = wattle_node_local::timestamp::parse_age(text).map_err(|_| {
-                "expected a time ago such as 90s, 2h or 7d, or a moment such as \
+                "expected an age such as 90s, 2h or 7d, or a timestamp such as \
                  2026-01-31T12:00:00Z"
                     .to_string()
             })?;

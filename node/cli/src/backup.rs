@@ -12,13 +12,14 @@ use wattle_node_local::data_dir::DataDir;
 
 use super::output::{print, shown};
 
-/// Copy a node's data folder while the node runs.
+/// Back up a node's data folder while the node runs.
 ///
-/// The copy has the node's key, records, stores, messages, component files and audit log. All stores are from one moment.
-/// Run again, this replaces the backup; the previous one can be restored until the new one is complete.
+/// The backup has the node's key, records, stores, messages, component files and audit log. All stores are copied at
+/// one point in time. Running the command again replaces the backup; the previous one can be restored until the new
+/// one is complete.
 #[derive(Args)]
 pub(super) struct Backup {
-    /// The folder to copy to: a new one, or an earlier backup. Keep it private, it holds the node's key.
+    /// The destination: a new folder, or an earlier backup. Keep it private, because it holds the node's key.
     #[arg(value_name = "FOLDER")]
     to: PathBuf,
     /// The node's data folder.
@@ -26,18 +27,18 @@ pub(super) struct Backup {
     data: PathBuf,
 }
 
-/// Make a data folder from a backup.
+/// Restore a data folder from a backup.
 ///
-/// Every file is verified. The node must not run elsewhere: one key is one node.
+/// Every file is verified. The node must not be running elsewhere: two nodes can't share a key.
 #[derive(Args)]
 pub(super) struct Restore {
     /// The backup.
     #[arg(value_name = "FOLDER")]
     from: PathBuf,
-    /// The data folder to make: a new one, or one that this has begun.
+    /// The data folder to create: a new one, or that of an interrupted restore.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
-    /// Leave out and list damaged or missing files, instead of failing.
+    /// Skip and list damaged or missing files, instead of failing.
     #[arg(long)]
     skip_damaged: bool,
 }
@@ -55,7 +56,7 @@ impl Backup {
                             Some(BackupLine::Copied(progress)) => show(progress),
                             Some(BackupLine::Done { node, verified }) => break (node, verified),
                             Some(BackupLine::Failed { why }) => bail!("the backup failed: {why}"),
-                            None => bail!("the node has stopped in the middle; run this again"),
+                            None => bail!("the node stopped during the backup; run this command again"),
                         }
                     }
                 }
@@ -70,7 +71,7 @@ impl Backup {
             };
         clear();
         print(&format!("{}\n", to.display()))?;
-        eprintln!("a backup of {node}; wattle restore {} makes a data folder of it", to.display());
+        eprintln!("backed up {node}; to restore it: wattle restore {}", to.display());
         if !verified {
             eprintln!(
                 "the node runs Wattle 0.2, which neither verifies a backup nor copies all stores at one moment: \
@@ -93,8 +94,8 @@ impl Restore {
         let node = restored.node;
         print(&format!("{node}\n"))?;
         eprintln!(
-            "start it, with the settings that it remembers: wattle up --data {}. It must not run anywhere else: \
-             one key is one node",
+            "start it with its saved settings: wattle up --data {}. It must not run anywhere \
+             else: two nodes can't share a key",
             self.data.display()
         );
         Ok(())

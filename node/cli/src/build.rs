@@ -9,10 +9,10 @@ use wattle_project::{BuildError, BuildLine, Built, Part, Project};
 
 use super::output::print;
 
-/// Builds the components of the app in a folder.
+/// Build the components of a project.
 #[derive(Args)]
 pub(super) struct Build {
-    /// The app's folder, or one in it.
+    /// The project, or a folder in it.
     #[arg(value_name = "FOLDER", default_value = ".")]
     folder: PathBuf,
 }
@@ -22,16 +22,17 @@ impl Build {
         let project = Project::find(&self.folder)?;
         if project.parts.is_empty() {
             bail!(
-                "{} names no source. Say where it is, relative to the manifest: [component.NAME] source = \".\"",
+                "{} names no source. Set its path, relative to the manifest: [component.NAME] \
+                 source = \".\"",
                 project.manifest.display()
             );
         }
         let here = std::env::current_dir().unwrap_or_default();
         for part in &project.parts {
             let built = part.build(&mut |line| show(part, line))?;
-            let size = std::fs::metadata(&built.wasm).context("reading what was built")?.len();
+            let size = std::fs::metadata(&built.wasm).context("can't read the built component")?.len();
             let shown = built.wasm.strip_prefix(&here).unwrap_or(Path::new(&built.wasm));
-            let news = if built.changed { "" } else { ", as before" };
+            let news = if built.changed { "" } else { ", unchanged" };
             print(&format!("{} ({} KiB{news})\n", shown.display(), size.div_ceil(1024)))?;
         }
         Ok(())
@@ -46,7 +47,7 @@ pub(super) async fn build(part: &Part) -> Result<Result<Built, BuildError>> {
     };
     // Not a thread of the runtime, for which the process would wait on exit.
     std::thread::Builder::new().name("build".into()).spawn(work)?;
-    built.await.context("the build broke off")
+    built.await.context("the build was aborted")
 }
 
 /// Prints the toolchain's output to standard error, because a build may take minutes.

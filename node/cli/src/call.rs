@@ -23,12 +23,12 @@ pub(super) struct Call {
     /// The component: app/component.
     #[arg(value_name = "APP/COMPONENT")]
     target: ComponentId,
-    /// The function: its name, or contract#name where the name alone is not enough.
+    /// The function: its name, or contract#name if the name is ambiguous.
     function: String,
-    /// The arguments in WAVE (WebAssembly Value Encoding), each by itself or separated by commas:
-    /// '"text"' 7 '{sku: "a", quantity: 2}'.
+    /// The arguments in WAVE (WebAssembly Value Encoding), as separate words or separated by commas: '"text"' 7
+    /// '{sku: "a", quantity: 2}'.
     arguments: Vec<String>,
-    /// How long the call may take, in milliseconds or with a unit (5s).
+    /// Timeout of the call, in milliseconds or with a unit (5s).
     #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = whole::<u64>(MILLISECONDS))]
     timeout: u64,
     #[command(flatten)]

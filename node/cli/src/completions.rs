@@ -10,7 +10,7 @@ use clap_mangen::roff::{Roff, roman};
 
 use super::{Cli, help, output};
 
-/// Print the completions of a shell, for its own folder of them. Packages bring them along.
+/// Print the completion script for a shell. The packages already install it.
 #[derive(Args)]
 pub(super) struct Completions {
     shell: Shell,
@@ -18,7 +18,7 @@ pub(super) struct Completions {
 
 #[derive(Args)]
 pub(super) struct Man {
-    /// Where the pages are written; made if it is not there.
+    /// The folder for the manual pages, created if it is missing.
     folder: PathBuf,
 }
 

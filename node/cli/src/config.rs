@@ -18,14 +18,14 @@ const SHOWN: usize = 60;
 
 #[derive(Subcommand)]
 pub(super) enum ConfigVerb {
-    /// Override what a component reads as its configuration, without applying its app again.
+    /// Override a component's configuration values, without applying its app again.
     ///
-    /// Each value becomes a record of its own. It takes precedence over the app's value of that
-    /// name until it is removed with `wattle config rm`. Calls under way keep the old values.
+    /// Each value is stored as a separate record. It takes precedence over the app's value of that name until it is
+    /// removed with `wattle config rm`. Calls in progress keep the old values.
     Put(Put),
-    /// Remove such overrides; the app's own values apply again.
+    /// Remove overrides, so that the app's own values apply again.
     Rm(Rm),
-    /// List what components read, and where each value is from.
+    /// List configuration values and their sources.
     Ls(Ls),
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Rm {
 
 #[derive(Args)]
 pub(super) struct Ls {
-    /// One component; all of them if it is left out.
+    /// Only this component. Default: all.
     #[arg(value_name = "COMPONENT")]
     component: Option<ComponentId>,
     #[command(flatten)]
@@ -76,7 +76,7 @@ impl ConfigVerb {
             Self::Rm(Rm { component, names, node }) => {
                 let values = names.into_iter().map(|name| (name, None));
                 let reply = change(&node, &component, values.collect(), false).await?;
-                changed(&reply, "took back value", node.json)
+                changed(&reply, "removed value", node.json)
             }
             Self::Ls(verb) => verb.run().await,
         }
@@ -153,7 +153,7 @@ fn short(value: &str) -> String {
 fn pair(text: &str) -> Result<(ConfigName, String), String> {
     let (name, value) = text
         .split_once('=')
-        .ok_or_else(|| format!("expected KEY=VALUE, and there is no `=` in `{text}`"))?;
+        .ok_or_else(|| format!("expected KEY=VALUE, but there is no `=` in `{text}`"))?;
     let name = name.parse::<ConfigName>().map_err(|error| error.to_string())?;
     Ok((name, value.into()))
 }

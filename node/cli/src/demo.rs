@@ -16,7 +16,7 @@ use clap::Args;
 
 #[derive(Args)]
 pub(super) struct Demo {
-    /// Leave the mesh running at the end, until Ctrl-C.
+    /// Keep the mesh running at the end, until Ctrl-C.
     #[arg(long)]
     keep: bool,
 }

@@ -24,23 +24,23 @@ use super::output::{print, print_json};
 use super::{NodeArgs, build, versions};
 use crate::user_keys::UserKeys;
 
-/// Builds the app of a project, signs it, shows what that changes in the mesh, and declares it.
+/// Build and sign a project's app, show the changes, and deploy it.
 #[derive(Args)]
 pub(super) struct Deploy {
     /// The project, or a folder in it.
     #[arg(value_name = "FOLDER", default_value = ".")]
     folder: PathBuf,
-    /// Don't ask before settings, links or routes of an app that runs are changed or removed.
-    /// Without a terminal, nothing is asked.
+    /// Don't ask before changing or removing settings, links or routes of a running app. Without a terminal, it never
+    /// asks.
     #[arg(short, long)]
     yes: bool,
     /// Show what would change, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Deploy what is built already.
+    /// Skip the build, and deploy the existing files.
     #[arg(long)]
     no_build: bool,
-    /// The private key that signs the components, in the place of your own.
+    /// The private key that signs the components, instead of your own.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
     #[command(flatten)]
@@ -88,8 +88,8 @@ impl Deploy {
             confirm()?;
             ensure!(
                 versions::in_force(&client, &name).await? == declared,
-                "another operator has changed `{name}` meanwhile, and nothing was changed now; to see what this would \
-                 change: wattle deploy --dry-run"
+                "another operator has changed `{name}` meanwhile, so nothing was changed; to see \
+                 what this would change: wattle deploy --dry-run"
             );
         }
         let applied = if self.dry_run {
@@ -156,8 +156,8 @@ async fn check_trust(client: &Client, key: &SigningKey) -> Result<()> {
     let name =
         name.map_or("me".to_owned(), |name: wattle_contracts::id::LocalName| name.to_string());
     bail!(
-        "this mesh does not know you as a publisher, so that nothing that you sign would run. Who may declare \
-         everything in it can say that it does: wattle publisher add {key} --name {name}"
+        "this mesh does not trust you as a publisher, so nothing that you sign would run. An \
+         admin can change that: wattle publisher add {key} --name {name}"
     )
 }
 
@@ -176,7 +176,7 @@ pub(super) fn is_interactive() -> bool {
 
 /// Asks the operator, and fails unless the answer is yes.
 pub(super) fn confirm() -> Result<()> {
-    eprint!("Go on? [y/N] ");
+    eprint!("Continue? [y/N] ");
     std::io::stderr().flush()?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;

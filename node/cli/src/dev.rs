@@ -21,21 +21,19 @@ use wattle_project::Project;
 use self::session::Session;
 use crate::node_process::NodeProcess;
 
-/// Runs the app of a project while it is written: builds it, serves it on a node of its own, and puts each edit in the
-/// place of what ran before. Ctrl-C ends all of it.
+/// Build a project's app, serve it on a temporary node, and reload it after each edit. Ctrl-C stops everything.
 #[derive(Args)]
 pub(super) struct Dev {
     /// The project, or a folder in it.
     #[arg(value_name = "FOLDER", default_value = ".")]
     folder: PathBuf,
-    /// Serve the app on this address. If it is left out, on the first free port of this machine from 8080 on.
+    /// Serve the app on this address. Default: the first free local port from 8080.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
-    /// A folder with the values that its manifest takes from nodes (`from_node`): a file for each.
+    /// A folder with the node values that the manifest reads (`from_node`), one file for each.
     #[arg(long, value_name = "FOLDER")]
     values_dir: Option<PathBuf>,
-    /// A file with such values, a line NAME=VALUE for each. Those in the environment, as WATTLE_VALUE_NAME, are there
-    /// without a flag.
+    /// A file with node values, one NAME=VALUE per line. Environment variables named WATTLE_VALUE_NAME need no flag.
     #[arg(long, value_name = "FILE")]
     values_file: Option<PathBuf>,
 }
@@ -54,7 +52,7 @@ impl Dev {
         let folder = tempfile::Builder::new()
             .prefix("wattle-dev-")
             .tempdir()
-            .context("can't make a folder for the node")?;
+            .context("can't create a folder for the node")?;
         let key = SigningKey::generate()?;
         let trust = PublisherKey::from_bytes(key.public()).to_string();
         let (data, log) = (folder.path().join("node"), folder.path().join("node.log"));
@@ -85,7 +83,7 @@ impl Dev {
     fn address(&self) -> Result<SocketAddr> {
         if let Some(address) = self.http {
             TcpListener::bind(address).with_context(|| {
-                format!("can't serve HTTP on {address}; name another address with --http")
+                format!("can't serve HTTP on {address}; choose another address with --http")
             })?;
             return Ok(address);
         }
@@ -93,7 +91,7 @@ impl Dev {
         let free = free.into_iter().find(|address| TcpListener::bind(address).is_ok());
         free.with_context(|| {
             format!(
-                "no port from {} to {} is free; name one with --http",
+                "no port from {} to {} is free; choose one with --http",
                 PORTS.start,
                 PORTS.end - 1
             )

@@ -16,10 +16,10 @@ use super::{Cli, output};
 
 /// The quick start: five commands to an app on two machines.
 pub(super) const FIRST: &[(&str, &str)] = &[
-    ("wattle new hello", "a project of your own: cd hello"),
-    ("wattle dev", "build and run it here, again after each edit"),
-    ("wattle up -d", "make a mesh of this machine"),
-    ("wattle up -d --invite TOKEN", "and on the next machine, join it"),
+    ("wattle new hello", "create a project; then: cd hello"),
+    ("wattle dev", "run it locally, and reload after each edit"),
+    ("wattle up -d", "create a mesh on this machine"),
+    ("wattle up -d --invite TOKEN", "join it from the next machine"),
     ("wattle deploy", "build, sign and run the app in the mesh"),
 ];
 
@@ -31,7 +31,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["deploy", "plan", "apply", "apps", "status", "why", "logs", "call", "run", "rm"],
     ),
     ("Versions of apps", &["history", "revert"]),
-    ("Change what runs", &["link", "config", "secret", "store", "publish", "outbox"]),
+    ("Configure running apps", &["link", "config", "secret", "store", "publish", "outbox"]),
     (
         "Machines",
         &[
@@ -47,8 +47,8 @@ const GROUPS: &[(&str, &[&str])] = &[
             "rotate-key",
         ],
     ),
-    ("Who may do what", &["mesh", "invite", "revoke", "operator", "publisher", "token", "audit"]),
-    ("Try and rehearse", &["demo", "sim"]),
+    ("Access control", &["mesh", "invite", "revoke", "operator", "publisher", "token", "audit"]),
+    ("Try and simulate", &["demo", "sim"]),
     ("This program", &["completions", "help"]),
 ];
 
@@ -97,7 +97,7 @@ fn first_page(command: &Command, width: usize) -> String {
         let abouts: Vec<(&str, String)> = verbs
             .iter()
             .filter_map(|name| match *name {
-                "help" => Some((*name, "Explain a verb, with an example".to_owned())),
+                "help" => Some((*name, "Explain a command, with an example".to_owned())),
                 _ => Some((*name, command.find_subcommand(name)?.get_about()?.to_string())),
             })
             .collect();
@@ -105,7 +105,7 @@ fn first_page(command: &Command, width: usize) -> String {
         let rows = abouts.iter().map(|(name, about)| (*name, about.as_str()));
         page.push_str(&list(rows, literal, width));
     }
-    page.push_str("\nwattle VERB --help has all of a verb. -V, --version shows the version.\n");
+    page.push_str("\nDetails of a command: wattle COMMAND --help. Version: -V, --version.\n");
     page
 }
 

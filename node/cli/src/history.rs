@@ -13,7 +13,7 @@ use super::{NodeArgs, versions};
 
 #[derive(Args)]
 pub(super) struct History {
-    /// An app, for its versions; or whatever else is declared, by its whole name: link/… or config/….
+    /// An app, to list its versions; or the full key of any other record: link/… or config/….
     #[arg(value_name = "APP|KEY", value_parser = about)]
     key: RecordKey,
     #[command(flatten)]
@@ -37,7 +37,7 @@ impl History {
             return print_json(&with_changes(&reply)?);
         }
         if reply.current.is_none() && reply.lost.is_empty() && reply.held_back.is_empty() {
-            return print(&format!("nothing is known of {}\n", self.key));
+            return print(&format!("no history is known for {}\n", self.key));
         }
         let row = |change: &Change, state: &str| {
             let what = if change.is_delete { "deleted" } else { "declared" };
@@ -88,7 +88,7 @@ fn listed(versions: &[VersionInfo], went_back: bool) -> Result<String> {
             Some(plan) if plan.changes.is_empty() => "  (the same manifest)\n".to_owned(),
             Some(plan) => shown_lines(&plan.to_string()),
             None if version.body.is_none() => "  (too large to be kept)\n".to_owned(),
-            None => "  (what it has changed is not known any more)\n".to_owned(),
+            None => "  (its changes are no longer known)\n".to_owned(),
         });
     }
     Ok(text)
@@ -105,7 +105,7 @@ fn with_changes(reply: &HistoryReply) -> Result<Value> {
     let changes = versions::changes(&reply.versions)?;
     let listed = value.get_mut("versions").and_then(Value::as_array_mut);
     for (version, plan) in listed.into_iter().flatten().zip(changes) {
-        let version = version.as_object_mut().context("a version is no object")?;
+        let version = version.as_object_mut().context("a version is not a JSON object")?;
         version.insert("changes".into(), serde_json::to_value(plan.map(|plan| plan.changes))?);
     }
     Ok(value)

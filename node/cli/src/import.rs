@@ -9,12 +9,14 @@ use wattle_node_local::input::read_file;
 
 use super::output::print;
 
-/// Make a manifest of one for Spin or wasmCloud 1.
+/// Convert a Spin or wasmCloud 1 manifest.
 ///
-/// The manifest goes to standard output. What has no match in it, and what is left to be done, is said beside it.
+/// The new manifest is written to standard output. Settings without an equivalent, and the remaining manual steps,
+/// are reported with it.
 #[derive(Args)]
 pub(super) struct Import {
-    /// The other system's manifest: `spin.toml` or `wadm.yaml`. Files that it names are named as they stand there, so put the new one beside it.
+    /// The manifest to convert: `spin.toml` or `wadm.yaml`. Its paths are copied unchanged, so save the new manifest
+    /// in the same folder.
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }

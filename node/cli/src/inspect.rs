@@ -15,7 +15,7 @@ use super::output::{print, print_json};
 pub(super) struct Inspect {
     /// The component.
     file: PathBuf,
-    /// Answer in JSON.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }

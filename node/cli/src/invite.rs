@@ -38,38 +38,37 @@ enum As {
     Node,
     /// An operator of some apps (`--app`).
     Operator,
-    /// An operator who only looks.
+    /// An operator with read-only access.
     Viewer,
 }
 
-/// Makes an invitation: one line with all that a new machine, or a new operator, needs. Needs the
-/// mesh's private key and no network.
+/// Create an invitation: one line with everything that a new machine or operator needs. This requires the mesh's
+/// private key, but no network.
 #[derive(Args)]
 pub(super) struct Invite {
     /// The role that the invitation gives.
     #[arg(long = "role", value_enum, value_name = "ROLE", default_value = "node")]
     invited: As,
-    /// Labels of a node that it admits, whatever the node says: KEY=VALUE[,KEY=VALUE…]. Repeatable.
+    /// Labels for the admitted node, which it can't override: KEY=VALUE[,KEY=VALUE…]. Repeatable.
     #[arg(long, value_name = "LABELS", value_delimiter = ',', value_parser = label)]
     labels: Vec<(String, String)>,
     /// An app that the operator may declare. Repeatable.
     #[arg(long = "app", value_name = "APP")]
     apps: Vec<AppName>,
-    /// How many nodes or operators may use it.
+    /// Number of nodes or operators that may use it.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(Invitation::MAX_USES)))]
     uses: u32,
-    /// How long it can be used: 30m, 12h, 7d.
+    /// Lifetime of the invitation: 30m, 12h, 7d.
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = lifetime)]
     expires: Duration,
-    /// How long the certificate of a node that it admits is valid: 12h, 90d. Without end, if it is
-    /// left out; see: wattle mesh renewer.
+    /// Lifetime of an admitted node's certificate: 12h, 90d. Default: no expiry. See: wattle mesh renewer.
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     papers: Option<Duration>,
-    /// A node to connect to first: HOST:PORT or a multiaddress. Repeatable. The node of this machine, if one of the
-    /// mesh runs here. Not needed on a network with multicast.
+    /// A node to connect to first: HOST:PORT or a multiaddress. Repeatable. Default: this machine's node, if it is in
+    /// the mesh. Not needed on a network with multicast.
     #[arg(long, value_name = "ADDRESS")]
     join: Vec<JoinTarget>,
-    /// The mesh's private key: `mesh.key` here, or else the one that `wattle up -d` has made.
+    /// The mesh's private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
     /// Draw the QR code, even if standard output is not a terminal.
@@ -90,8 +89,8 @@ impl Invite {
             As::Operator | As::Viewer if self.papers.is_some() => bail!("--papers is for nodes"),
             As::Operator if self.apps.is_empty() => {
                 bail!(
-                    "which apps may the operator declare? Say --app (an admin is made by name: \
-                       wattle operator add --admin)"
+                    "specify the apps that the operator may declare with --app (to add an admin: \
+                     wattle operator add --admin)"
                 )
             }
             As::Operator | As::Viewer => Invited::Operator(self.apps.into_iter().collect()),
@@ -124,14 +123,14 @@ impl Invite {
         }
         // On standard error, so that the token alone can be piped.
         eprintln!(
-            "{id}: for {uses}, until {}; there: {verb}\nwhoever has this line can use it; to take \
-             it back: wattle revoke {id}",
+            "{id}: for {uses}, until {}; to use it: {verb}\n\
+             anyone who has this token can use it; to revoke it: wattle revoke {id}",
             rfc3339(expires.0)
         );
         if names_no_address {
             eprintln!(
-                "it names no address: a node finds the mesh by it where multicast gets through; for elsewhere, say \
-                 --join ADDRESS:{DEFAULT_PORT}"
+                "it names no address, so it only works on a network with multicast; otherwise \
+                 add --join ADDRESS:{DEFAULT_PORT}"
             );
         }
         Ok(())

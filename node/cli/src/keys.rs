@@ -14,7 +14,7 @@ use crate::user_keys::usual_publisher_key;
 
 #[derive(Args)]
 pub(super) struct Id {
-    /// The node's data folder, made if it is not there.
+    /// The node's data folder, created if it is missing.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
 }
@@ -31,8 +31,8 @@ impl Id {
         {
             // On standard error, so that the id alone can be piped.
             eprintln!(
-                "its certificate is valid until {} only: the holder of the mesh's key issues a new one: \
-                 wattle mesh renew {id} (or lets a node do it: wattle mesh renewer)",
+                "its certificate is valid until {} only; renew it with the mesh's key: wattle \
+                 mesh renew {id} (or let a node do it: wattle mesh renewer)",
                 rfc3339(validity.until.0)
             );
         }
@@ -42,22 +42,22 @@ impl Id {
 
 #[derive(Subcommand)]
 pub(super) enum KeyVerb {
-    /// Make a publisher's key, to sign components with.
+    /// Generate a publisher key, which signs components.
     New(New),
-    /// Show the public half of a publisher's key.
+    /// Show a publisher's public key.
     Show(Show),
 }
 
 #[derive(Args)]
 pub(super) struct New {
-    /// Where to write the private key.
+    /// The file for the private key.
     #[arg(long, value_name = "FILE", default_value = "publisher.key")]
     out: PathBuf,
 }
 
 #[derive(Args)]
 pub(super) struct Show {
-    /// The private key: `publisher.key` here, or else your own (`~/.config/wattle`).
+    /// The private key: `publisher.key` in this folder, or else your own (`~/.config/wattle`).
     #[arg(value_name = "FILE", default_value_os_t = usual_publisher_key())]
     key: PathBuf,
 }

@@ -17,7 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Leave {
     #[command(flatten)]
     node: NodeArgs,
-    /// How long to wait until the node has left, in seconds or with a unit (5min). It goes on leaving after that.
+    /// Time to wait for the node to leave, in seconds or with a unit (5min). The node continues to shut down after
+    /// that.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = whole::<u64>(SECONDS))]
     timeout: u64,
 }

@@ -68,7 +68,7 @@ use tokio::runtime::Builder;
 use node_args::NodeArgs;
 use wattle_node_api::Client;
 
-/// A brokerless mesh that runs signed WebAssembly components.
+/// Run signed WebAssembly apps on your own machines, without a broker.
 #[derive(Parser)]
 #[command(name = "wattle", version, about, propagate_version = true)]
 struct Cli {
@@ -78,14 +78,14 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Make a project for a new app, from a template.
+    /// Create a project for a new app, from a template.
     New(new::New),
     /// Build the components of a project.
     Build(build::Build),
     Import(import::Import),
     /// Run a node on this machine.
     Up(Box<up::Up>),
-    /// Make a mesh, admit nodes, renew their certificates.
+    /// Create a mesh, admit nodes, renew their certificates.
     #[command(subcommand)]
     Mesh(mesh::MeshVerb),
     /// Invite nodes or operators to a mesh.
@@ -95,15 +95,15 @@ enum Verb {
     /// Manage operators and what they may declare.
     #[command(subcommand)]
     Operator(operator::OperatorVerb),
-    /// Make a token for the API of a node elsewhere.
+    /// Create a token for the API of a remote node.
     Token(token::Token),
-    /// Show the id of this machine's node; made if there is none.
+    /// Show the id of this machine's node; create it if needed.
     Id(keys::Id),
     /// Replace the key of a stopped node; its data and rights stay.
     RotateKey(rotate_key::RotateKey),
     Backup(backup::Backup),
     Restore(backup::Restore),
-    /// Make a publisher's key, or show its public key.
+    /// Generate a publisher key, or show its public key.
     #[command(subcommand)]
     Key(keys::KeyVerb),
     /// Manage the publishers whose components may run.
@@ -111,36 +111,36 @@ enum Verb {
     Publisher(publishers::PublisherVerb),
     /// Sign a component.
     Sign(sign::Sign),
-    /// Show who signed a component, its imports and exports.
+    /// Show a component's signers, imports and exports.
     Inspect(inspect::Inspect),
-    /// List the nodes of the mesh, and who reaches whom.
+    /// List the nodes of the mesh and their connectivity.
     Nodes(nodes::Nodes),
-    /// Say which machines may fail, and what breaks if others do.
+    /// Show which machine failures the apps survive.
     Survive(survive::Survive),
-    /// Stop a node after the calls under way.
+    /// Stop a node after its calls in progress finish.
     #[command(visible_alias = "stop", alias = "down")]
     Leave(leave::Leave),
-    /// Serve a project's app while you write it.
+    /// Serve a project's app, and reload it after each edit.
     Dev(dev::Dev),
-    /// Build a project's app, show what changes, and declare it.
+    /// Build a project's app, show the changes, and deploy it.
     Deploy(Box<deploy::Deploy>),
     /// Declare an app from its manifest, and wait until it runs.
     Apply(apply::Apply),
     Plan(plan::PlanVerb),
     Revert(revert::Revert),
-    /// List apps: where they run or why not, and their calls.
+    /// List apps with their placement, problems and calls.
     #[command(visible_aliases = ["ps", "ls"])]
     Apps(apps::Apps),
     Status(status::Status),
-    /// Say of each node why it runs a component, or does not.
+    /// Explain why each node runs a component or not.
     Why(why::Why),
-    /// List links, or override where an import leads.
+    /// List links, or override the target of an import.
     #[command(subcommand)]
     Link(links::LinkVerb),
-    /// List and change what components read as configuration.
+    /// List and override the configuration of components.
     #[command(subcommand)]
     Config(config::ConfigVerb),
-    /// Give components secrets.
+    /// Manage the secrets of components.
     #[command(subcommand)]
     Secret(secret::SecretVerb),
     /// List, move, check and delete the data of stores.
@@ -152,11 +152,11 @@ enum Verb {
     /// Publish a message to the subscribers of its subject.
     Publish(publish::Publish),
     Outbox(outbox::Outbox),
-    /// Remove an app from the mesh; the data of its stores stays.
+    /// Remove an app from the mesh; its stores keep their data.
     Rm(rm::Rm),
-    /// List the versions of an app, or the changes of something else.
+    /// List the versions of an app, or the changes of a record.
     History(history::History),
-    /// Show what components log, on all nodes.
+    /// Show the logs of components, from all nodes.
     Logs(logs::LogsVerb),
     /// Query, verify and export a node's audit log.
     #[command(subcommand)]
@@ -164,18 +164,18 @@ enum Verb {
     Ui(ui::Ui),
     /// Show a node's counters.
     Metrics(metrics::Metrics),
-    /// Print the completions of a shell.
+    /// Print the completion script for a shell.
     Completions(completions::Completions),
     /// Write the manual pages into a folder.
     #[command(hide = true)]
     Man(completions::Man),
-    /// Compiles a component for the node that has started this process.
+    /// Compile a component for the node that started this process.
     #[command(hide = true)]
     Compile(compile::Compile),
-    /// Rehearse a mesh in virtual time: partitions, crashes, bad disks.
+    /// Simulate a mesh with partitions, crashes and bad disks.
     #[command(subcommand)]
     Sim(sim::SimVerb),
-    /// Run a mesh of three nodes here, with an app and a partition.
+    /// Run three local nodes with an app and a network partition.
     Demo(demo::Demo),
 }
 

@@ -18,14 +18,14 @@ use super::up::label;
 
 #[derive(Subcommand)]
 pub(super) enum LinkVerb {
-    /// Override where an import leads, or add a target, without applying its app again.
+    /// Override the target of an import, or add one, without applying its app again.
     ///
-    /// The link becomes a record of its own. It takes precedence over the app's link with the same
-    /// source, contract and name until it is removed with `wattle link rm`.
+    /// The link is stored as a separate record. It takes precedence over the app's link with the same source,
+    /// contract and name until it is removed with `wattle link rm`.
     Put(Box<Put>),
-    /// Remove such an override; the app's own link, if it has one, applies again.
+    /// Remove an override, so that the app's own link, if any, applies again.
     Rm(Rm),
-    /// List where imports lead, and where each link is from.
+    /// List links and their sources.
     Ls(Ls),
 }
 
@@ -36,22 +36,20 @@ pub(super) struct Put {
     /// The component or provider that serves it: app/name, or a name in the source's own app.
     #[arg(value_name = "TARGET")]
     to: Name,
-    /// How many of the calls it takes among several links of one import, in proportion to the
-    /// others' weights; 0 for a spare, taken only where no other can be.
+    /// This link's share of the calls, relative to the other links of the import. 0 makes it a standby, used only if
+    /// no other is available.
     #[arg(long, value_name = "NUMBER", default_value_t = LinkOptions::default_weight())]
     weight: u32,
-    /// A label that a node must carry to be called along it. May be said several times.
+    /// Only call nodes with this label. Repeatable.
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     require: Vec<(String, String)>,
-    /// A label to prefer: nodes with it are called as long as one can be. May be said several
-    /// times.
+    /// Prefer nodes with this label while one is available. Repeatable.
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     prefer: Vec<(String, String)>,
-    /// A function that may run more than once for one call, and so is retried when no answer comes.
-    /// May be said several times.
+    /// A function that is safe to run more than once, and so is retried if there is no response. Repeatable.
     #[arg(long, value_name = "FUNCTION")]
     idempotent: Vec<String>,
-    /// Call a second node if such a call takes longer, in milliseconds or with a unit (1s).
+    /// Also call a second node if an idempotent call takes longer than this, in milliseconds or with a unit (1s).
     #[arg(long, value_name = "MS", value_parser = whole::<u32>(MILLISECONDS))]
     hedge: Option<u32>,
     #[command(flatten)]
@@ -65,33 +63,33 @@ pub(super) struct Put {
 
 /// The part of the contract that a link grants; by default all of it.
 #[derive(Args)]
-#[command(next_help_heading = "What it grants (everything, if none of these is given)")]
+#[command(next_help_heading = "Grants (everything, if none of these is given)")]
 struct GrantArgs {
-    /// A function that may be called. May be said several times.
+    /// A function that may be called. Repeatable.
     #[arg(long = "function", value_name = "FUNCTION")]
     functions: Vec<String>,
-    /// A bucket of a key-value store. May be said several times.
+    /// A bucket of a key-value store. Repeatable.
     #[arg(long = "bucket", value_name = "BUCKET")]
     buckets: Vec<String>,
-    /// What keys of a key-value store must begin with. May be said several times.
+    /// A required prefix of the keys of a key-value store. Repeatable.
     #[arg(long = "key-prefix", value_name = "PREFIX")]
     keys: Vec<String>,
-    /// A host outside of the mesh: NAME, NAME:PORT, *.NAME or *. May be said several times.
+    /// A host outside the mesh: NAME, NAME:PORT, *.NAME or *. Repeatable.
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
-    /// An HTTP method, in capitals. May be said several times.
+    /// An HTTP method, in capitals. Repeatable.
     #[arg(long = "method", value_name = "METHOD")]
     methods: Vec<String>,
-    /// A pattern of subjects to publish to. May be said several times.
+    /// A pattern of subjects to publish to. Repeatable.
     #[arg(long = "subject", value_name = "SUBJECT")]
     subjects: Vec<SubjectPattern>,
-    /// How many calls in a second, of each node on which the source runs.
+    /// Maximum calls per second, from each node that runs the source.
     #[arg(long, value_name = "NUMBER")]
     calls_per_second: Option<u32>,
-    /// How many bytes of arguments in a second, of each node on which the source runs.
+    /// Maximum bytes of arguments per second, from each node that runs the source.
     #[arg(long, value_name = "BYTES", value_parser = size(1, 0..=u64::MAX))]
     bytes_per_second: Option<u64>,
-    /// How many bytes of arguments in one call.
+    /// Maximum bytes of arguments in one call.
     #[arg(long, value_name = "BYTES", value_parser = size(1, 0..=u64::MAX))]
     bytes_per_call: Option<u64>,
 }
@@ -132,13 +130,12 @@ pub(super) struct Ls {
 /// The arguments that identify a link.
 #[derive(Args)]
 struct At {
-    /// The component that imports: app/component.
+    /// The importing component: app/component.
     #[arg(value_name = "SOURCE")]
     from: ComponentId,
-    /// What it imports: namespace:package, or namespace:package/interface, with @version or
-    /// without.
+    /// The import: namespace:package or namespace:package/interface, optionally with @version.
     contract: ContractId,
-    /// The link's name, which tells several links of one import apart.
+    /// The link's name, which distinguishes several links of one import.
     #[arg(long, value_name = "NAME", default_value_t)]
     name: LinkName,
 }
@@ -221,7 +218,7 @@ impl Rm {
         let path = path(&key);
         let asked = Asked::record(RecordKey::Link(Box::new(key)), RecordBody::Tombstone);
         let reply: ChangeReply = client.declare(Method::DELETE, &path, &(), &asked).await?;
-        changed(&reply, "took back link", self.node.json)
+        changed(&reply, "removed link", self.node.json)
     }
 }
 

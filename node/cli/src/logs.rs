@@ -19,16 +19,16 @@ use super::questions::{Asker, name_unanswered};
 
 #[derive(Args)]
 pub(super) struct LogsVerb {
-    /// An app or a component, wherever it runs or ran. If it is left out: all that run on this node.
+    /// An app or a component, on every node that runs or ran it. Default: all components on this node.
     #[arg(value_name = "APP[/COMPONENT]")]
     of: Option<String>,
-    /// Wait for new lines, also of nodes that begin to run it later.
+    /// Wait for new lines, including those of nodes that start running it later.
     #[arg(short, long)]
     follow: bool,
-    /// How many old lines to show.
+    /// Number of past lines to show.
     #[arg(short = 'n', long, default_value_t = 100)]
     lines: usize,
-    /// Only what was logged on this node.
+    /// Only lines logged on this node.
     #[arg(long)]
     here: bool,
     #[command(flatten)]
@@ -57,7 +57,7 @@ impl LogsVerb {
         let client = self.node.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let here = nodes.nodes.iter().find(|node| node.is_self).map(|node| node.id);
-        let here = here.context("the node's answer does not say which node it is")?;
+        let here = here.context("the node's response does not identify the node")?;
         if let (Some(wanted), false) = (&wanted, self.here) {
             if self.follow {
                 // It may be declared soon.
@@ -114,7 +114,7 @@ pub(super) async fn last_lines(
     count: usize,
 ) -> Result<Vec<String>> {
     let here = nodes.nodes.iter().find(|node| node.is_self).map(|node| node.id);
-    let here = here.context("the node's answer does not say which node it is")?;
+    let here = here.context("the node's response does not identify the node")?;
     let reader = LogReader::new(asker, Wanted::parse(app.as_str())?, here);
     let (last, names) = (reader.last_lines(nodes, count).await?, nodes.names());
     let lines = last.lines.iter().skip(last.lines.len().saturating_sub(count));
@@ -139,7 +139,7 @@ pub(super) fn text(line: &LogLine) -> String {
 
 impl Wanted {
     fn parse(text: &str) -> Result<Self> {
-        let no_name = || format!("`{text}` is no app or component");
+        let no_name = || format!("`{text}` is not a valid app or component name");
         if text.contains('/') {
             let target = text.parse().with_context(no_name)?;
             return Ok(Self { target, whole_app: false });

@@ -24,11 +24,11 @@ use crate::user_keys::usual_mesh_key;
 
 #[derive(Subcommand)]
 pub(super) enum MeshVerb {
-    /// Make a mesh: a private key that admits nodes. Keep it offline.
+    /// Create a mesh: a private key that admits nodes. Keep the key offline.
     Init(Init),
     /// Admit a node by signing its certificate.
     Admit(Admit),
-    /// Renew a node's certificate. The new one finds its way to the node.
+    /// Renew a node's certificate. The mesh delivers the new one to the node.
     Renew(Renew),
     /// Let a node renew the certificates of members, without the mesh's key.
     Renewer(Renewer),
@@ -37,22 +37,22 @@ pub(super) enum MeshVerb {
 
 #[derive(Args)]
 pub(super) struct Init {
-    /// Where to write the mesh's private key.
+    /// The file for the mesh's private key.
     #[arg(long, value_name = "FILE", default_value = "mesh.key")]
     out: PathBuf,
 }
 
 #[derive(Args)]
 pub(super) struct Admit {
-    /// The node's id, as `wattle id` shows it there.
+    /// The node's id, as `wattle id` shows it on that machine.
     node: NodeId,
-    /// The mesh's private key: `mesh.key` here, or else the one that `wattle up -d` has made.
+    /// The mesh's private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
-    /// Where to write the certificate.
+    /// The file for the certificate.
     #[arg(long, value_name = "FILE", default_value = "node.paper")]
     out: PathBuf,
-    /// After how many days the certificate expires; never if it is left out.
+    /// Lifetime of the certificate, in days. Default: no expiry.
     #[arg(long, value_name = "DAYS", value_parser = duration(DAYS, 1..=36_500))]
     days: Option<Duration>,
 }
@@ -61,10 +61,10 @@ pub(super) struct Admit {
 pub(super) struct Renew {
     /// The node's id.
     renewed: NodeId,
-    /// The mesh's private key: `mesh.key` here, or else the one that `wattle up -d` has made.
+    /// The mesh's private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
-    /// After how many days the new certificate expires; never if it is left out.
+    /// Lifetime of the new certificate, in days. Default: no expiry.
     #[arg(long, value_name = "DAYS", value_parser = duration(DAYS, 1..=36_500))]
     days: Option<Duration>,
     #[command(flatten)]
@@ -75,13 +75,14 @@ pub(super) struct Renew {
 pub(super) struct Renewer {
     /// The node's id.
     renewer: NodeId,
-    /// The mesh's private key: `mesh.key` here, or else the one that `wattle up -d` has made.
+    /// The mesh's private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
-    /// How long a certificate is valid that it renews: 30d, 90d.
+    /// Lifetime of the certificates that it renews: 30d, 90d.
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = lifetime)]
     papers: Duration,
-    /// How long it may renew certificates. A thief of its key can renew those of members as long.
+    /// Duration of its right to renew certificates. Anyone who steals its key can renew members' certificates for as
+    /// long.
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = lifetime)]
     expires: Duration,
     #[command(flatten)]
@@ -138,8 +139,8 @@ impl Renew {
         let known: CertificatesReply = client.get(&format!("/v1/papers/{}", self.renewed)).await?;
         let Some(earlier) = known.certificates.first() else {
             bail!(
-                "no certificate of {} is known to this node, so nothing says as what it came; ask a node \
-                 that has heard of it, or admit it again: wattle mesh admit {0}",
+                "no certificate of {} is known to this node, so the terms of its admission are \
+                 unknown; use a node that knows it, or admit it again: wattle mesh admit {0}",
                 self.renewed
             );
         };
@@ -161,7 +162,7 @@ impl Renew {
         print_outcome(
             self.node.json,
             &json!({ "node": self.renewed, "until": until }),
-            &format!("{} has a new certificate; it comes with the records\n", self.renewed),
+            &format!("{} has a new certificate; the mesh delivers it to the node\n", self.renewed),
         )
     }
 }
@@ -186,8 +187,8 @@ impl Renewer {
             self.node.json,
             &outcome,
             &format!(
-                "{} renews the certificates of those who belong, until {until}; to take that back: wattle \
-             revoke renewer/{}\n",
+                "{} renews the certificates of members until {until}; to revoke that: wattle \
+                 revoke renewer/{}\n",
                 self.renewer, self.renewer
             ),
         )

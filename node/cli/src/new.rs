@@ -8,17 +8,17 @@ use wattle_project::{Language, Template, create};
 
 use super::output::print;
 
-/// Makes a folder with the source of a new app.
+/// Create a folder with the source of a new app.
 #[derive(Args)]
 pub(super) struct New {
-    /// The folder to make. The app is called like it.
+    /// The folder to create, which also names the app.
     #[arg(value_name = "NAME")]
     folder: PathBuf,
     /// The language: rust, typescript, javascript, python, go, c or assemblyscript.
     #[arg(short, long, default_value_t = Language::Rust)]
     language: Language,
-    /// What it does: http (answers requests), http-keyvalue (and keeps something), messages (handles them) or calls (two
-    /// components, of which one calls the other).
+    /// The template: http (serves requests), http-keyvalue (also stores data), messages (handles messages) or calls
+    /// (one component calls another).
     #[arg(short, long, default_value_t = Template::Http)]
     template: Template,
 }
@@ -32,7 +32,7 @@ impl New {
             false => format!("cd {} && ", quoted(&folder)),
         };
         print(&format!(
-            "made `{}` in {folder}, which README.md explains\nnext: {enter}wattle dev\n",
+            "created `{}` in {folder}; see its README.md\nnext: {enter}wattle dev\n",
             created.app
         ))
     }

@@ -19,18 +19,16 @@ use crate::user_keys::UserKeys;
 /// The node that a command connects to, and the output format.
 #[derive(Args)]
 pub(super) struct NodeArgs {
-    /// The node's data folder. If it is left out and no node of yours runs, the node that is a
-    /// service of this machine is asked.
+    /// The node's data folder. If it is omitted and you run no node, the system service is used.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     pub(super) data: PathBuf,
-    /// A node elsewhere, instead of that one: https://HOST:PORT#NODE-ID, where it was started with
-    /// --api. Needs a token.
+    /// A remote node that was started with --api: https://HOST:PORT#NODE-ID. Requires a token.
     #[arg(id = "api_address", long = "node", value_name = "URL", env = "WATTLE_NODE")]
     address: Option<NetworkAddress>,
-    /// The node that must answer there, if the URL doesn't name it.
+    /// The expected id of the remote node, if the URL doesn't contain it.
     #[arg(id = "api_node", long = "node-id", value_name = "NODE-ID", requires = "api_address")]
     node: Option<NodeId>,
-    /// The token for it (wattle token), or a file with it; `-` reads it from standard input.
+    /// The token for the remote node (wattle token), or a file with it; `-` reads it from standard input.
     #[arg(
         id = "api_token",
         long = "token",
@@ -39,11 +37,11 @@ pub(super) struct NodeArgs {
         hide_env_values = true
     )]
     token: Option<String>,
-    /// The private key of the operator who asks. If it is left out, `operator.key` in the data
-    /// folder, or else your own (`~/.config/wattle`), where the mesh knows it.
+    /// The operator's private key. Default: `operator.key` in the data folder, or else your own (`~/.config/wattle`)
+    /// if the mesh knows it.
     #[arg(long, value_name = "FILE", env = "WATTLE_OPERATOR_KEY")]
     operator_key: Option<PathBuf>,
-    /// Answer in JSON.
+    /// Print JSON.
     #[arg(long)]
     pub(super) json: bool,
     /// The cached path of the user's own operator key, if the mesh knows it.
@@ -85,14 +83,14 @@ impl NodeArgs {
         };
         let node = self.node.or(at.node).with_context(|| {
             format!(
-                "which node is to answer at {at}? Say {at}#NODE-ID, or --node-id (wattle id on that \
-                 machine, or wattle nodes, shows it)"
+                "the id of the node at {at} is missing: use {at}#NODE-ID, or --node-id (wattle \
+                 id on that machine, or wattle nodes, shows it)"
             )
         })?;
         let token = self.token.as_deref().with_context(|| {
             format!(
-                "{at} wants a token: make one (wattle token --operator-key KEY), and give it with \
-                 --token or $WATTLE_TOKEN"
+                "{at} requires a token: create one (wattle token --operator-key KEY), and pass \
+                 it with --token or $WATTLE_TOKEN"
             )
         })?;
         Ok(ApiTransport::Network { at: at.clone(), node, token: token::read(token)? })

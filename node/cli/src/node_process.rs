@@ -99,7 +99,7 @@ impl NodeProcess {
     }
 
     fn ended(&self, status: ExitStatus) -> String {
-        format!("the {} node ended ({status}); its log ends with\n{}", self.name, self.tail())
+        format!("the {} node exited ({status}); its log ends with\n{}", self.name, self.tail())
     }
 
     /// The end of its log.

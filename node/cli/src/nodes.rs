@@ -25,7 +25,7 @@ impl Nodes {
         }
         let table = if terminal_width().is_some() { overview(&reply) } else { details(&reply) };
         let (reach, certificates) = (reach(&reply), certificates(&reply));
-        let clock = reply.clock_off.as_ref().map(|off| format!("\n{off}: set it right\n"));
+        let clock = reply.clock_off.as_ref().map(|off| format!("\n{off}: correct the clock\n"));
         let (versions, clock) = (versions(&reply), clock.unwrap_or_default());
         let (duplicates, refusals) = (duplicates(&reply), refusals(&reply) + &damage(&reply));
         print(&format!(
@@ -92,12 +92,13 @@ fn duplicates(reply: &NodesReply) -> String {
     let duplicates = reply.nodes.iter().filter(|node| node.duplicate_key);
     let text = duplicates.map(|NodeInfo { id, is_self, addresses, .. }| {
         let where_seen = match is_self {
-            true => "one of them is the node that answers".into(),
+            true => "one of them is this node".into(),
             false => format!("seen at {}", addresses.join(", ")),
         };
         format!(
-            "\ntwo nodes run with the key of {id} and are taken for one ({where_seen}): most likely a disk image or a data \
-             folder was copied; {REMEDY}\n"
+            "\n\
+             two nodes run with the key of {id} and are treated as one ({where_seen}): most \
+             likely a disk image or a data folder was copied; {REMEDY}\n"
         )
     });
     text.collect()
@@ -117,13 +118,13 @@ fn certificates(reply: &NodesReply) -> String {
         } else {
             format!("the certificate of {id} is valid until {until} only: ")
         });
-        let remedy = "the holder of the mesh's key issues a new one: wattle mesh renew";
+        let remedy = "renew it with the mesh's key: wattle mesh renew";
         text.push_str(&match reply.renewers.is_empty() {
-            true => format!("{remedy} {id} (or lets a node do it: wattle mesh renewer)\n"),
+            true => format!("{remedy} {id} (or let a node do it: wattle mesh renewer)\n"),
             false => {
                 let names: Vec<String> = reply.renewers.iter().map(ToString::to_string).collect();
                 let names = names.join(", ");
-                format!("is one of those that renew it up ({names})? Else {remedy} {id}\n")
+                format!("check that a renewer is up ({names}), or {remedy} {id}\n")
             }
         });
     }
@@ -171,7 +172,7 @@ fn versions(reply: &NodesReply) -> String {
     match behind.is_empty() {
         true => String::new(),
         false => format!(
-            "\nnot updated yet: {}; what only later versions understand can't be declared before\n",
+            "\nnot updated yet: {}; until then, features of later versions can't be declared\n",
             behind.join(", ")
         ),
     }

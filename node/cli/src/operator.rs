@@ -25,34 +25,34 @@ use super::output::{print, print_json, print_outcome, rfc3339, table};
 
 #[derive(Subcommand)]
 pub(super) enum OperatorVerb {
-    /// Make an operator's key, and print its public half.
+    /// Generate an operator key, and print its public key.
     New(New),
-    /// Make a key that of an operator of some apps, an admin or a viewer.
+    /// Add an operator of some apps, an admin or a viewer.
     ///
-    /// From the first admin on, only operators declare.
+    /// Once a mesh has an admin, only operators may declare anything.
     Add(Add),
-    /// Become an operator by an invitation.
+    /// Become an operator by accepting an invitation.
     Accept(Accept),
-    /// List the operators, and what was revoked.
+    /// List the operators and the revoked keys.
     Ls(Ls),
 }
 
 #[derive(Args)]
 pub(super) struct New {
-    /// Where to write the private key.
+    /// The file for the private key.
     #[arg(long, value_name = "FILE", default_value = data_dir::OPERATOR_KEY)]
     out: PathBuf,
 }
 
 #[derive(Args)]
 pub(super) struct Add {
-    /// The public key, as `wattle operator new` shows it there.
+    /// The public key, as printed by `wattle operator new`.
     #[arg(value_name = "OPERATOR-KEY")]
     key: OperatorKey,
     /// The operator's name.
     #[arg(long)]
     name: String,
-    /// The role; a deployer, if only apps are named.
+    /// The role. Default: deployer, if --app is given.
     #[arg(long, value_enum, value_name = "ROLE", required_unless_present_any = ["apps", "admin"])]
     role: Option<As>,
     /// The same as `--role admin`.
@@ -70,7 +70,7 @@ pub(super) struct Add {
 /// The role of an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum As {
-    /// Looks, and declares nothing.
+    /// Has read-only access.
     Viewer,
     /// Declares some apps (`--app`).
     Deployer,
@@ -82,8 +82,7 @@ enum As {
 /// The key that signs changes to the rights of others.
 #[derive(Args)]
 pub(super) struct Signer {
-    /// The private key that signs: the mesh's, or an admin's. That of the operator who uses this
-    /// node, if it is left out.
+    /// The private key that signs: the mesh's, or an admin's. Default: the operator key used for this node.
     #[arg(long = "key", value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -92,7 +91,7 @@ impl Signer {
     pub(super) fn read(&self, node: &NodeArgs) -> Result<SigningKey> {
         match self.file.clone().or_else(|| node.operator_key()) {
             Some(path) => data_dir::read_key(&path),
-            None => bail!("whose key signs this? Say --key mesh.key, or an admin's"),
+            None => bail!("a signing key is required: use --key mesh.key, or an admin's key"),
         }
     }
 }
@@ -104,7 +103,7 @@ pub(super) struct Accept {
     /// Your name.
     #[arg(long)]
     name: String,
-    /// Where your private key is, or is to be written. In the data folder, if it is left out.
+    /// The file of your private key, created if it is missing. Default: in the data folder.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -165,7 +164,7 @@ impl Add {
                 RecordBody::OperatorsOnly(OperatorsOnlyPolicy { retained }),
             )
             .await?;
-            note = "from now on only operators declare; what was declared before stays\n";
+            note = "from now on only operators declare; existing declarations are kept\n";
         }
         let (role, what) = match role {
             As::Viewer => ("viewer", "a viewer"),
@@ -183,7 +182,7 @@ impl Add {
             (None, false) => As::Deployer,
         };
         match (role, self.apps.is_empty()) {
-            (As::Deployer, true) => bail!("which apps may they declare? Say --app"),
+            (As::Deployer, true) => bail!("a deployer needs at least one app: use --app"),
             (As::Viewer | As::Admin, false) => {
                 bail!("--app is for deployers: a viewer declares nothing, an admin everything")
             }
@@ -229,8 +228,8 @@ impl Accept {
                 Err(_) => {
                     let out = out.display();
                     return Err(error.context(format!(
-                        "nothing says whether you are an operator now: keep the private key in {out}, \
-                         and see, when the node answers: wattle operator ls"
+                        "it is unknown whether you are an operator now: keep the private key in \
+                         {out}, and check when the node responds: wattle operator ls"
                     )));
                 }
             }
@@ -283,7 +282,7 @@ impl Ls {
         }
         for one in &reply.former_authorities {
             let (key, until) = (one.key, rfc3339(one.until));
-            text.push_str(&format!("before: {key}, whose certificates are taken until {until}\n"));
+            text.push_str(&format!("before: {key}, whose certificates are accepted until {until}\n"));
         }
         for one in reply.renewers.iter().filter(|one| !one.revoked) {
             let (node, days, until) =

@@ -12,7 +12,7 @@ use super::output::{print, print_json, table};
 
 /// List messages that wait for their subscribers.
 ///
-/// They are those that this node took. A message whose handler failed too often is parked.
+/// These are the messages that this node accepted. A message is parked if its handler fails too often.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct Outbox {
@@ -24,9 +24,9 @@ pub(super) struct Outbox {
 
 #[derive(Subcommand)]
 enum OutboxVerb {
-    /// List the messages that are parked, and how their handlers failed.
+    /// List the parked messages, with their handlers' errors.
     Parked(Parked),
-    /// Put what is parked for a group at the end of its queue.
+    /// Move a group's parked messages to the end of its queue.
     Retry(Change),
     /// Delete a group's parked messages, or all of its messages.
     Drop(DropMessages),
@@ -40,7 +40,7 @@ struct Parked {
 
 #[derive(Args)]
 struct Change {
-    /// The group: app/group, or the app where the group has its name.
+    /// The group: app/group, or just the app if the group has the same name.
     #[arg(value_name = "APP/GROUP")]
     group: Group,
     #[command(flatten)]
@@ -101,7 +101,7 @@ async fn show(node: &NodeArgs) -> Result<()> {
         return print_json(&reply);
     }
     if reply.groups.is_empty() {
-        return print("nothing ever waited here\n");
+        return print("no message has been queued on this node\n");
     }
     let names = Names::known_to(&client).await?;
     let rows: Vec<_> = reply

@@ -40,25 +40,26 @@ const FAILED: u8 = 255;
 
 /// Show what applying a manifest would change, and on which nodes.
 ///
-/// Ends with status 0 if nothing would change, with 1 if something would, with 3 if a rehearsal of it went wrong, with 4 if
-/// the new version failed in the rehearsal, and with 255 if that can't be said. Nothing is changed. The number at the end is
-/// that of the app's version: `wattle apply --if NUMBER APP.toml` refuses if somebody has changed the app since.
+/// Nothing is changed. Exits with status 0 if nothing would change, 1 if something would, 3 if a rehearsal went
+/// wrong, 4 if the new version failed in the rehearsal, and 255 if the result is unknown. The output ends with the
+/// app's version number: `wattle apply --if NUMBER APP.toml` refuses if the app has changed since.
 #[derive(Args)]
 pub(super) struct PlanVerb {
-    /// The manifest, or a folder in a project. Components count as they were last built, signed as `wattle deploy` signs
-    /// them.
+    /// The manifest, or a folder in a project. Components are taken as last built, and signed as `wattle deploy`
+    /// would sign them.
     #[arg(value_name = "APP.toml", default_value = ".")]
     manifest: PathBuf,
     /// The private key that would sign the components, instead of your own.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// Rehearse the update in a simulated copy of this mesh, with the app's real components, and say whether the new version
-    /// would go back. Each time, a part of the mesh is cut off and a node crashes while nodes change over: all must run the
-    /// same version afterwards. In JSON, `rehearsal.outcome` is `safe`, `goes-back`, `stops`, `unsafe`, `skipped`, or
-    /// `inconclusive` if none of the app's code ran.
+    /// Rehearse the update in a simulated copy of this mesh, with the app's real components, and report whether it
+    /// would be rolled back. Each rehearsal has a network partition and a node crash during the rollout; all nodes
+    /// must run the same version afterwards. In JSON, `rehearsal.outcome` is `safe`, `goes-back` (rolled back),
+    /// `stops`, `unsafe`, `skipped` or `inconclusive`. It is `inconclusive` if none of the app's code ran, or if a
+    /// component that was replaced by a stub is changed by the update or uses SQL.
     #[arg(long)]
     rehearse: bool,
-    /// How many rehearsals. If it is left out, 10, and fewer in a mesh of more than 10 nodes.
+    /// Number of rehearsals. Default: 10, or fewer in a mesh of more than 10 nodes.
     #[arg(long, value_name = "NUMBER", requires = "rehearse", value_parser = clap::value_parser!(u64).range(1..=MAX_SEEDS))]
     seeds: Option<u64>,
     #[command(flatten)]
@@ -111,7 +112,8 @@ impl PlanVerb {
         let (app, needs_signing) = self.read(&path, false)?;
         ensure!(
             !needs_signing || path.ends_with(MANIFEST),
-            "{} names a file that is not signed, and is no project that wattle deploy would sign: wattle sign FILE",
+            "{} names a file that is not signed, and is not a project that wattle deploy would \
+             sign: wattle sign FILE",
             path.display()
         );
         let client = self.node.client()?;
@@ -314,7 +316,7 @@ fn text(planned: &Planned, history: &HistoryReply, names: &Names, command: &str)
         text.push_str(&format!("declared now: {version}{at}, by {by}\n"));
     }
     text.push_str(&match version {
-        Some(_) => format!("to apply this, unless {app} changes before: {command}\n"),
+        Some(_) => format!("to apply this, unless {app} changes first: {command}\n"),
         None => format!("to apply this: {command}\n"),
     });
     text

@@ -15,23 +15,22 @@ use wattle_node_local::input::read_file;
 use super::NodeArgs;
 use super::output::{print, print_json};
 
-/// Publishes a message to the subscribers of its subject.
+/// Publish a message to the subscribers of its subject.
 #[derive(Args)]
 pub(super) struct Publish {
-    /// The subject: tokens between dots, such as orders.eu.placed.
+    /// The subject: tokens separated by dots, such as orders.eu.placed.
     subject: String,
-    /// The message. Without it, standard input is read to its end.
+    /// The message. Default: all of standard input.
     #[arg(conflicts_with_all = ["file", "lines"])]
     message: Option<String>,
     /// Read the message from a file.
     #[arg(long, value_name = "FILE", conflicts_with = "lines")]
     file: Option<PathBuf>,
-    /// Publish each line of standard input as a message of its own, one after the other.
+    /// Publish each line of standard input as a separate message, in order.
     #[arg(long)]
     lines: bool,
-    /// Keep it on the node's disk until every group that subscribes has handled it, and print its
-    /// name once it is there. Otherwise the subscribers that can be reached now get it, at most
-    /// once.
+    /// Keep the message on the node's disk until every subscribing group has handled it, and print its name once it
+    /// is stored. Otherwise only the currently reachable subscribers get it, at most once.
     #[arg(long)]
     durable: bool,
     #[command(flatten)]

@@ -13,11 +13,11 @@ use super::output::{changed, print, print_json, rfc3339, table};
 
 #[derive(Subcommand)]
 pub(super) enum PublisherVerb {
-    /// Trust a publisher on every node, or change what it is trusted with.
+    /// Trust a publisher on every node, or change what it may sign.
     Add(Box<Add>),
-    /// Stop trusting a publisher, and stop on every node what it signed.
+    /// Stop trusting a publisher, and stop its components on every node.
     Rm(Rm),
-    /// List whose components may run, and which.
+    /// List the trusted publishers, and what they may sign.
     Ls(Ls),
 }
 
@@ -26,20 +26,19 @@ pub(super) struct Add {
     /// Its public key (publisher:…), as `wattle key show` prints it.
     #[arg(value_name = "PUBLISHER-KEY")]
     key: PublisherKey,
-    /// The publisher's name; made from its key, if it is left out.
+    /// The publisher's name. Default: derived from its key.
     #[arg(long, value_name = "NAME")]
     name: Option<LocalName>,
-    /// An app whose components it may sign; `store-*` for all that begin so. May be said several
-    /// times; any app, if it is left out.
+    /// An app whose components it may sign; `store-*` matches a prefix. Repeatable. Default: any app.
     #[arg(long = "app", value_name = "APP")]
     apps: Vec<String>,
-    /// A component within those apps that it may sign. May be said several times.
+    /// A component within those apps that it may sign. Repeatable.
     #[arg(long = "component", value_name = "COMPONENT")]
     components: Vec<String>,
-    /// A signed file that may run, by its digest. May be said several times.
+    /// The digest of a signed file that may run. Repeatable.
     #[arg(long = "digest", value_name = "DIGEST")]
     digests: Vec<Digest>,
-    /// A contract that its components may import by links, or export. May be said several times.
+    /// A contract that its components may import through links, or export. Repeatable.
     #[arg(long = "contract", value_name = "CONTRACT")]
     contracts: Vec<ContractId>,
     /// No other publisher may sign what these rules cover.
@@ -109,7 +108,7 @@ impl Rm {
         };
         let (path, asked) = at(key, RecordBody::Tombstone);
         let reply: ChangeReply = client.declare(Method::DELETE, &path, &(), &asked).await?;
-        changed(&reply, "trusted no more", self.node.json)
+        changed(&reply, "no longer trusted:", self.node.json)
     }
 }
 

@@ -49,7 +49,7 @@ impl Asker {
     pub(super) fn new(args: &NodeArgs, nodes: &NodesReply) -> Result<Self> {
         Ok(Self {
             client: args.client()?,
-            mesh: nodes.mesh.parse().context("the node's answer has no id of a mesh")?,
+            mesh: nodes.mesh.parse().context("the node's response has no valid mesh id")?,
             contract: QUESTIONS.parse()?,
             key: args.operator_key().map(|path| data_dir::read_key(&path)).transpose()?,
         })
@@ -138,9 +138,9 @@ impl Asker {
             Ok::<_, ClientError>(())
         };
         let why = match timeout(patience, all).await {
-            Ok(Ok(())) => "its answer broke off".into(),
+            Ok(Ok(())) => "its response was interrupted".into(),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("it has not answered within {patience:?}"),
+            Err(_) => format!("no response within {patience:?}"),
         };
         for node in pending {
             failed.entry(node).or_insert_with(|| why.clone());

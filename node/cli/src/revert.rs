@@ -15,19 +15,19 @@ use super::output::{print, print_json, shown};
 use super::versions::{self, NOT_COUNTED};
 use super::{NodeArgs, output};
 
-/// Declare the last healthy version of an app again, or another.
+/// Roll an app back to its last healthy version, or another.
 ///
-/// That makes a new version, which is rolled out and probed like any update. Stores stay where they are, with their data;
-/// overrides and secrets stay, too.
+/// This creates a new version, which is rolled out and probed like any update. Stores stay where they are, with their
+/// data; overrides and secrets are kept too.
 #[derive(Args)]
 pub(super) struct Revert {
-    /// The app; also one that was removed.
+    /// The app, which may have been removed.
     app: AppName,
     /// The version, as `wattle history APP` numbers them. The default is the last healthy one that differs from the
     /// current declaration.
     #[arg(value_name = "VERSION")]
     to: Option<u64>,
-    /// Don't ask before settings, links or routes are changed or removed. Without a terminal, nothing is asked.
+    /// Don't ask before changing or removing settings, links or routes. Without a terminal, it never asks.
     #[arg(short, long)]
     yes: bool,
     /// Show what would change, and change nothing.

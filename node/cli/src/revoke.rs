@@ -25,22 +25,21 @@ use super::questions::Asker;
 /// Timeout for a node to list its stores before it is revoked.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Revokes the key of a node, invitation, publisher or operator, for good. Its owner needs another
-/// key to come back.
+/// Permanently revoke the key of a node, invitation, publisher or operator. Its owner needs a new key to return.
 #[derive(Args)]
 pub(super) struct Revoke {
-    /// A node's name, short id or id; or invite:…, publisher:… or operator:…; or renewer/NODE, for its right to renew
-    /// certificates alone.
+    /// A node's name, short id or id; invite:…, publisher:… or operator:…; or renewer/NODE, to revoke only its right
+    /// to renew certificates.
     #[arg(value_name = "NODE|INVITE|PUBLISHER|OPERATOR|renewer/NODE")]
     what: String,
     /// The reason, for other operators.
     #[arg(long, default_value = "")]
     reason: String,
-    /// Retain nothing that it signed: the key was compromised before.
+    /// Retain nothing that it signed, because the key was compromised earlier.
     #[arg(long)]
     keep_nothing: bool,
-    /// Revoke only this key of a node, and not those that it had before: for the key of a thief,
-    /// who rotated the key of a node that is to come back.
+    /// Revoke only this key of a node, not its previous keys. Use this if a thief rotated the key of a node that
+    /// should return.
     #[arg(long)]
     only_this_key: bool,
     /// Revoke a node although it is running and has the only copy of a store. `--keep-nothing` implies this.
@@ -94,7 +93,7 @@ impl Revoke {
         }
         let stays = match (revoked, retained.len()) {
             (Revoked::Publisher(_), _) => String::new(),
-            (Revoked::Invitation(_), count) => format!("; {count} who came by it stay"),
+            (Revoked::Invitation(_), count) => format!("; {count} members that it admitted stay"),
             (Revoked::Renewer(_), count) => {
                 format!("; {count} certificates that it had renewed stay")
             }

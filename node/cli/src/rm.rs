@@ -13,9 +13,9 @@ use super::{NodeArgs, secret};
 
 #[derive(Args)]
 pub(super) struct Rm {
-    /// The app. The data of its stores stays on disk, for when the app is declared again.
+    /// The app. The data of its stores stays on disk, in case the app is declared again.
     app: AppName,
-    /// Delete its secrets as well, also after the app was removed. Otherwise the next app of this name gets them.
+    /// Also delete its secrets, even if the app is already removed. Otherwise the next app of this name gets them.
     #[arg(long)]
     secrets: bool,
     #[command(flatten)]

@@ -9,8 +9,8 @@ use wattle_node_storage::rotation;
 
 use super::output::print;
 
-/// Gives a stopped node a new key; its data and rights stay. The old key is invalid as soon as the
-/// other nodes hear of it, when this one starts again.
+/// Give a stopped node a new key; it keeps its data and rights. The old key becomes invalid when the node restarts
+/// and the others learn of the change.
 #[derive(Args)]
 pub(super) struct RotateKey {
     /// The node's data folder.
@@ -25,13 +25,13 @@ impl RotateKey {
         print(&format!("{node}\n"))?;
         // On standard error, so that the id alone can be piped.
         eprintln!(
-            "{former} is {node} from now on; start it as ever (wattle up), and the others hear of it. \
-             Until then the old key is as good as before"
+            "{former} is {node} from now on; start it as usual (wattle up) to notify the other \
+             nodes. Until then the old key remains valid"
         );
         if rotated.was_renewer {
             eprintln!(
-                "its right to renew certificates does not pass on: wattle mesh renewer {node} (with the \
-                 mesh's key)"
+                "its right to renew certificates is not transferred: wattle mesh renewer {node} \
+                 (with the mesh's key)"
             );
         }
         Ok(())

@@ -31,19 +31,18 @@ use crate::user_keys::usual_mesh_key;
 
 /// Replace the mesh's key.
 ///
-/// The mesh keeps its name, its nodes and what is declared; members get a certificate by the new
-/// key. Can be run again, also on the machine of another node, until every node has one. It needs a
-/// node's own socket (--data).
+/// The mesh keeps its name, its nodes and its declarations; members get a certificate signed by the new key. Repeat
+/// the command, on other nodes' machines too, until every node has one. It requires a node's local socket (--data).
 #[derive(Args)]
 pub(super) struct Rotate {
-    /// The private key that the mesh has had so far: `mesh.key` here, or else the one that `wattle up -d` has made.
+    /// The mesh's current private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
-    /// Where to write the new one.
+    /// The file for the new key.
     #[arg(long, value_name = "FILE", default_value = "mesh-next.key")]
     out: PathBuf,
-    /// How long certificates, and invitations of nodes, by the old key are still accepted: 12h,
-    /// 30d. `0`, if that key was compromised.
+    /// Grace period in which certificates and node invitations signed by the old key are still accepted: 12h, 30d.
+    /// Use `0` if that key was compromised.
     #[arg(long, value_name = "TIME", default_value = "30d", value_parser = grace)]
     grace: Duration,
     #[command(flatten)]
@@ -123,11 +122,13 @@ impl Rotate {
             &outcome,
             &format!(
                 "the authority of {mesh} is {key} from now on; its private key is in {out}\n\
-             {given} nodes have a certificate by it, and {renewers} the right to renew certificates\n\
-             who is an admin or an operator stays that: see wattle operator ls\n\
-             what the old key signed for nodes is taken until {}. Who comes by that meanwhile, or is not \
-             known to this node, needs a certificate before then: run this again, also on the machine of a \
-             node of each other cell, or: wattle mesh renew NODE --key {out}\n",
+                 {given} nodes have a certificate signed by it, and {renewers} the right to \
+                 renew certificates\n\
+                 admins and operators keep their roles: see wattle operator ls\n\
+                 the old key's signatures for nodes are accepted until {}. A node that joins \
+                 with one meanwhile, or is unknown to this node, needs a new certificate before \
+                 then: run this again, also on a node of each other cell, or: wattle mesh renew \
+                 NODE --key {out}\n",
                 rfc3339(until)
             ),
         )
@@ -143,7 +144,8 @@ impl Rotate {
         match is_it {
             true => Ok(Some(found)),
             false => bail!(
-                "{} is there already, and is not a key that {} was rotated to: say --out",
+                "{} already exists, and is not a key that {} was rotated to: choose another file \
+                 with --out",
                 self.out.display(),
                 self.key.display()
             ),
@@ -162,7 +164,7 @@ impl Rotate {
         let path = self.record();
         let text = std::fs::read_to_string(&path).with_context(|| {
             let (out, path) = (self.out.display(), path.display());
-            format!("the key {out} was made by an earlier call, and {path} is missing beside it")
+            format!("the key {out} was created by an earlier run, and {path} is missing beside it")
         })?;
         Ok(serde_json::from_str(&text)?)
     }

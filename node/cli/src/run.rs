@@ -32,18 +32,17 @@ const INPUT_NOTE: Duration = Duration::from_secs(5);
 
 /// Run a component as a command-line program.
 ///
-/// It gets the arguments, its configuration as environment variables and, unless that is a
-/// terminal, standard input. `wattle run` ends with its exit status, or with 125 if it could not be
-/// run to its end.
+/// The component gets the arguments, its configuration as environment variables, and standard input unless that is a
+/// terminal. `wattle run` exits with the component's status, or with 125 if it could not run to completion.
 #[derive(Args)]
 pub(super) struct Run {
-    /// The component (app/component), and the arguments for it. Flags for wattle come before.
+    /// The component (app/component) and its arguments. Flags for wattle must come first.
     #[arg(value_names = ["APP/COMPONENT", "ARGUMENT"], required = true, num_args = 1.., trailing_var_arg = true)]
     command: Vec<String>,
     /// An environment variable for it. Repeatable.
     #[arg(short, long = "env", value_name = "NAME=VALUE", value_parser = variable)]
     environment: Vec<(String, String)>,
-    /// How long it may take, in milliseconds or with a unit (5min); as long as its app allows, if it is left out.
+    /// Timeout, in milliseconds or with a unit (5min). Default: the app's limit.
     #[arg(long, value_name = "MS", value_parser = whole::<u64>(MILLISECONDS))]
     timeout: Option<u64>,
     #[command(flatten)]
@@ -62,7 +61,7 @@ impl Run {
     }
 
     async fn to_its_end(&self) -> Result<u8> {
-        let (target, arguments) = self.command.split_first().context("which component?")?;
+        let (target, arguments) = self.command.split_first().context("no component was given")?;
         let target: ComponentId = target.parse()?;
         let client = self.node.client()?;
         let stdin = input().await?;
@@ -103,7 +102,7 @@ impl Run {
             };
             match written {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(NOT_READ),
-                written => written.context("can't write what the command says")?,
+                written => written.context("can't write the command's output")?,
             }
             match line {
                 CommandLine::Exit(status) => return Ok(status),
@@ -111,7 +110,7 @@ impl Run {
                 CommandLine::Stdout(_) | CommandLine::Stderr(_) => {}
             }
         }
-        anyhow::bail!("the node's answer ended before the command did: is the node being stopped?")
+        anyhow::bail!("the node's response ended before the command did: is the node being stopped?")
     }
 }
 
@@ -166,7 +165,7 @@ async fn input() -> Result<Vec<u8>> {
         read.context("standard input was not read")?.context("can't read standard input")?;
     ensure!(
         bytes.len() <= MAX_STDIN,
-        "standard input has more than the {} MiB that a command takes; put it into a store, or send \
+        "standard input exceeds the {} MiB that a command accepts; put it into a store, or send \
          it over HTTP",
         MAX_STDIN >> 20
     );

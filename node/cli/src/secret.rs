@@ -19,19 +19,19 @@ use super::output::{changed, print, print_json, rfc3339, table};
 
 #[derive(Subcommand)]
 pub(super) enum SecretVerb {
-    /// Give a component a secret, read from standard input.
+    /// Set a component's secret, read from standard input.
     ///
-    /// It is sealed here to the nodes that may run the component, and opened only there, when the component asks for it
-    /// (`wattle:secrets`).
+    /// The secret is sealed (encrypted) on this machine for the nodes that may run the component. It is opened only
+    /// there, when the component reads it (`wattle:secrets`).
     ///
-    /// The component need not be declared yet: the secret is then sealed to the node that is asked, which hands it over.
+    /// The component need not be declared yet: the secret is then sealed to the node that receives this command,
+    /// which hands it over later.
     ///
-    /// Put again, it takes the place of the one before, and the component has the new one with the
-    /// next time that it asks: nothing is restarted.
+    /// Setting it again replaces the value. The component gets the new one at its next read, without a restart.
     Put(Put),
     /// Delete a secret.
     Rm(Rm),
-    /// List which secrets there are, and who can open them. Their values are never shown.
+    /// List the secrets, and the nodes that can open them. Values are never shown.
     Ls(Ls),
 }
 
@@ -40,11 +40,10 @@ pub(super) struct Put {
     /// The component: app/component.
     #[arg(value_name = "COMPONENT")]
     component: ComponentId,
-    /// The name under which it asks for it.
+    /// The name under which the component reads it.
     #[arg(value_name = "NAME")]
     name: ConfigName,
-    /// Take what is in this file, as it is, and not standard input (of which a line feed at the end
-    /// is taken off).
+    /// Use the exact contents of this file, instead of standard input (from which one trailing line feed is removed).
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -56,7 +55,7 @@ pub(super) struct Rm {
     /// The component: app/component.
     #[arg(value_name = "COMPONENT")]
     component: ComponentId,
-    /// The name under which it asks for it.
+    /// The name under which the component reads it.
     #[arg(value_name = "NAME")]
     name: ConfigName,
     #[command(flatten)]
@@ -76,7 +75,7 @@ impl SecretVerb {
             Self::Rm(Rm { component, name, node }) => {
                 let about = ConfigKey { component, name };
                 let reply = change(&node, &about, None).await?;
-                changed(&reply, "took back secret", node.json)
+                changed(&reply, "removed secret", node.json)
             }
             Self::Ls(verb) => verb.run().await,
         }
@@ -121,15 +120,16 @@ fn unintended(value: &[u8]) -> Option<&'static str> {
     match value {
         [] => Some("is empty"),
         [0xef, 0xbb, 0xbf, ..] => Some(
-            "begins with a byte-order mark, which the component reads as a part of it; else save it as UTF-8 without one, \
-             and put it again",
+            "begins with a byte-order mark, which the component reads as part of the secret; if \
+             that is unintended, save it as UTF-8 without one, and put it again",
         ),
         [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..] => Some(
-            "looks like UTF-16, which the component reads as it is; else save it as UTF-8, and put it again",
+            "looks like UTF-16, which the component reads unchanged; if that is unintended, save \
+             it as UTF-8, and put it again",
         ),
         _ if is_one_line && line.len() < value.len() => Some(
-            "begins or ends with a line end or a blank, which the component reads as a part of it; else put it again \
-             without",
+            "begins or ends with a line break or a space, which the component reads as part of \
+             the secret; if that is unintended, put it again without",
         ),
         _ => None,
     }
@@ -140,7 +140,7 @@ fn from_input(about: &ConfigKey) -> Result<Zeroizing<Vec<u8>>> {
     let mut input = std::io::stdin().lock();
     if input.is_terminal() {
         bail!(
-            "nothing to put as secret `{about}`: write it to standard input, which must not be a \
+            "no value for secret `{about}`: write it to standard input, which must not be a \
              terminal (wattle secret put … < FILE), or name a file with --file"
         );
     }

@@ -22,17 +22,17 @@ use crate::user_keys::usual_publisher_key;
 
 #[derive(Args)]
 pub(super) struct Sign {
-    /// The component, or a module for WASI preview 1, of which one is made; or the program of a provider, or a folder with
-    /// a model or with a component's files, whose signature is written beside it.
+    /// A component, or a module for WASI preview 1, which is converted into one. It may also be a provider's program,
+    /// or a folder with a model or a component's files; their signature is written beside them.
     file: PathBuf,
-    /// The publisher's private key: `publisher.key` here, or else your own (`~/.config/wattle`).
+    /// The publisher's private key: `publisher.key` in this folder, or else your own (`~/.config/wattle`).
     #[arg(long, value_name = "FILE", default_value_os_t = usual_publisher_key())]
     key: PathBuf,
-    /// Where to write the signed component; in the place of the unsigned one if it is left out.
+    /// The file for the signed component. Default: replace the unsigned one.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Leave the component as it is, and write the signature beside it: to FILE.sig, if no --out
-    /// is given. `wattle apply` takes both.
+    /// Leave the component unchanged, and write a detached signature to --out or FILE.sig. `wattle apply` reads both
+    /// files.
     #[arg(long)]
     detached: bool,
 }
@@ -158,7 +158,7 @@ pub(super) fn read(component: &Path) -> Result<Vec<u8>> {
     let detached = beside(component);
     match read_file(&detached, MAX_ARTIFACT) {
         Ok(signature) => artifact::attach(&bytes, &signature)
-            .with_context(|| format!("{} does not go with {name}", detached.display())),
+            .with_context(|| format!("{} does not match {name}", detached.display())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(bytes),
         Err(error) => Err(error).with_context(|| format!("can't read {}", detached.display())),
     }
@@ -179,7 +179,7 @@ pub(super) fn read_files(path: &Path) -> Result<Vec<u8>> {
     let name = path.display();
     if let Some(graph) = graph_in(path) {
         bail!(
-            "{name} has {graph} in it, and would be signed as a model: put that into another folder within it"
+            "{name} has {graph} in it, and would be signed as a model: move that into a subfolder"
         );
     }
     let file = read(path)?;
@@ -193,8 +193,8 @@ pub(super) fn read_program(path: &Path) -> Result<Vec<u8>> {
     let is_program = artifact::program(&file).is_some_and(artifact::is_program);
     ensure!(
         is_program,
-        "{} is no program: expected one for Linux, or a script that names its interpreter in the first line, such as \
-         #!/usr/bin/env python3",
+        "{} is not a program: expected a Linux executable, or a script that names its \
+         interpreter in the first line, such as #!/usr/bin/env python3",
         path.display()
     );
     Ok(file)

@@ -25,11 +25,11 @@ use super::output::{print, print_json, table};
 
 #[derive(Subcommand)]
 pub(super) enum SimVerb {
-    /// Run a scenario, and say which of the mesh's promises held. The same seed is the same run.
+    /// Run a scenario, and report which of the mesh's promises held. The same seed gives the same run.
     Run(Run),
-    /// Run a scenario with many seeds and random faults on top, until a promise does not hold.
+    /// Run a scenario with many seeds and additional random faults, until a promise is broken.
     Explore(Explore),
-    /// Make a scenario of a running mesh: its nodes, what was measured between them, its apps.
+    /// Create a scenario from a running mesh: its nodes, measured latencies and apps.
     FromMesh(from_mesh::FromMesh),
 }
 
@@ -38,27 +38,27 @@ pub(super) struct Run {
     /// The scenario.
     #[arg(value_name = "SCENARIO.toml")]
     scenario: PathBuf,
-    /// The seed; the scenario's own if none is given.
+    /// The seed. Default: the scenario's own.
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// With the random faults that `explore` makes up from the seed.
+    /// Add the random faults that `explore` generates from the seed.
     #[arg(long)]
     swarm: bool,
-    /// Of these only some, counted from 1: what `explore` has found to matter.
+    /// Keep only these random faults, numbered from 1, as `explore` reports them.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', requires = "swarm")]
     keep: Option<Vec<usize>>,
-    /// What connections are: `pipes` with the timing of QUIC, or real `quic` connections over
-    /// made-up datagrams, which takes longer.
+    /// The connection model: `pipes` with the timing of QUIC, or real `quic` connections over simulated datagrams,
+    /// which is slower.
     #[arg(long, value_enum, default_value = "pipes")]
     fidelity: Connections,
-    /// Write a page about the run that a browser shows.
+    /// Write an HTML report of the run.
     #[arg(long, value_name = "FILE.html")]
     report: Option<PathBuf>,
-    /// Run the apps' real components, in virtual time: the files that the manifests name. Calls
-    /// need `arguments` then.
+    /// Run the apps' real components in virtual time, from the files that the manifests name. Calls then need
+    /// `arguments`.
     #[arg(long)]
     wasm: bool,
-    /// Answer in JSON.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }
@@ -74,20 +74,20 @@ pub(super) struct Explore {
     /// The scenario.
     #[arg(value_name = "SCENARIO.toml")]
     scenario: PathBuf,
-    /// How many seeds.
+    /// Number of seeds.
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     seeds: u64,
-    /// The first of them.
+    /// The first seed.
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     first: u64,
-    /// How many runs at once; as many as there are processors if none is given.
+    /// Number of parallel runs. Default: the number of processors.
     #[arg(long, value_name = "NUMBER")]
     jobs: Option<usize>,
-    /// Run the apps' real components, in virtual time: the files that the manifests name. Calls
-    /// need `arguments` then.
+    /// Run the apps' real components in virtual time, from the files that the manifests name. Calls then need
+    /// `arguments`.
     #[arg(long)]
     wasm: bool,
-    /// Answer in JSON.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }
@@ -209,8 +209,10 @@ impl Explore {
             let faults: String = faults.collect();
             let (left, before) = (found.kept.len(), found.before);
             print(&format!(
-                "\nOf {before} random faults, {left} are needed:\n{faults}\nThe same run again: \
-                 {replay}\n"
+                "\n\
+                 Of {before} random faults, {left} are needed:\n\
+                 {faults}\n\
+                 To replay the run: {replay}\n"
             ))?;
         } else {
             let each = took.as_secs_f64() / self.seeds as f64;

@@ -18,13 +18,13 @@ use super::{NodeArgs, apps, logs, versions};
 /// The number of log lines that are shown for a failing app.
 const LOG_LINES: usize = 10;
 
-/// Show how an app is doing; without one, the nodes.
+/// Show the status of an app or, without one, of the nodes.
 ///
-/// One screen: its version and who declared it, where each component runs or why not, where it answers, where its data is, and
-/// the last lines of its log if something fails.
+/// One screen shows the app's version and who declared it, where each component runs or why it doesn't, its URLs, the
+/// location of its data, and its last log lines if something fails.
 #[derive(Args)]
 pub(super) struct Status {
-    /// The app. If it is left out, the nodes are listed, as by `wattle nodes`.
+    /// The app. Without it, the nodes are listed, as by `wattle nodes`.
     app: Option<AppName>,
     #[command(flatten)]
     node: NodeArgs,
@@ -78,7 +78,7 @@ impl Status {
 
 fn not_declared(app: &AppName, version: Option<u64>) -> String {
     match version {
-        Some(_) => format!("no app `{app}` is declared; what it was before: wattle history {app}"),
+        Some(_) => format!("no app `{app}` is declared; for earlier versions: wattle history {app}"),
         None => format!("no app `{app}` is declared; see: wattle apps"),
     }
 }
@@ -111,10 +111,10 @@ fn text(status: &AppStatus, nodes: &[NodeInfo], names: &Names) -> String {
     };
     section("answers at", urls.iter().map(|url| deploy::line(url, names)).collect());
     let providers = app.providers.iter().map(|provider| {
-        let place = provider.home.map_or("served by all nodes that may".into(), |home| {
+        let place = provider.home.map_or("served by every eligible node".into(), |home| {
             let is_there =
                 nodes.iter().any(|node| node.id == home && node.status == MemberStatus::Alive);
-            let away = if is_there { "" } else { ", which is away: calls to it fail" };
+            let away = if is_there { "" } else { ", which is unreachable: calls to it fail" };
             format!("its data is on {}{away}", names.short(home))
         });
         let failing = provider.failing.iter();
@@ -156,7 +156,7 @@ fn component_text(component: &ComponentInfo, nodes: &[NodeInfo], names: &Names) 
     });
     for node in others {
         match (node.runs.contains(id), placed.contains(&node.id)) {
-            (true, _) => line(node.id, "still runs what was declared before".into()),
+            (true, _) => line(node.id, "still runs an earlier version".into()),
             (false, true) => line(node.id, "is about to run it".into()),
             (false, false) => {}
         }

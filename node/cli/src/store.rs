@@ -17,14 +17,14 @@ use wattle_node_api::{MemberStatus, Names, NodeInfo, NodesReply};
 
 #[derive(Subcommand)]
 pub(super) enum StoreVerb {
-    /// List the stores, those of removed apps included, and the node that has each.
+    /// List the stores and their nodes, including the stores of removed apps.
     Ls(ls::Ls),
-    /// Move a store to another node, with its data. Apps go on using it meanwhile.
+    /// Move a store and its data to another node. Apps keep using it meanwhile.
     Mv(mv::Mv),
-    /// Copy a store to another provider, embedded or outside of the mesh, and have apps go on there.
+    /// Copy a store to another provider, embedded or external, and optionally switch apps to it.
     ///
-    /// Apps go on using FROM meanwhile. The same command again writes what differs, so it brings a copy up to date, and goes
-    /// on with one that was interrupted.
+    /// Apps keep using FROM meanwhile. Running the command again writes only the differences, so it updates a copy or
+    /// resumes an interrupted one.
     Copy(copy::Copy),
     /// Delete the data of a store that no app declares any more.
     Rm(rm::Rm),
@@ -66,10 +66,10 @@ fn find_node<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo> {
     let found: Vec<&NodeInfo> = nodes.nodes.iter().filter(is_meant).collect();
     match found.as_slice() {
         [node] => Ok(node),
-        [] => bail!("no node of this mesh is `{text}`; see: wattle nodes"),
+        [] => bail!("no node of this mesh matches `{text}`; see: wattle nodes"),
         several => {
             let ids: Vec<String> = several.iter().map(|node| node.id.to_string()).collect();
-            bail!("`{text}` may be {}: say more of it", ids.join(" or "))
+            bail!("`{text}` may be {}: give more of the id", ids.join(" or "))
         }
     }
 }
@@ -88,7 +88,7 @@ fn name_unanswered(failed: &[(NodeId, String)], names: &Names) {
         reasons.entry(why.into()).or_default().push(names.short(*node));
     }
     for (why, nodes) in reasons {
-        eprintln!("left out: what is on {}: {why}", nodes.join(", "));
+        eprintln!("left out: the data on {}: {why}", nodes.join(", "));
     }
 }
 

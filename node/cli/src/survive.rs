@@ -10,7 +10,7 @@ use super::output::{print, print_json, table};
 
 #[derive(Args)]
 pub(super) struct Survive {
-    /// An app; all of them if it is left out.
+    /// An app. Default: all apps.
     app: Option<AppName>,
     #[command(flatten)]
     node: NodeArgs,

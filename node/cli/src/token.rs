@@ -16,30 +16,29 @@ use super::output::{print, rfc3339};
 use super::units::lifetime;
 use crate::user_keys::usual_operator_key;
 
-/// Makes a token whose bearer counts as an operator at a node's API, for a while. Needs the
-/// operator's private key and no network.
+/// Create a temporary token whose bearer acts as an operator at a node's API. This requires the operator's private
+/// key, but no network.
 #[derive(Args)]
 pub(super) struct Token {
-    /// The private key of the operator. If it is left out, `operator.key` in the data folder, or else your own
-    /// (`~/.config/wattle`).
+    /// The operator's private key. Default: `operator.key` in the data folder, or else your own (`~/.config/wattle`).
     #[arg(long, value_name = "FILE", env = "WATTLE_OPERATOR_KEY")]
     operator_key: Option<PathBuf>,
-    /// How long it is valid: 30m, 8h, 7d; 30d at most. It is only revoked together with its key.
+    /// Lifetime of the token: 30m, 8h, 7d; at most 30d. It can only be revoked together with its key.
     #[arg(long = "for", value_name = "TIME", default_value = "8h", value_parser = lifetime)]
     life: Duration,
-    /// For reading only, whatever the key may do.
+    /// Allow only reading, whatever the key may do.
     #[arg(long)]
     read_only: bool,
-    /// The only node that accepts it; every one does, if it is left out.
+    /// The only node that accepts it. Default: all nodes.
     #[arg(long, value_name = "NODE-ID")]
     at: Option<NodeId>,
-    /// The mesh that it is for. If it is left out, that of the node with this data folder.
+    /// The mesh that it is for. Default: that of the node with this data folder.
     #[arg(long, value_name = "MESH")]
     mesh: Option<MeshId>,
     /// The data folder.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
-    /// Where to write it, for nobody else to read. It is printed, if this is left out.
+    /// Write it to this private file, instead of printing it.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -47,7 +46,7 @@ pub(super) struct Token {
 impl Token {
     pub(super) fn run(self) -> Result<()> {
         let path = self.operator_key.clone().unwrap_or_else(|| usual_operator_key(&self.data));
-        let key = data_dir::read_key(&path).context("whose token is it? Say --operator-key")?;
+        let key = data_dir::read_key(&path).context("can't read the operator's key; specify it with --operator-key")?;
         let issued = timestamp::now();
         let body = AccessBody {
             mesh: self.mesh()?,
@@ -65,9 +64,9 @@ impl Token {
         }
         // On standard error, so that the token alone can be piped.
         eprintln!(
-            "for {operator}, until {}; its holder counts as that operator{}",
+            "for {operator}, until {}; its holder acts as that operator{}",
             rfc3339(expires.0),
-            if self.read_only { " who looks" } else { "" }
+            if self.read_only { ", read-only" } else { "" }
         );
         Ok(())
     }
@@ -83,8 +82,8 @@ impl Token {
         match certificate {
             Some(certificate) => Ok(certificate.body.mesh),
             None => bail!(
-                "which mesh is it for? There is no node in {}: say --mesh (wattle nodes --json on \
-                 any node shows it)",
+                "the mesh is unknown, because there is no node in {}: use --mesh (wattle nodes \
+                 --json on any node shows it)",
                 self.data.display()
             ),
         }

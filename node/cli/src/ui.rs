@@ -18,16 +18,16 @@ use super::NodeArgs;
 use super::output::print;
 use crate::dashboard::PageServer;
 
-/// Show the mesh in the browser.
+/// Open the dashboard in a browser.
 ///
-/// The page shows machines, apps, calls, logs and messages as they change, and the commands that change something. It is
-/// served by this command, on this machine's loopback address alone, until Ctrl-C.
+/// The dashboard shows machines, apps, calls, logs and messages live, and the commands that change them. This command
+/// serves it on the loopback address only, until Ctrl-C.
 #[derive(Args)]
 pub(super) struct Ui {
-    /// Print the link, and open no browser.
+    /// Print the link instead of opening a browser.
     #[arg(long)]
     print: bool,
-    /// Serve the page on this port; a free one if it is left out. For a browser elsewhere, which reaches it by
+    /// Serve the dashboard on this port. Default: any free port. A browser on another machine can reach it through
     /// `ssh -L PORT:127.0.0.1:PORT`.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     port: Option<u16>,

@@ -155,7 +155,7 @@ impl Up {
                 let error = format!("{error:#}");
                 tracing::warn!(
                     error,
-                    "what this node was told is not remembered for its next start"
+                    "failed to save this node's settings for its next start"
                 );
             }
             if let Err(error) = InEffect::of(&settings, &known).save(&data) {
@@ -275,7 +275,7 @@ fn said(setting: &Setting, values: &[OsString]) -> Result<Said> {
         Kind::Switch => match said.last().map(String::as_str) {
             Some("true") => Ok(vec!["true".into()]),
             Some("false" | OFF) => Ok(Vec::new()),
-            _ => bail!("--{name} is said alone, or taken back: --{name}=off"),
+            _ => bail!("--{name} takes no value; to remove it: --{name}=off"),
         },
         _ if keeps_off(name) => Ok(said),
         _ => Ok(said.into_iter().filter(|value| value != OFF).collect()),

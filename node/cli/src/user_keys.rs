@@ -40,7 +40,7 @@ impl UserKeys {
 
     fn of(config: Option<PathBuf>, home: Option<PathBuf>) -> Result<Self> {
         let root = config_folder(config, home)
-            .context("where are your keys? Neither $HOME nor $XDG_CONFIG_HOME names a folder")?
+            .context("can't find your keys: neither $HOME nor $XDG_CONFIG_HOME names a folder")?
             .join("wattle");
         Ok(Self { root, owner: None })
     }
@@ -88,7 +88,7 @@ impl UserKeys {
         let new = self.root.ancestors().take_while(|folder| !folder.exists());
         let mut new: Vec<PathBuf> = new.map(Into::into).collect();
         data_dir::make_private_folder(&self.root)
-            .with_context(|| format!("can't make the folder {}", self.root.display()))?;
+            .with_context(|| format!("can't create the folder {}", self.root.display()))?;
         if !is_there(path)? {
             new.push(path.into());
         }
@@ -96,7 +96,7 @@ impl UserKeys {
         if let Some((user, group)) = self.owner {
             for path in new {
                 chown(&path, Some(user), Some(group))
-                    .with_context(|| format!("can't give {} to its owner", path.display()))?;
+                    .with_context(|| format!("can't set the owner of {}", path.display()))?;
             }
         }
         Ok(key)

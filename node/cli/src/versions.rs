@@ -12,8 +12,8 @@ use wattle_node_api::{AppsReply, Client, HistoryReply, UpdateInfo, VersionInfo};
 use super::deploy::Plan;
 
 /// The explanation for a mesh that does not count versions.
-pub(super) const NOT_COUNTED: &str = "versions of apps are not counted as long as members of the mesh are not known to run Wattle 0.2 \
-     (update those that `wattle nodes` lists, and revoke those that are gone for good)";
+pub(super) const NOT_COUNTED: &str = "versions of apps are not counted until all members of the mesh are known to run Wattle 0.2 \
+     (update those that `wattle nodes` lists, and revoke those that are permanently gone)";
 
 /// The history of the declarations of `app`.
 pub(super) async fn of(client: &Client, app: &AppName) -> Result<HistoryReply> {
@@ -63,6 +63,6 @@ pub(super) fn changes(versions: &[VersionInfo]) -> Result<Vec<Option<Plan>>> {
 fn declared_by(body: Option<&Value>) -> Result<Option<App>> {
     let Some(body) = body else { return Ok(None) };
     let body = serde_json::from_value::<RecordBody>(body.clone())
-        .context("the node's answer can't be read")?;
+        .context("can't read the node's response")?;
     Ok(body.app().map(Cow::into_owned))
 }

@@ -14,7 +14,7 @@ use super::output::{labels, print, print_json, shown};
 
 #[derive(Args)]
 pub(super) struct Why {
-    /// A component or a provider, or an app for all that it has.
+    /// A component or a provider, or an app for all of its parts.
     #[arg(value_name = "APP[/NAME]")]
     of: String,
     #[command(flatten)]
@@ -154,24 +154,24 @@ fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State,
         return (State::Runs, why.into());
     }
     if component.former.contains(&node.id) {
-        return (State::Runs, "runs the version before".into());
+        return (State::Runs, "runs the previous version".into());
     }
     if let Some(why) = component.failing.get(&node.id) {
         return (State::Fails, format!("can't run it: {}", shown(why)));
     }
     if node.status != MemberStatus::Alive {
-        return (State::Excluded, format!("is not asked to: it {}", absence(&node.status)));
+        return (State::Excluded, format!("is not eligible: it {}", absence(&node.status)));
     }
     let missing = component.on.iter().filter(|(key, value)| node.labels.get(*key) != Some(*value));
     let missing: Labels = missing.map(|(key, value)| (key.clone(), value.clone())).collect();
     if !missing.is_empty() {
-        return (State::Excluded, format!("does not carry {}", shown(&labels(&missing))));
+        return (State::Excluded, format!("does not have {}", shown(&labels(&missing))));
     }
     match (is_placed, compiles) {
         (true, _) if node.runs.contains(&component.id) => {
-            (State::Starts, "changes to this version, and serves meanwhile".into())
+            (State::Starts, "is switching to this version, and serves meanwhile".into())
         }
-        (true, true) => (State::Starts, "compiles it".into()),
+        (true, true) => (State::Starts, "is compiling it".into()),
         (true, false) => (State::Starts, "is about to run it".into()),
         (false, _) if component.replicas == 0 => {
             (State::Spare, "could run it if it were called".into())
@@ -188,7 +188,7 @@ fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State,
 fn absence(status: &MemberStatus) -> &'static str {
     match status {
         MemberStatus::Left => "has left the mesh",
-        MemberStatus::Suspect => "has stopped answering a moment ago",
+        MemberStatus::Suspect => "stopped responding a moment ago",
         _ => "can't be reached",
     }
 }
@@ -196,7 +196,7 @@ fn absence(status: &MemberStatus) -> &'static str {
 fn explain_provider(provider: &ProviderInfo, nodes: &[NodeInfo], names: &Names) -> Explained {
     let on = match provider.on.is_empty() {
         true => String::new(),
-        false => format!(" that carry {}", shown(&labels(&provider.on))),
+        false => format!(" that have {}", shown(&labels(&provider.on))),
     };
     let summary = match provider.home {
         None => format!("is served by all nodes{on}"),
@@ -210,7 +210,7 @@ fn explain_provider(provider: &ProviderInfo, nodes: &[NodeInfo], names: &Names) 
                     "has its data on {name}, which {}: calls to it fail until that node is back",
                     absence(&node.status)
                 ),
-                None => format!("has its data on {name}, of which nothing is known here"),
+                None => format!("has its data on {name}, which this node does not know"),
             }
         }
     };

@@ -40,7 +40,7 @@ impl DataDir {
     /// Opens the folder at `root`, and creates it if it is missing.
     pub fn open(root: &Path) -> Result<Self> {
         make_private_folder(root).with_context(|| {
-            format!("can't make the data folder {} (--data names another)", root.display())
+            format!("can't create the data folder {} (--data names another)", root.display())
         })?;
         let root = root
             .canonicalize()
@@ -58,8 +58,8 @@ impl DataDir {
         let root = self.root.display();
         if self.root.join(BACKUP).exists() {
             bail!(
-                "{root} is a backup, or a part of one, and no node runs on it: wattle restore {root} \
-                 --data FOLDER makes a data folder of it"
+                "{root} is a backup, or a part of one, so a node can't run on it; to restore it: \
+                 wattle restore {root} --data FOLDER"
             );
         }
         let lock = DataDirLock::take(&self.root, RELEASE)?;
@@ -71,7 +71,7 @@ impl DataDir {
     pub fn node_key(&self) -> Result<SigningKey> {
         if self.root.join(NEXT_NODE_KEY).exists() {
             bail!(
-                "a change of the key in {} was begun and not finished: wattle rotate-key",
+                "a key rotation in {} was not finished; to finish it: wattle rotate-key",
                 self.root.display()
             );
         }
@@ -92,7 +92,7 @@ impl DataDir {
     pub fn take_next_node_key(&self) -> Result<()> {
         let (from, to) = (self.root.join(NEXT_NODE_KEY), self.root.join(NODE_KEY));
         fs::rename(&from, &to).and_then(|()| File::open(&self.root)?.sync_all()).with_context(
-            || format!("can't put {} in the place of {}", from.display(), to.display()),
+            || format!("can't rename {} to {}", from.display(), to.display()),
         )
     }
 
@@ -100,7 +100,7 @@ impl DataDir {
     pub fn put_former_aside(&self, former: NodeId) -> Result<()> {
         let folder = self.root.join(FORMER).join(former.to_string());
         make_private_folder(&folder)
-            .with_context(|| format!("can't make the folder {}", folder.display()))?;
+            .with_context(|| format!("can't create the folder {}", folder.display()))?;
         let key = fs::read(self.root.join(NODE_KEY))?;
         replace_file(&folder.join(NODE_KEY), &key)?;
         let (from, to) = (Self::audit_of(&self.root), Self::audit_of(&folder));
@@ -309,8 +309,8 @@ fn private_text(path: &Path) -> Result<Zeroizing<String>> {
 pub fn read_authority(path: &Path) -> Result<Authority> {
     let text = private_text(path).map_err(|error| match is_missing(&error) {
         true => error.context(
-            "the mesh's key is not here: it is on the machine where `wattle up -d` made the mesh, in \
-             ~/.config/wattle/mesh.key, unless it was moved",
+            "the mesh's key is not here: it is on the machine where `wattle up -d` created the \
+             mesh, in ~/.config/wattle/mesh.key, unless it was moved",
         ),
         false => error,
     })?;
@@ -342,7 +342,7 @@ pub fn write_private(path: &Path, content: &[u8]) -> Result<()> {
         file.persist_noclobber(path).map_err(|error| error.error)?;
         File::open(folder)?.sync_all()
     };
-    write().with_context(|| format!("can't make {}", path.display()))
+    write().with_context(|| format!("can't create {}", path.display()))
 }
 
 fn folder_of(path: &Path) -> &Path {

@@ -55,7 +55,7 @@ pub struct NetworkAddress {
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkAddressError {
     /// The scheme, the host or the port is missing or invalid.
-    #[error("`{0}` is no address of a node's API: expected https://HOST:PORT#NODE-ID")]
+    #[error("`{0}` is not a valid API address: expected https://HOST:PORT#NODE-ID")]
     Malformed(String),
     /// The part after the `#` is not a node id.
     #[error("{0}")]
@@ -145,7 +145,7 @@ impl ApiTransport {
                 };
                 let stream = timeout(CONNECT_TIMEOUT, connect)
                     .await
-                    .map_err(|_| away(format!("no answer within {CONNECT_TIMEOUT:?}")))??;
+                    .map_err(|_| away(format!("no response within {CONNECT_TIMEOUT:?}")))??;
                 speak(stream).await
             }
         }

@@ -231,7 +231,7 @@ async fn declare(
     };
     let mut reply: ApplyReply = client.declare(Method::POST, "/v1/apps", &request, &asked).await?;
     if is_unproven {
-        let note = "all nodes take this change at once, without probe or rollback";
+        let note = "all nodes apply this change at once, without probe or rollback";
         reply.notes.push(format!("{note}: {UNPROVEN}"));
     }
     Ok(reply)

@@ -42,14 +42,15 @@ enum NotRunning {
     Stopped { app: AppName, text: String },
     #[error("{app}: {text}, by another command; to continue it: {command}")]
     Paused { app: AppName, text: String, command: String },
-    #[error("{app}: {text}, after {seconds} s; it goes on, see: wattle apps")]
+    #[error("{app}: {text}, after {seconds} s; the update continues, see: wattle apps")]
     StillUpdating { app: AppName, text: String, seconds: u64 },
-    #[error("`{}` is declared, and {id} can't start on {node}: {why}", .id.app)]
+    #[error("`{}` is declared, but {id} can't start on {node}: {why}", .id.app)]
     Failing { id: ComponentId, node: String, why: String },
-    #[error("`{}` is declared, and {id} can't run everywhere it should: {why}", .id.app)]
+    #[error("`{}` is declared, but {id} can't run everywhere it should: {why}", .id.app)]
     Unplaced { id: ComponentId, why: String },
     #[error(
-        "`{app}` is declared, and after {seconds} s these do not run yet: {components}; see: wattle apps"
+        "`{app}` is declared, but after {seconds} s these are not running yet: {components}; \
+         see: wattle apps"
     )]
     Timeout { app: AppName, components: String, seconds: u64 },
 }
@@ -111,7 +112,7 @@ async fn check_not_replaced(client: &Client, app: &SignedApp) -> Result<()> {
 fn check_sleepers(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
     for component in app.components.iter().filter(|component| is_asleep(component)) {
         if !nodes.iter().any(|node| is_alive(node) && carries(&node.labels, &component.on)) {
-            let why = format!("no node that is alive carries {}", labels(&component.on));
+            let why = format!("no live node has the labels {}", labels(&component.on));
             return Err(NotRunning::Unplaced { id: component.id.clone(), why });
         }
     }

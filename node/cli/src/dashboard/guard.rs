@@ -42,14 +42,15 @@ impl Guard {
         let refuse = |status, why: &str| Err(SourceError { status, why: why.into() });
         let host = only(headers, &header::HOST);
         if !host.is_some_and(|host| self.hosts.iter().any(|own| own == host)) {
-            let why = "this page has another address: a name may have been made to point here";
+            let why = "this is not the dashboard's address; the host name may have been made to point \
+                 here";
             return refuse(StatusCode::MISDIRECTED_REQUEST, why);
         }
         let is_own = |origin: &str| origin.strip_prefix("http://") == host;
         let other_origin = headers.contains_key(header::ORIGIN)
             && !only(headers, &header::ORIGIN).is_some_and(is_own);
         match other_origin {
-            true => refuse(StatusCode::FORBIDDEN, "a page of another site may not use this one"),
+            true => refuse(StatusCode::FORBIDDEN, "another site may not use this dashboard"),
             false => Ok(()),
         }
     }
@@ -60,8 +61,8 @@ impl Guard {
             true => Ok(()),
             false => Err(SourceError {
                 status: StatusCode::UNAUTHORIZED,
-                why: "this page was opened by another run of wattle ui, or without its link: open the link that wattle \
-                      ui prints"
+                why: "this dashboard was opened by another run of wattle ui, or without its link: \
+                     open the link that wattle ui prints"
                     .into(),
             }),
         }
@@ -91,7 +92,7 @@ impl Guard {
 /// Generates an unguessable token.
 fn token() -> Result<String> {
     let mut bytes = [0; TOKEN_BYTES];
-    OsRng.try_fill_bytes(&mut bytes).context("the system has no random numbers")?;
+    OsRng.try_fill_bytes(&mut bytes).context("can't get random numbers from the system")?;
     Ok(Digest::of(&bytes).hex())
 }
 

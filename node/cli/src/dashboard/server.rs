@@ -66,7 +66,7 @@ impl PageServer {
     /// Listens on `address`, for a dashboard that shows the data of `source`.
     pub(crate) async fn bind(address: SocketAddr, source: Arc<dyn MeshSource>) -> Result<Self> {
         let listener = TcpListener::bind(address).await.with_context(|| {
-            format!("can't serve the page on {address}; name another port with --port")
+            format!("can't serve the dashboard on {address}; choose another port with --port")
         })?;
         let address = listener.local_addr()?;
         let (guard, watcher) = (Guard::new(address)?, Watcher::new(Arc::clone(&source)));
@@ -105,7 +105,7 @@ async fn accept(listener: TcpListener, app: Router) {
         tokio::spawn(async move {
             let _held = place;
             if let Err(error) = converse(stream, app).await {
-                tracing::debug!(%error, "a connection of the page broke off");
+                tracing::debug!(%error, "a dashboard connection failed");
             }
         });
     }
@@ -175,7 +175,7 @@ async fn file(uri: Uri) -> Response {
 }
 
 fn not_found() -> Response {
-    SourceError { status: StatusCode::NOT_FOUND, why: "the page has no such part".into() }
+    SourceError { status: StatusCode::NOT_FOUND, why: "the dashboard has no such path".into() }
         .into_response()
 }
 

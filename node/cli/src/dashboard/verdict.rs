@@ -164,7 +164,7 @@ fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
         let (id, runs) = (&component.id, format!("runs on {running} of {wanted} nodes"));
         let text = match (component.failing.first_key_value(), compiling, &component.shortfall) {
             (Some((node, why)), _, _) => format!("{id} {runs}: on {} it fails: {why}", name(node)),
-            (None, Some(one), _) => format!("{id} {runs}: {} compiles it", name(&one.node)),
+            (None, Some(one), _) => format!("{id} {runs}: {} is compiling it", name(&one.node)),
             (None, None, Some(shortfall)) => format!("{id}: {shortfall}"),
             (None, None, None) => format!("{id} {runs}"),
         };
@@ -213,7 +213,7 @@ fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
             },
         ));
     }
-    let clock = state.nodes.clock_off.iter().map(|off| format!("{off}: set it right"));
+    let clock = state.nodes.clock_off.iter().map(|off| format!("{off}: correct the clock"));
     let refusals = state.nodes.refused_by.iter().filter(|refusal| !refusal.other_mesh);
     let refusals = refusals
         .map(|refusal| format!("{} refuses this node: {}", name(&refusal.node), refusal.reason));

@@ -65,7 +65,7 @@ impl DemoNode {
 
     /// The address on which it serves HTTP.
     pub(super) async fn http(&mut self) -> Result<SocketAddr> {
-        let nodes = self.nodes().await?.context("the node does not answer any more")?;
+        let nodes = self.nodes().await?.context("the node no longer responds")?;
         let me = nodes.nodes.into_iter().find(|node| node.is_self);
         me.and_then(|me| me.http?.parse().ok()).context("the node serves no HTTP")
     }

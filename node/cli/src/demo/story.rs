@@ -69,13 +69,13 @@ impl Story {
         let folder = tempfile::Builder::new().prefix("wattle-demo-").tempdir()?;
         let (site, manifest) = self.prepare(folder.path())?;
         self.folder = Some(folder);
-        in_time(CHAPTER_TIMEOUT, "starting the nodes did not end", self.start_nodes(&site)).await?;
+        in_time(CHAPTER_TIMEOUT, "starting the nodes did not finish", self.start_nodes(&site)).await?;
         let http =
-            in_time(CHAPTER_TIMEOUT, "applying the app did not end", self.apply(&manifest)).await?;
-        let counted = in_time(CHAPTER_TIMEOUT, "counting did not end", self.count(http)).await?;
+            in_time(CHAPTER_TIMEOUT, "applying the app did not finish", self.apply(&manifest)).await?;
+        let counted = in_time(CHAPTER_TIMEOUT, "counting did not finish", self.count(http)).await?;
         in_time(
             CHAPTER_TIMEOUT,
-            "the cut and the heal did not end",
+            "the partition and its healing did not finish",
             self.cut_and_heal(&site.cut, http, counted),
         )
         .await?;
@@ -88,7 +88,7 @@ impl Story {
             self.keep(http).await?;
         }
         self.stop().await?;
-        self.say("all three nodes stopped, their folders are removed. Every step held.");
+        self.say("stopped all three nodes and removed their folders. Every step passed.");
         Ok(())
     }
 
@@ -103,7 +103,7 @@ impl Story {
         std::fs::write(&manifest, MANIFEST)?;
         let trust = PublisherKey::from_bytes(publisher.public()).to_string();
         let mesh = MeshId::from_bytes(authority.public());
-        self.say(&format!("made {mesh}"));
+        self.say(&format!("created {mesh}"));
         self.say(&format!("signed the counter app as {trust}"));
         Ok((Site { folder: folder.into(), mesh_key, trust, cut: Cut::default() }, manifest))
     }
@@ -159,7 +159,7 @@ impl Story {
             ensure!(begun.elapsed() < STEP_TIMEOUT, "the component was not started: {apps:?}");
             sleep(Duration::from_millis(20)).await;
         };
-        let nodes = edge.nodes().await?.context("the edge node does not answer")?;
+        let nodes = edge.nodes().await?.context("the edge node does not respond")?;
         let label = |id| {
             let node = nodes.nodes.iter().find(|node| node.id == id);
             node.and_then(|node| node.labels.get("role").cloned()).unwrap_or_default()
@@ -206,7 +206,7 @@ impl Story {
     async fn cut_and_heal(&mut self, cut: &Cut, http: SocketAddr, counted: u64) -> Result<()> {
         let compute = self.node(1)?;
         cut.around(&compute.wire);
-        self.say("CUT: every packet to and from compute is dropped from here on");
+        self.say("PARTITION: every packet to and from compute is now dropped");
         let mut kinds = BTreeSet::new();
         for _ in 0..2 {
             let begun = Instant::now();
@@ -214,7 +214,7 @@ impl Story {
             let kind = response.kind.clone().unwrap_or_default();
             ensure!(
                 response.status >= 500 && ["unreachable", "deadline"].contains(&&*kind),
-                "expected a typed error during the cut, got {response:?}"
+                "expected a typed error during the partition, got {response:?}"
             );
             self.say(&format!(
                 "a request got HTTP {} after {}: {}",
@@ -224,7 +224,7 @@ impl Story {
             ));
             kinds.insert(kind);
         }
-        ensure!(kinds.contains("unreachable"), "the cut was never told: {kinds:?}");
+        ensure!(kinds.contains("unreachable"), "the partition was never reported: {kinds:?}");
         cut.heal();
         self.say("HEAL: packets flow again");
         let begun = Instant::now();
@@ -236,9 +236,9 @@ impl Story {
             ensure!(begun.elapsed() < STEP_TIMEOUT, "the mesh did not heal: {response:?}");
             sleep(Duration::from_millis(100)).await;
         };
-        ensure!(next == counted + 1, "expected {} after the cut, got {next}", counted + 1);
+        ensure!(next == counted + 1, "expected {} after the partition, got {next}", counted + 1);
         self.say(&format!(
-            "after {} the count goes on with {next}: nothing was lost, nothing ran twice",
+            "after {} the count continues with {next}: nothing was lost, nothing ran twice",
             seconds(begun)
         ));
         for at in 0..self.nodes.len() {
@@ -333,7 +333,7 @@ async fn get(http: SocketAddr) -> Result<Answer> {
         let body = response.into_body().collect().await?.to_bytes();
         Ok(Answer { status, kind, body: String::from_utf8_lossy(&body).into_owned() })
     };
-    in_time(STEP_TIMEOUT, "a request was not answered", ask).await
+    in_time(STEP_TIMEOUT, "a request got no response", ask).await
 }
 
 fn number(answer: &Answer) -> Result<u64> {

@@ -96,7 +96,7 @@ impl Session {
 
     fn failed(&self, error: &anyhow::Error) {
         let rest = match &self.running {
-            Some(running) => format!("{} goes on as it was", running.app),
+            Some(running) => format!("{} keeps running the previous version", running.app),
             None => "waiting for an edit".into(),
         };
         crate::output::print_error(error);
@@ -159,7 +159,8 @@ impl Session {
         let built = build::build(part).await?;
         for written in sources.built(before, files(part.sources())) {
             eprintln!(
-                "{} changes with each build, so that it is taken for written by the build; edit it again if it was you",
+                "{} changes during each build, so it is treated as build output; if you edited \
+                 it, save it again",
                 written.display()
             );
         }
@@ -217,8 +218,9 @@ impl Session {
         });
         let timers: String = timers.collect();
         format!(
-            "{urls}{subjects}{timers}Other verbs reach its node from another terminal with: export WATTLE_DATA={data}\n\
-             Each edit is built and takes its place. Ctrl-C ends it.\n"
+            "{urls}{subjects}{timers}To use other commands on its node from another terminal: \
+             export WATTLE_DATA={data}\n\
+             The app is rebuilt and reloaded after each edit. Press Ctrl-C to stop.\n"
         )
     }
 }

@@ -6,34 +6,36 @@ use wattle_node_local::input::may_be_secret;
 
 /// The names, and the hint to Wattle's equivalent.
 const ELSEWHERE: &[(&[&str], &str)] = &[
-    (&["init", "create"], "`wattle new NAME` makes a project, and `wattle up -d` a mesh"),
+    (&["init", "create"], "`wattle new NAME` creates a project, and `wattle up -d` a mesh"),
     (
         &["validate", "check", "lint", "diff"],
         "`wattle plan APP.toml` shows what a manifest would change, and changes nothing; so does `wattle deploy \
          --dry-run` for a project",
     ),
     (&["start", "daemon", "server", "agent"], "`wattle up -d` starts a node on this machine"),
-    (&["restart"], "`wattle leave` and then `wattle up -d` restart a node; it forgets nothing"),
+    (&["restart"], "`wattle leave` and then `wattle up -d` restart a node; it keeps its data and settings"),
     (
         &["join"],
-        "`wattle invite` makes an invitation, and `wattle up -d --invite TOKEN` joins by it",
+        "`wattle invite` creates an invitation, and `wattle up -d --invite TOKEN` joins with it",
     ),
     (
         &["login", "connect"],
-        "`wattle token` makes what a node elsewhere asks for (--node, --token)",
+        "`wattle token` creates the token for a remote node (--node, --token)",
     ),
     (&["exec", "invoke"], "`wattle call` calls a function, and `wattle run` runs a program"),
-    (&["get", "describe", "list", "show"], "`wattle apps` and `wattle nodes` show what there is"),
+    (&["get", "describe", "list", "show"], "`wattle apps` and `wattle nodes` list the apps and the nodes"),
     (&["delete", "destroy", "undeploy", "remove"], "`wattle rm APP` removes an app"),
     (
         &["rollback", "undo"],
-        "`wattle revert APP` declares the last healthy version again, and `wattle history APP` lists them all",
+        "`wattle revert APP` rolls back to the last healthy version, and `wattle history APP` \
+         lists them all",
     ),
     (
         &["scale"],
-        "`replicas` in an app's manifest says how many nodes run a component; with \"1..8\" it follows the load",
+        "`replicas` in an app's manifest sets how many nodes run a component; with \"1..8\" it \
+         follows the load",
     ),
-    (&["push", "install"], "`wattle deploy` brings an app to every node that is to run it"),
+    (&["push", "install"], "`wattle deploy` sends an app to every node that should run it"),
     (&["top", "stats"], "`wattle metrics` shows a node's counters, and `wattle apps` its calls"),
     (&["version"], "`wattle --version`"),
 ];
@@ -48,7 +50,7 @@ pub(crate) fn explain(error: clap::Error) -> ! {
     let is_first = std::env::args().nth(1).as_ref() == Some(word);
     match known(word).filter(|_| is_first) {
         Some(instead) => {
-            eprintln!("wattle: there is no verb `{word}`. {instead}");
+            eprintln!("wattle: there is no command `{word}`. {instead}");
             std::process::exit(2)
         }
         None => exit(&error),

@@ -41,7 +41,7 @@ pub(crate) async fn follow_app(
 ) -> Result<()> {
     let nodes: NodesReply = node.client()?.get("/v1/nodes").await?;
     let here = nodes.nodes.iter().find(|node| node.is_self).map(|node| node.id);
-    let here = here.context("the node's answer does not say which node it is")?;
+    let here = here.context("the node's response does not identify the node")?;
     let reader = LogReader::new(Asker::new(node, &nodes)?, Wanted::parse(app.as_str())?, here);
     let last = reader.last_lines(&nodes, count).await?;
     last.lines.iter().skip(last.lines.len().saturating_sub(count)).try_for_each(&show)?;

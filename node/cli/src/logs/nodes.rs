@@ -72,7 +72,7 @@ impl LogReader {
         match here {
             Ok(of_here) => lines.extend(of_here?.into_iter().map(|line| (self.here, line))),
             Err(_) => {
-                let why = format!("it has not answered within {LAST_LINES_TIMEOUT:?}");
+                let why = format!("no response within {LAST_LINES_TIMEOUT:?}");
                 failed.insert(self.here, why);
             }
         }

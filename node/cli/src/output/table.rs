@@ -15,7 +15,7 @@ const ID_LENGTH: usize = 40;
 
 /// The note below a table with shortened ids.
 const WHOLE: &str =
-    "(ids are shortened to fit; with --json, or in a pipe such as | cat, they are whole)\n";
+    "(ids are shortened to fit; for full ids, use --json or a pipe such as | cat)\n";
 
 /// Lines up `rows` under `header`, in at most `limit` columns of a terminal if there is one. Control characters
 /// in cells are escaped, tabs and line breaks included.

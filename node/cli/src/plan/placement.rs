@@ -134,7 +134,7 @@ fn homes(
                 steps.push(Step { of, action: Action::Hold, node, from: None, why });
             }
             None => {
-                let why = format!("no node that is alive carries {}", labels(&store.on));
+                let why = format!("no live node has the labels {}", labels(&store.on));
                 unplaced.push(Unplaced { of, why });
             }
         }
@@ -188,7 +188,7 @@ impl Component<'_> {
     fn why_more(&self) -> String {
         match (self.before, self.after) {
             (Some(before), Some(after)) if before.replicas < after.replicas => {
-                format!("{} nodes are to run it instead of {}", after.replicas, before.replicas)
+                format!("{} nodes should run it instead of {}", after.replicas, before.replicas)
             }
             (Some(_), Some(after)) => where_to(&after.on),
             _ => "it is new".into(),
@@ -213,7 +213,7 @@ impl Component<'_> {
 fn where_to(on: &Labels) -> String {
     match on.is_empty() {
         true => "it may run on any node".into(),
-        false => format!("it is to run where nodes carry {}", labels(on)),
+        false => format!("it must run on nodes with {}", labels(on)),
     }
 }
 

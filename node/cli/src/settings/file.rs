@@ -84,7 +84,8 @@ fn unknown(name: &str, known: &[Setting]) -> String {
     match nearest.filter(|nearest| likeness(nearest) > 0.5) {
         Some(nearest) => format!("there is no setting `{name}`; did you mean `{}`?", nearest.name),
         None => format!(
-            "there is no setting `{name}`; settings are called like the flags of wattle up (wattle up --help)"
+            "there is no setting `{name}`; settings are named after the flags of wattle up \
+             (wattle up --help)"
         ),
     }
 }

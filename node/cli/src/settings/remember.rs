@@ -13,8 +13,9 @@ use wattle_node_local::data_dir::replace_file;
 use super::file::keeps_off;
 use super::{Kind, OFF, Said, Setting};
 
-const HEAD: &str = "# The settings of this node. A flag of wattle up changes its line here; wattle up --show-settings shows\n\
-                    # which hold, and wattle up --help what there is.\n\n";
+const HEAD: &str = "# The settings of this node. A flag of wattle up changes its line here; wattle up \
+     --show-settings shows\n\
+     # the settings in effect, and wattle up --help lists all of them.\n\n";
 
 /// Puts settings into the file at `path`, which keeps its comments and its order.
 pub(crate) fn remember<'a>(

@@ -21,14 +21,13 @@ use super::undeclare::{Around, undeclare};
 
 #[derive(Args)]
 pub(crate) struct FromMesh {
-    /// Where the scenario goes; the apps' manifests are put beside it.
+    /// The file for the scenario. The apps' manifests are written beside it.
     #[arg(long, value_name = "FILE.toml", default_value = "mesh.toml")]
     out: PathBuf,
-    /// The data folder of one more node on this machine, asked for the round trips that it has
-    /// measured. May be said several times.
+    /// The data folder of another node on this machine, whose measured round trips are included. Repeatable.
     #[arg(long, value_name = "FOLDER")]
     also: Vec<PathBuf>,
-    /// Write over files that are there.
+    /// Overwrite existing files.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -78,7 +77,7 @@ impl FromMesh {
         notes.sort();
         let said: String = notes.iter().map(|note| format!("# - {note}\n")).collect();
         if !said.is_empty() {
-            text = format!("# What is otherwise than in the mesh:\n{said}\n{text}");
+            text = format!("# Differences from the real mesh:\n{said}\n{text}");
         }
         self.check(&text, &files)?;
         let manifests = self.write(&text, &files)?;
@@ -100,10 +99,10 @@ impl FromMesh {
             let other: NodesReply = Client::new(&folder.join("api.sock"), None)
                 .get("/v1/nodes")
                 .await
-                .with_context(|| format!("can't ask the node of --also {}", folder.display()))?;
+                .with_context(|| format!("can't query the node of --also {}", folder.display()))?;
             if other.mesh != reply.mesh {
                 bail!(
-                    "the node of --also {} is of another mesh, {}, and this is about {}",
+                    "the node of --also {} belongs to another mesh: {} instead of {}",
                     folder.display(),
                     other.mesh,
                     reply.mesh
@@ -127,7 +126,7 @@ impl FromMesh {
         let manifests: Vec<PathBuf> = files.keys().map(|name| folder.join(name)).collect();
         let paths = || manifests.iter().chain([&self.out]);
         if let Some(there) = paths().find(|path| path.exists() && !self.force) {
-            bail!("{} is there already; --force writes over it", there.display());
+            bail!("{} already exists; use --force to overwrite it", there.display());
         }
         for (path, text) in paths().zip(files.values().map(String::as_str).chain([text])) {
             std::fs::write(path, text)
@@ -160,10 +159,10 @@ pub(super) fn artifacts(data: &Path) -> PathBuf {
 pub(super) async fn declaration(client: &Client, name: &str) -> Result<App> {
     let history: HistoryReply = client.get(&format!("/v1/history/app/{name}")).await?;
     let body = history.current.and_then(|change| change.body);
-    let body = body.with_context(|| format!("the app `{name}` was removed just now; again?"))?;
+    let body = body.with_context(|| format!("the app `{name}` was removed just now; try again"))?;
     match serde_json::from_value(body) {
         Ok(RecordBody::App(app)) => Ok(*app),
-        Ok(_) => bail!("the node tells of something else where the app `{name}` should be"),
+        Ok(_) => bail!("the node returned another kind of record for the app `{name}`"),
         Err(error) => Err(error).with_context(|| format!("the app `{name}` can't be read")),
     }
 }

@@ -45,7 +45,7 @@ fn request(route: &HttpRoute, topology: &Topology) -> String {
     let asked = Uri::builder().scheme("http").authority(host.unwrap_or("localhost"));
     let asked = asked.path_and_query(route.path.as_str()).build();
     if !asked.is_ok_and(|uri| uri.path() == route.path) {
-        return format!("\n# No request can be for the route {}.\n", route.path.escape_debug());
+        return format!("\n# No request can match the route {}.\n", route.path.escape_debug());
     }
     let mut text = format!("\n[[request]]\npath = {}\n", quoted(&route.path));
     text += &host.map(|host| format!("host = {}\n", quoted(host))).unwrap_or_default();
@@ -82,12 +82,22 @@ pub(super) fn rest(topology: &Topology, no_apps: bool) -> String {
     // The choice of partitions is left to the operator.
     let place = if no_apps { "" } else { "place = \"60s\"     # until everything runs again\n" };
     format!(
-        "\n# Somebody changes a configuration value, or takes one back.\n[[edit]]\nevery = \
-         \"15s\"\nkeys = 10\ndeletes = \"10%\"\n\n# What goes wrong: without the `#`, {group} is \
-         cut off for two minutes.\n# [[fault]]\n# at = \"3min\"\n# for = \"2min\"\n# cut = \
-         {}\n\n# What must hold, so long after the last fault.\n[expect]\nconverge = \"30s\"  # \
-         until all have the same records\ndeliver = \"60s\"   # until every message is \
-         handled\n{place}",
+        "\n\
+         # An operator sets or removes a configuration value.\n\
+         [[edit]]\n\
+         every = \"15s\"\n\
+         keys = 10\n\
+         deletes = \"10%\"\n\n\
+         # An example fault: uncomment it to partition {group} for two minutes.\n\
+         # [[fault]]\n\
+         # at = \"3min\"\n\
+         # for = \"2min\"\n\
+         # cut = {}\n\n\
+         # Deadlines, counted from the last fault.\n\
+         [expect]\n\
+         converge = \"30s\"  # until all have the same records\n\
+         deliver = \"60s\"   # until every message is handled\n\
+         {place}",
         quoted(group)
     )
 }

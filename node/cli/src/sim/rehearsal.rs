@@ -61,7 +61,7 @@ impl Rehearsal<'_> {
         let mut reply: NodesReply = client.get("/v1/nodes").await?;
         reply.nodes.retain(|node| node.is_self || node.status == MemberStatus::Alive);
         if reply.nodes.len() < 2 {
-            return skipped("no other node is there to be cut off from");
+            return skipped("a partition needs at least two nodes");
         }
         let mut measured = Measured::default();
         measured.add(&reply.nodes);

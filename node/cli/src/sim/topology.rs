@@ -109,19 +109,19 @@ impl Topology {
         }
         let silent: usize = self.groups.iter().map(|group| group.silent).sum();
         if silent > 0 {
-            notes.push(format!("{silent} of the nodes did not answer; here all are up"));
+            notes.push(format!("{silent} of the nodes did not respond; here all are up"));
         }
         let count = self.nodes.len();
         let pairs = count * count.saturating_sub(1) / 2;
         let known = self.known_pairs();
         if known < pairs {
             let usual = match self.usual {
-                Some(usual) => format!("{}, the middle of what was measured", written(usual)),
+                Some(usual) => format!("{}, the median of the measurements", written(usual)),
                 None => "1ms".into(),
             };
             notes.push(format!(
-                "the round trips of {} of {pairs} pairs of nodes are not known here; a packet of \
-                 theirs takes {usual} (--also FOLDER asks one more node on this machine)",
+                "the round trips of {} of {pairs} pairs of nodes are unknown; their latency is \
+                 set to {usual} (--also FOLDER queries another node on this machine)",
                 pairs - known
             ));
         }

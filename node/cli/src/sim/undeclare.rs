@@ -58,7 +58,8 @@ fn file_of(
         return held;
     }
     notes.push(format!(
-        "the node asked does not hold the file of `{id}` ({digest}); without `--wasm` it is not needed"
+        "the queried node does not hold the file of `{id}` ({digest}); without `--wasm` it is \
+         not needed"
     ));
     PathBuf::from(format!("{}.wasm", id.name))
 }
@@ -83,7 +84,7 @@ fn provider_on(
         return labels.clone();
     }
     notes.push(format!(
-        "`{id}` is kept on {}, whose labels others carry, too; here it may be any of them",
+        "`{id}` is kept on {}, whose labels other nodes have too; here it may be any of them",
         home.short()
     ));
     labels.clone()
@@ -109,8 +110,8 @@ fn links(app: &App, around: &Around<'_>, notes: &mut Vec<String>) -> Vec<LinkSpe
         };
         if to.app != app.name || !has(&to.name) || !app.components.contains_key(&from.name) {
             notes.push(format!(
-                "the link from `{from}` for `{contract}` to `{to}` is an override, and can't \
-                 stand in a manifest; here it is not there"
+                "the link from `{from}` for `{contract}` to `{to}` is an override, which a \
+                 manifest can't express; it is omitted here"
             ));
             continue;
         }

@@ -37,7 +37,7 @@ pub(crate) struct Repair {
     /// The store, as `wattle store check` names it.
     #[arg(value_name = "APP/STORE")]
     store: ComponentId,
-    /// Don't ask before damaged data is given up.
+    /// Don't ask before discarding damaged data.
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -90,7 +90,7 @@ impl Repair {
         reports.retain(|report| !report.findings.damaged.is_empty());
         ensure!(
             !reports.is_empty(),
-            "no node that answers has found damage in `{store}`; see: wattle store check"
+            "no reachable node has found damage in `{store}`; see: wattle store check"
         );
         self.confirm(&reports, &names)?;
         let mut repaired = Vec::new();
@@ -115,12 +115,12 @@ impl Repair {
             return Ok(());
         }
         let what = shown(&format!(
-            "this gives up the damaged data of `{}`: {}",
+            "this discards the damaged data of `{}`: {}",
             self.store,
             losses.join("; ")
         ));
-        ensure!(std::io::stdin().is_terminal(), "{what}; say --yes");
-        eprint!("{what}. Go on? [y/N] ");
+        ensure!(std::io::stdin().is_terminal(), "{what}; confirm with --yes");
+        eprint!("{what}. Continue? [y/N] ");
         let mut answer = String::new();
         std::io::stdin().lock().read_line(&mut answer)?;
         ensure!(matches!(answer.trim(), "y" | "Y" | "yes"), "nothing was changed");
@@ -169,7 +169,7 @@ fn is_empty(findings: &Findings) -> bool {
 async fn ask(asker: &Asker, node: NodeId, target: &ComponentId, question: &str) -> NodeReport {
     let answer = async {
         let lines = asker.ask::<CheckStatus, _>(node, target, question, &()).await?;
-        match lines.try_collect::<Vec<_>>().await?.pop().context("its answer broke off")? {
+        match lines.try_collect::<Vec<_>>().await?.pop().context("its response was interrupted")? {
             CheckStatus::Done(findings) => Ok(findings),
             CheckStatus::Failed { why } => bail!(why),
         }

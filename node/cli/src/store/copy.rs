@@ -20,14 +20,14 @@ use crate::{NodeArgs, links};
 
 #[derive(Args)]
 pub(crate) struct Copy {
-    /// The store, by its provider: app/name.
+    /// The source store, named by its provider: app/name.
     from: ComponentId,
-    /// The provider that gets its buckets and keys, which an app has to declare.
+    /// The destination provider, which an app must declare.
     to: ComponentId,
-    /// Delete what TO has and FROM has not. Without this, it is kept.
+    /// Delete keys that exist in TO but not in FROM. By default they are kept.
     #[arg(long)]
     delete: bool,
-    /// Have apps use TO from then on: no write is lost, and no request fails. The links that lead to FROM are changed as by
+    /// Switch apps to TO afterwards, without losing a write or failing a request. The links to FROM are changed as by
     /// `wattle link put`.
     #[arg(long)]
     switch: bool,
@@ -69,7 +69,7 @@ impl Copy {
     async fn copy(&self, asker: &Asker, plan: &CopyPlan, names: &Names) -> Result<CopyStatus> {
         let stopped = |node| {
             anyhow!(
-                "node {} has stopped to answer; the same command goes on where this one was",
+                "node {} stopped responding; run the same command again to resume",
                 names.short(node)
             )
         };
@@ -122,8 +122,9 @@ impl Copy {
         }
         ensure!(
             failed.is_empty(),
-            "`{0}` has the data of `{1}` and answers in its place, but not all links could be changed, so calls still go by \
-             the node of `{1}`. The same command tries again. {2}",
+            "`{0}` has the data of `{1}` and serves its calls, but not all links could be \
+             changed, so calls still go through the node of `{1}`. Run the same command to \
+             retry. {2}",
             self.to,
             self.from,
             failed.join("; ")
@@ -147,17 +148,17 @@ impl Copy {
         let mut remarks = Vec::new();
         if count.kept > 0 {
             remarks.push(format!(
-                "{to} has {} entries that {from} has not; to have them deleted, say --delete",
+                "{to} has {} entries that {from} does not; to delete them, use --delete",
                 count.kept
             ));
         }
         remarks.extend(
             not_compared
                 .iter()
-                .map(|why| format!("what {to} has and {from} has not was not looked for: {why}")),
+                .map(|why| format!("did not check for entries that only {to} has and {from} does not: {why}")),
         );
         if *switched {
-            text.push_str(&format!("{to} answers in the place of {from}\n"));
+            text.push_str(&format!("{to} now serves the calls to {from}\n"));
             text.extend(moved.iter().map(|link| format!("put link {}\n", key(link))));
             remarks.extend(moved.iter().filter_map(|link| self.remark(link)));
         }
@@ -174,8 +175,9 @@ impl Copy {
         let name = if is_named { format!(" --name {name}") } else { String::new() };
         may_be_there.then(|| {
             format!(
-                "this link takes precedence over the manifest. To have it there, write to = \"{}\" in the [[link]] from \
-                 \"{}\", apply that, and say: wattle link rm {from} {contract}{name}",
+                "this link takes precedence over the manifest. To move it there, write to = \
+                 \"{}\" in the [[link]] from \"{}\", apply that, and run: wattle link rm {from} \
+                 {contract}{name}",
                 self.to.name, from.name
             )
         })
@@ -191,7 +193,7 @@ fn key(link: &LinkInfo) -> LinkKey {
 fn refused(error: ClientError, node: NodeId, names: &Names) -> anyhow::Error {
     match error {
         ClientError::Refused(ApiError { error, kind: Some(ErrorKind::NotLinked) }) => {
-            anyhow!("node {} copies no stores: {error}; update it first", names.short(node))
+            anyhow!("node {} can't copy stores: {error}; update it first", names.short(node))
         }
         error => error.into(),
     }

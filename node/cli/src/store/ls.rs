@@ -116,7 +116,7 @@ pub(super) async fn stored(
         Some(app) => format!("{app}/all"),
         None => STORES_OF_ALL.to_owned(),
     };
-    let target: ComponentId = target.parse().context("the name of the app")?;
+    let target: ComponentId = target.parse().context("invalid app name")?;
     let asked = nodes.nodes.iter().filter(|node| is_there(nodes, node.id)).map(|node| node.id);
     let answers = asked.map(async |node| {
         let answer = async {
@@ -124,7 +124,7 @@ pub(super) async fn stored(
             lines.try_collect::<Vec<_>>().await
         };
         let answer = timeout(ANSWER_TIMEOUT, answer).await;
-        (node, answer.map_err(|_| format!("no answer within {ANSWER_TIMEOUT:?}")))
+        (node, answer.map_err(|_| format!("no response within {ANSWER_TIMEOUT:?}")))
     });
     let answers: Vec<_> =
         futures::stream::iter(answers).buffer_unordered(ASKED_AT_ONCE).collect().await;

@@ -66,7 +66,8 @@ impl Mv {
         }
         progress.end();
         bail!(
-            "the home of `{}`, node {}, has stopped to answer; what has become of the move: wattle store ls {}",
+            "the home of `{}`, node {}, stopped responding; to check the result of the move: \
+             wattle store ls {}",
             self.store,
             names.short(plan.home),
             self.store.app
@@ -81,7 +82,7 @@ impl Mv {
         let record: Record = plan.app.read()?;
         record.verify()?;
         let body = with_home(&record, &self.store, to);
-        let body = body.context("the node has answered with the record of another app")?;
+        let body = body.context("the node returned the record of another app")?;
         let asked = Asked::record(RecordKey::App(self.store.app.clone()), body);
         Ok(Base64Wire::of(&sign_draft(draft, &data_dir::read_key(&key)?, &asked, &[record])?)?)
     }

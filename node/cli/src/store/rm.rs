@@ -20,10 +20,10 @@ pub(crate) struct Rm {
     /// The store.
     #[arg(value_name = "APP/STORE")]
     store: ComponentId,
-    /// Of a store that an app declares, delete the copies that are left on other nodes than its home.
+    /// For a declared store, delete the old copies on nodes other than its home.
     #[arg(long)]
     copies: bool,
-    /// Don't ask.
+    /// Don't ask for confirmation.
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -40,8 +40,8 @@ impl Rm {
         let is_declared = rows.iter().any(|row| row.state != StoreState::Undeclared);
         ensure!(
             !is_declared || self.copies,
-            "an app declares `{0}`: take it out of the app first, or remove the app (wattle rm {1}); of copies on other \
-             nodes than its home, say --copies",
+            "an app declares `{0}`: take it out of the app first, or remove the app (wattle rm \
+             {1}); to delete copies on nodes other than its home, use --copies",
             self.store,
             self.store.app
         );
@@ -67,7 +67,7 @@ impl Rm {
                 Some(DeleteStatus::Failed { why }) => {
                     bail!("node {}: {why}", names.short(row.node))
                 }
-                None => bail!("node {} has stopped to answer", names.short(row.node)),
+                None => bail!("node {} stopped responding", names.short(row.node)),
             }
             if !self.node.json {
                 print(&format!("deleted {} on {}\n", self.store, names.short(row.node)))?;
@@ -91,9 +91,9 @@ impl Rm {
                 format!("{entries} entries ({size}) on node {}", names.short(row.node))
             })
             .collect();
-        let what = format!("this deletes `{}` for good: {}", self.store, what.join(", "));
-        ensure!(std::io::stdin().is_terminal(), "{what}; say --yes");
-        eprint!("{what}. Go on? [y/N] ");
+        let what = format!("this deletes `{}` permanently: {}", self.store, what.join(", "));
+        ensure!(std::io::stdin().is_terminal(), "{what}; confirm with --yes");
+        eprint!("{what}. Continue? [y/N] ");
         let mut answer = String::new();
         std::io::stdin().lock().read_line(&mut answer)?;
         if !matches!(answer.trim(), "y" | "Y" | "yes") {

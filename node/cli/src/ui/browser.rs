@@ -12,7 +12,7 @@ pub(super) fn open(link: &str) {
     let is_root = rustix::process::geteuid().is_root();
     let opened = has_screen && !is_root && start(link).is_ok();
     if !opened {
-        eprintln!("open this link in a browser on this machine; Ctrl-C ends the page");
+        eprintln!("open this link in a browser on this machine; Ctrl-C stops the dashboard");
     }
 }
 

@@ -76,11 +76,11 @@ impl NodeSource {
 
     async fn find_audit(&self) -> Result<Value> {
         let Some(data) = self.args.data_folder() else {
-            bail!("the audit log is read on the node's own machine: wattle audit query");
+            bail!("the audit log can only be read on the node's own machine: wattle audit query");
         };
         let read = move || audit::last_entries(&data, LAST_ENTRIES, |_, _| true);
         let (entries, is_whole) = tokio::task::spawn_blocking(read).await??;
-        let problem = (!is_whole).then_some("This log is not whole: see wattle audit verify.");
+        let problem = (!is_whole).then_some("This log is not intact: see wattle audit verify.");
         Ok(json!({ "entries": entries, "problem": problem }))
     }
 }
@@ -162,7 +162,7 @@ async fn lines_here(args: &NodeArgs) -> Result<BoxStream<'static, Result<Value, 
 fn lines_of(args: Arc<NodeArgs>, app: AppName) -> BoxStream<'static, Result<Value, SourceError>> {
     let (queue, lines) = mpsc::channel(MAX_WAITING_LINES);
     let show = move |line: &logs::NodeLine| -> Result<()> {
-        queue.try_send(serde_json::to_value(line)?).context("the browser does not read so fast")
+        queue.try_send(serde_json::to_value(line)?).context("the browser can't keep up with the log")
     };
     let following = async move { logs::follow_app(&args, &app, LAST_LINES, show).await };
     // The task ends with the stream.

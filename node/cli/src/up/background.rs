@@ -89,7 +89,7 @@ impl Background {
                 let unit = user_unit()?;
                 let folder = unit.parent().context("a unit has a folder")?;
                 fs::create_dir_all(folder)
-                    .with_context(|| format!("can't make the folder {}", folder.display()))?;
+                    .with_context(|| format!("can't create the folder {}", folder.display()))?;
                 fs::write(&unit, unit_text(&std::env::current_exe()?, data)?)
                     .with_context(|| format!("can't write {}", unit.display()))?;
                 systemctl(true, ["daemon-reload"])?;
@@ -148,7 +148,7 @@ impl Background {
             Self::Process(None) => Ok(()),
         };
         if let Err(error) = stopped {
-            eprintln!("wattle: the node may go on: {error:#}");
+            eprintln!("wattle: the node may still be running: {error:#}");
         }
     }
 
@@ -174,7 +174,8 @@ impl Background {
                 match ran(Command::new("loginctl").args(["--no-ask-password", "enable-linger"])) {
                     Ok(_) => "and starts with this machine".into(),
                     Err(_) => {
-                        "while you are logged in; always, after: sudo loginctl enable-linger $USER"
+                        "while you are logged in; to keep it running: sudo loginctl \
+                         enable-linger $USER"
                             .into()
                     }
                 }
@@ -231,7 +232,7 @@ fn has_user_manager() -> bool {
 fn user_unit() -> Result<PathBuf> {
     let config = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
     Ok(config_folder(config, std::env::home_dir())
-        .context("$HOME does not say where your folder is")?
+        .context("$HOME does not name your home folder")?
         .join("systemd/user")
         .join(UNIT))
 }

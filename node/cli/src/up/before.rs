@@ -93,7 +93,7 @@ fn told<E: Into<anyhow::Error>>(path: &Path, put_back: Result<(), E>) {
     let error: anyhow::Error = error.into();
     let missing = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
     if missing != Some(ErrorKind::NotFound) {
-        eprintln!("wattle: {} is still that of this attempt: {error:#}", path.display());
+        eprintln!("wattle: failed to restore {} after this attempt: {error:#}", path.display());
     }
 }
 

@@ -55,13 +55,13 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
         Some(nodes) => {
             if complete.settings.told(&complete.known).next().is_some() {
                 bail!(
-                    "this node runs already, with the settings that it was started with; to change them: wattle leave, \
-                     then the same again"
+                    "this node is already running, with the settings that it was started with; \
+                     to change them: wattle leave, then repeat this command"
                 );
             }
             warn_of_edits(&complete, &data);
             let mesh: MeshId =
-                nodes.mesh.parse().context("the node's answer has no id of a mesh")?;
+                nodes.mesh.parse().context("the node's response has no valid mesh id")?;
             if let Some(said) = &complete.options.invite {
                 joining::joined_before(&nodes, mesh, &invite::read_token(said)?, &data)?;
             }
@@ -75,8 +75,9 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
             let before = Before::of(&data)?;
             if !before.is_member() && socket_of(&data) != data.join("api.sock") {
                 bail!(
-                    "this machine has a node already, which is its service: `wattle nodes` shows it, and `wattle invite` \
-                     invites another machine. For a node of your own beside it, name a folder: wattle up -d --data FOLDER"
+                    "this machine already runs a node as a system service: `wattle nodes` shows \
+                     it, and `wattle invite` invites another machine. For a node of your own \
+                     beside it, name a folder: wattle up -d --data FOLDER"
                 );
             }
             let admission = prepare(&mut complete, &user_keys, &before)?;
@@ -92,7 +93,7 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
                     Joining::GoesOn(nodes) => nodes,
                     Joining::Interrupted => {
                         background.stop();
-                        bail!("interrupted: the node is stopped again; to go on: wattle up -d");
+                        bail!("interrupted: the node was stopped; to continue: wattle up -d");
                     }
                     Joining::Refused(why) => {
                         background.stop();
@@ -130,8 +131,8 @@ fn warn_of_edits(complete: &Complete, data: &Path) {
         && OtelVariables::saved(data).is_ok_and(|saved| saved != variables)
     {
         eprintln!(
-            "wattle: the node runs already, so these OTEL_* variables are not applied\n\
-             to restart it: wattle leave, then the same again"
+            "wattle: the node is already running, so these OTEL_* variables are not applied\n\
+             to restart it: wattle leave, then repeat this command"
         );
     }
     let Some(running) = InEffect::load(data) else { return };
@@ -140,7 +141,7 @@ fn warn_of_edits(complete: &Complete, data: &Path) {
     if !names.is_empty() {
         eprintln!(
             "wattle: these settings were edited after the node started, and need a restart: {}\n\
-             to restart it: wattle leave, then the same again",
+             to restart it: wattle leave, then repeat this command",
             names.join(", ")
         );
     }
@@ -197,7 +198,8 @@ fn free_http() -> Result<String> {
     let free = |port: &u16| TcpListener::bind(("0.0.0.0", *port)).is_ok();
     let port = HTTP_PORTS.clone().find(free).with_context(|| {
         format!(
-            "the ports {} to {} are all in use; say where apps are served: --http IP:PORT, or --http off",
+            "the ports {} to {} are all in use; choose an address for apps with --http IP:PORT, \
+             or --http off",
             HTTP_PORTS.start,
             HTTP_PORTS.end - 1
         )
@@ -227,7 +229,7 @@ async fn started(client: &Client, background: &mut Background, data: &Path) -> R
             () = sleep(POLL_INTERVAL) => {}
             _ = &mut interrupt => {
                 background.stop();
-                bail!("interrupted: the node is stopped again");
+                bail!("interrupted: the node was stopped");
             }
         }
     }
@@ -241,7 +243,7 @@ fn report(
     data: &Path,
 ) -> Result<String> {
     let own = nodes.nodes.iter().find(|node| node.is_self);
-    let own = own.context("the node's answer does not say which node it is")?;
+    let own = own.context("the node's response does not identify the node")?;
     let mut text = format!("{} runs, {}\n", nodes.names().short(own.id), background.lasts());
     if let Some(http) = &own.http {
         text.push_str(&format!("it serves apps at {}\n", url(http)));
@@ -250,7 +252,7 @@ fn report(
     if let Some(invited_to) = &admission.invited_to {
         text.push_str(&match others {
             0 => format!(
-                "it has met no other node yet, and goes on trying: {}\nits log: {}\n",
+                "it has not reached another node yet, and keeps trying: {}\nits log: {}\n",
                 joining::silence(invited_to),
                 background.log(data)
             ),
@@ -261,8 +263,8 @@ fn report(
     let Some((authority, path)) = &admission.authority else { return Ok(text) };
     if admission.is_new_mesh {
         text.push_str(&format!(
-            "it is the first of a new mesh, whose key is {}: the holder of that file can admit nodes. Keep a copy in a \
-             safe place\n",
+            "it is the first node of a new mesh, whose key is {}: the holder of that file can \
+             admit nodes. Keep a copy in a safe place\n",
             path.display()
         ));
     }

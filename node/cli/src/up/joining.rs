@@ -80,18 +80,20 @@ fn refusal(refused_by: &[RefusalInfo], invited_to: &[JoinTarget], is_over: bool)
     let counts = is_over || strange.len() == invited_to.len();
     let at = strange.first().filter(|_| counts)?;
     Some(format!(
-        "this invitation is to another mesh than that of the node at {}: has that mesh been made anew, or has another \
-         machine its address now? {ASK_AGAIN}",
+        "this invitation is for a different mesh than that of the node at {}: the mesh may have \
+         been recreated, or another machine may have that address now. {ASK_AGAIN}",
         at.host_and_port()
     ))
 }
 
-const ASK_AGAIN: &str = "Ask for another invitation: `wattle invite` prints one, on the machine where the mesh was made";
+const ASK_AGAIN: &str = "Ask for another invitation: `wattle invite` prints one, on the machine where the mesh was \
+     created";
 
 /// Advice for a refusal, whose text may come from a node of any version.
 fn remedy(reason: &str) -> String {
     if Reason::NodeRevoked.matches(reason) {
-        ", and stays out. To join as a new one, move its data folder away, or name another one with --data".into()
+        ", and can't rejoin. To join as a new node, move its data folder away, or name another \
+         one with --data".into()
     } else if Reason::Invitation.matches(reason) {
         format!(". {ASK_AGAIN}")
     } else {
@@ -124,16 +126,16 @@ pub(super) fn joined_before(
     let theirs = token.invitation.body.mesh;
     if theirs != mesh {
         bail!(
-            "this node runs already, and belongs to {mesh}; the invitation is to {theirs}. A node belongs to one mesh: \
-             to leave the first for good, stop the node (wattle leave), move its data folder {} away, and say the same \
-             again",
+            "this node is already running, and belongs to {mesh}; the invitation is to {theirs}. \
+             A node belongs to one mesh: to leave the first for good, stop the node (wattle \
+             leave), move its data folder {} away, and repeat this command",
             data.display()
         );
     }
     if !nodes.nodes.iter().any(|node| node.connected) {
         bail!(
-            "this node runs already, and is connected to no other; to join by this invitation: wattle leave, then the \
-             same again"
+            "this node is already running, and is connected to no other; to join with this \
+             invitation: wattle leave, then repeat this command"
         );
     }
     Ok(())

@@ -22,25 +22,25 @@ use wattle_node_local::data_dir::DataDir;
 use crate::invite::read_token;
 use crate::units::{HOURS, MIB, SECONDS, duration, size};
 
-/// Runs a node in the foreground. SIGINT or SIGTERM stops it, after the calls under way. It
-/// remembers its settings: later, `wattle up` is the same node. `off` removes a setting: --http
-/// off, --label off, --no-mdns=off. Times and sizes also take a unit: 90s, 5min, 1.5h, 64MB, 1GiB.
+/// Run a node in the foreground. SIGINT or SIGTERM stops it after its calls in progress finish. Settings are saved,
+/// so a later `wattle up` starts the same node. `off` removes a setting: --http off, --label off, --no-mdns=off.
+/// Times and sizes also take a unit: 90s, 5min, 1.5h, 64MB, 1GiB.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Options {
-    /// Make a mesh, or join one with --invite, and return when the node is ready. It goes on in the background: as a
-    /// service of the machine or of its user, where systemd runs.
+    /// Create a mesh, or join one with --invite, and return when the node is ready. The node keeps running in the
+    /// background, as a system or user service if systemd is available.
     #[arg(short, long)]
     pub(super) detach: bool,
-    /// Show each setting and where it is from, and start nothing.
+    /// Show each setting and its source, without starting the node.
     #[arg(long, conflicts_with = "detach")]
     pub(super) show_settings: bool,
-    /// Run apart from the terminal that it was started in.
+    /// Detach from the controlling terminal.
     #[arg(long, hide = true, conflicts_with = "detach")]
     pub(super) new_session: bool,
-    /// The node's data folder, made if it is not there.
+    /// The node's data folder, created if it is missing.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     pub(super) data: PathBuf,
-    /// The node's name; the machine's, if it is left out.
+    /// The node's name. Default: the machine's host name.
     #[arg(long, value_name = "NAME", value_parser = node_name)]
     pub(super) name: Option<String>,
     /// The certificate that admits this node to its mesh; needed once.
@@ -49,126 +49,122 @@ pub(super) struct Options {
     /// The mesh's private key, to admit this node with; needed once.
     #[arg(long, value_name = "FILE")]
     pub(super) mesh_key: Option<PathBuf>,
-    /// The invitation that admits this node, or a file with it; needed once. `-` reads it from
-    /// standard input, where no other user of this machine sees it.
+    /// The invitation that admits this node, or a file with it; needed once. `-` reads it from standard input, which
+    /// hides it from other users of this machine.
     #[arg(long, value_name = "TOKEN", conflicts_with_all = ["mesh_key", "paper"])]
     pub(super) invite: Option<String>,
-    /// Make a mesh of this node alone, for development: on loopback, with an authority that is
-    /// thrown away, and the owner of the data folder as its admin.
+    /// Create a single-node mesh for development: on loopback, with a throwaway authority, and with the owner of the
+    /// data folder as its admin.
     #[arg(long, conflicts_with_all = ["mesh_key", "paper", "invite", "listen", "advertise", "join", "detach"])]
     pub(super) dev: bool,
-    /// Where to listen: IP:PORT or a multiaddress. Repeatable. UDP port 4747 on every address if
-    /// none is given.
+    /// The address to listen on: IP:PORT or a multiaddress. Repeatable. Default: UDP port 4747 on every address.
     #[arg(long, value_name = "ADDRESS", value_parser = quic_address)]
     listen: Vec<Multiaddr>,
-    /// Where others reach this node, if not where it listens. Repeatable.
+    /// The address at which other nodes reach this one, if it differs from --listen. Repeatable.
     #[arg(long, value_name = "ADDRESS", value_parser = quic_address)]
     advertise: Vec<Multiaddr>,
-    /// A node of the mesh to connect to first: HOST:PORT or a multiaddress. Repeatable. Not needed
-    /// on a network with multicast, or where this node has been before.
+    /// A node of the mesh to connect to first: HOST:PORT or a multiaddress. Repeatable. Not needed on a network with
+    /// multicast, or if this node has connected before.
     #[arg(long, value_name = "ADDRESS")]
     join: Vec<JoinTarget>,
-    /// Don't look for nodes by multicast DNS.
+    /// Don't discover nodes by multicast DNS.
     #[arg(long)]
     no_mdns: bool,
-    /// Where nodes on this machine find each other; `off` for nowhere.
+    /// The folder through which nodes on this machine discover each other; `off` disables it.
     #[arg(long, value_name = "FOLDER")]
     host_directory: Option<PathBuf>,
-    /// A label that apps can ask for. Repeatable. The label `cell` names the node's cell.
+    /// A label by which apps can select this node. Repeatable. The label `cell` names the node's cell.
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     labels: Vec<(String, String)>,
     /// The public key of a publisher whose components may run here. Repeatable.
     #[arg(long, value_name = "PUBLISHER-KEY")]
     trust: Vec<PublisherKey>,
-    /// The public key of a publisher whose programs this node starts, for providers that are processes. They can do
-    /// what the node's user can: components can't. Repeatable.
+    /// The public key of a publisher whose programs this node may start as process providers. Unlike components, they
+    /// have all rights of the node's user. Repeatable.
     #[arg(long = "allow-processes", value_name = "PUBLISHER-KEY")]
     process_publishers: Vec<PublisherKey>,
-    /// A folder with values that apps may read where their manifest says `from_node`: a file for each, as service managers
-    /// and containers mount them. A file that is replaced is read again.
+    /// A folder with values that apps may read through `from_node`: one file for each, as service managers and
+    /// containers mount them. A replaced file is reloaded.
     #[arg(long, value_name = "FOLDER")]
     values_dir: Option<PathBuf>,
-    /// A file with such values, a line NAME=VALUE for each. Those in the environment, as WATTLE_VALUE_NAME, are there
-    /// without a flag.
+    /// A file with such values, one NAME=VALUE per line. Environment variables named WATTLE_VALUE_NAME need no flag.
     #[arg(long, value_name = "FILE")]
     values_file: Option<PathBuf>,
-    /// An app that may read these values: all of them, or only some with APP=NAME,NAME. ALL lets every app do so.
+    /// An app that may read these values: all of them, or only some with APP=NAME,NAME. ALL allows every app.
     /// Repeatable.
     #[arg(long = "values-for", value_name = "APP")]
     value_readers: Vec<Readers>,
-    /// How long compiling one component may take, in seconds.
+    /// Timeout for compiling one component, in seconds.
     #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = duration(SECONDS, 1..=3600))]
     compile_time: Duration,
-    /// How much memory compiling one component may take, in MiB; three quarters of what is free, if it is left out.
+    /// Memory limit for compiling one component, in MiB. Default: three quarters of the free memory.
     #[arg(long, value_name = "MIB", value_parser = size(MIB, 64..=1_048_576))]
     compile_memory: Option<u64>,
     /// Refuse operators' calls (`wattle call`) that come through other nodes.
     #[arg(long)]
     no_remote_operators: bool,
-    /// Serve the API on this address, too: with TLS, for callers with a token (wattle token).
+    /// Also serve the API on this address, with TLS, for callers with a token (wattle token).
     #[arg(long, value_name = "IP:PORT")]
     api: Option<SocketAddr>,
-    /// A name, or another address, under which the API is reached there: NAME or NAME:PORT.
-    /// Repeatable.
+    /// Another host name or address under which clients reach the API: NAME or NAME:PORT. Repeatable.
     #[arg(long = "api-host", value_name = "NAME")]
     api_hosts: Vec<HostName>,
     /// Serve the apps' HTTP routes on this address.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
-    /// Serve the apps' HTTP routes on this address with TLS, beside --http or alone.
+    /// Serve the apps' HTTP routes on this address with TLS, with or without --http.
     #[arg(long, value_name = "IP:PORT")]
     https: Option<SocketAddr>,
-    /// The certificate for that, in PEM, with those that lead to its issuer after it. Read again when it changes.
+    /// The TLS certificate in PEM, followed by its intermediate certificates. It is reloaded when it changes.
     #[arg(long, value_name = "FILE")]
     https_cert: Option<PathBuf>,
-    /// Its private key, in PEM and without a password.
+    /// The TLS private key, in PEM and without a password.
     #[arg(long, value_name = "FILE")]
     https_key: Option<PathBuf>,
-    /// How long a request from outside may stand still, in seconds: that nothing of it arrives, and nothing of its
-    /// answer leaves.
+    /// Idle timeout of an HTTP request, in seconds: the maximum time without any data of the request or its response.
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = duration(SECONDS, 1..=3600))]
     http_timeout: Duration,
-    /// How long a connection is kept open for the next request, in seconds. Longer than a proxy in front keeps its own.
+    /// Keep-alive timeout between the requests of a connection, in seconds. Set it higher than that of a reverse
+    /// proxy.
     #[arg(long, value_name = "SECONDS", default_value = "180", value_parser = duration(SECONDS, 15..=86_400))]
     http_idle: Duration,
-    /// The address or network of a proxy in front, as ADDRESS or ADDRESS/BITS: what it says of its clients (forwarded,
-    /// x-forwarded-for) is passed on. Repeatable. One on this machine need not be named.
+    /// The address or network of a reverse proxy, as ADDRESS or ADDRESS/BITS. Its headers about clients (forwarded,
+    /// x-forwarded-for) are passed on. Repeatable. A proxy on this machine is always trusted.
     #[arg(long = "trusted-proxy", value_name = "NETWORK", value_parser = network)]
     trusted_proxies: Vec<IpNet>,
-    /// Serve the page for Prometheus on this address, without a token: a port of this machine alone, or IP:PORT.
+    /// Serve Prometheus metrics on this address, without a token: a port on loopback, or IP:PORT.
     #[arg(long, value_name = "ADDRESS", value_parser = metrics_address)]
     metrics: Option<SocketAddr>,
-    /// Send traces, metrics and logs to this collector, by OTLP over HTTP; `off` for nowhere. If it is left out,
-    /// OTEL_EXPORTER_OTLP_ENDPOINT names one.
+    /// Send traces, metrics and logs to this collector, by OTLP over HTTP; `off` disables it. Default:
+    /// OTEL_EXPORTER_OTLP_ENDPOINT.
     #[arg(long, value_name = "URL")]
     otlp: Option<OtlpTarget>,
-    /// A file with headers that the collector wants, such as a token: a line NAME=VALUE for each. A file that is replaced
-    /// is read again.
+    /// A file with headers for the collector, such as a token: one NAME=VALUE per line. A replaced file is reloaded.
     #[arg(long, value_name = "FILE")]
     otlp_headers: Option<PathBuf>,
-    /// How many requests are traced, such as 1% or 0.01. If it is left out, OTEL_TRACES_SAMPLER and
-    /// OTEL_TRACES_SAMPLER_ARG decide, or else 1% are.
+    /// The share of requests that are traced, such as 1% or 0.01. Default: OTEL_TRACES_SAMPLER and
+    /// OTEL_TRACES_SAMPLER_ARG, or else 1%.
     #[arg(long, value_name = "SHARE")]
     trace_sample: Option<SampledShare>,
-    /// Trace the requests that the proxy in front traces, as its header `traceparent` says.
+    /// Trace the requests that the reverse proxy traces, according to its `traceparent` header.
     #[arg(long)]
     trace_by_proxy: bool,
-    /// How long calls under way may take to finish when the node stops, in seconds.
+    /// Time for calls in progress to finish when the node stops, in seconds.
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = duration(SECONDS, 0..=3600))]
     drain: Duration,
-    /// How much durable messages may take that wait for their subscribers, in MiB.
+    /// Maximum total size of the durable messages that wait for subscribers, in MiB.
     #[arg(long, value_name = "MIB", default_value = "256", value_parser = size(MIB, 1..=1_048_576))]
     outbox_size: u64,
-    /// How many durable messages may wait.
+    /// Maximum number of waiting durable messages.
     #[arg(long, value_name = "COUNT", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     outbox_messages: u32,
-    /// How long a durable message may wait, in hours; then it is given up.
+    /// Maximum age of a waiting durable message, in hours; then it expires.
     #[arg(long, value_name = "HOURS", default_value = "168", value_parser = duration(HOURS, 1..=87_600))]
     outbox_age: Duration,
-    /// How often a message's handler may fail before the message is parked.
+    /// Number of times that a message's handler may fail before the message is parked.
     #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     outbox_tries: u32,
-    /// How much of the audit log is kept, in MiB; the oldest entries go first.
+    /// Maximum size of the audit log, in MiB; the oldest entries are deleted first.
     #[arg(long, value_name = "MIB", default_value = "256", value_parser = size(MIB, 16..=1_048_576))]
     audit_size: u64,
     /// Log in JSON.
@@ -265,7 +261,7 @@ fn node_name(text: &str) -> Result<String, String> {
     match names::is_name(text) {
         true => Ok(text.into()),
         false => Err(format!(
-            "expected letters, digits, blanks, `-`, `_` and `.`, {} at the most",
+            "expected at most {} letters, digits, spaces, `-`, `_` and `.`",
             names::MAX
         )),
     }

@@ -1,11 +1,11 @@
-// Speaks to `wattle ui`, which asks the node.
+// The client of `wattle ui`, which queries the node.
 
 const KEY = "wattle-session";
 
-/** A line of the log or the summary may be long, but not endless: in characters. */
+/** Maximum length of a line of the log or the summary, in characters. */
 const LONGEST_LINE = 64 * 1024 * 1024;
 
-/** What the command has answered that serves this page, if it has refused. */
+/** An error response of `wattle ui`. */
 export class Refused extends Error {
   /**
    * @param {number} status
@@ -17,19 +17,19 @@ export class Refused extends Error {
   }
 }
 
-/** Takes the link's token out of the address, and gets a session for it: a token is good for one. */
+/** Removes the link's single-use token from the address, and exchanges it for a session. */
 export async function begin() {
   const link = /^#link=(.+)$/.exec(location.hash)?.[1];
   if (!link) return;
   history.replaceState(null, "", "#/");
   const answer = await fetch("session", { method: "POST", headers: { authorization: `Bearer ${link}` } });
   if (answer.ok) localStorage.setItem(KEY, (await answer.json()).session);
-  // Who has been here before may have opened an old link again.
+  // A user who already has a session may have reopened an old link.
   else if (!localStorage.getItem(KEY)) throw await refusal(answer);
 }
 
 /**
- * What the node answers to a question, as JSON.
+ * Queries the node, and returns the JSON response.
  * @param {string} path
  */
 export async function ask(path) {
@@ -37,7 +37,7 @@ export async function ask(path) {
 }
 
 /**
- * Hands each line of an answer to `each`, as it comes, until there is no more.
+ * Passes each line of a response to `each` as it arrives, until the response ends.
  * @param {string} path
  * @param {AbortSignal} signal
  * @param {(value: any) => void} each
@@ -53,7 +53,7 @@ export async function follow(path, signal, each) {
     const lines = (rest + value).split("\n");
     rest = lines.pop() ?? "";
     for (const line of lines) if (line) each(JSON.parse(line));
-    if (rest.length > LONGEST_LINE) throw new Error("the answer has a line without an end");
+    if (rest.length > LONGEST_LINE) throw new Error("the response has a line that is too long");
   }
 }
 

@@ -1,4 +1,4 @@
-// Commands to copy. This page changes nothing: a browser holds no operator's key.
+// Commands to copy. The dashboard is read-only, because a browser holds no operator key.
 
 import { h } from "./dom.js";
 
@@ -19,7 +19,7 @@ export function commands(summary, commands) {
 }
 
 /**
- * A word as a shell takes it for one, whatever is in it.
+ * Quotes a word for the shell.
  * @param {string} word
  */
 function quoted(word) {
@@ -27,7 +27,7 @@ function quoted(word) {
 }
 
 /**
- * Copies what a button is for, and says so on it.
+ * Copies a button's command, and confirms it on the button.
  * @param {HTMLElement} button
  */
 export async function copy(button) {

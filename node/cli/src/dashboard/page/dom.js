@@ -1,4 +1,4 @@
-// Elements. Whatever text comes from the mesh becomes a text node or an attribute's value, and never markup.
+// DOM helpers. Text from the mesh always becomes a text node or an attribute value, never markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -6,7 +6,7 @@ const SVG = "http://www.w3.org/2000/svg";
 /** @typedef {Record<string, string | number | boolean | null | undefined>} Attributes */
 
 /**
- * An element of HTML.
+ * Creates an HTML element.
  * @param {string} name
  * @param {Attributes} [attributes]
  * @param {...(Child | Child[])} children
@@ -17,7 +17,7 @@ export function h(name, attributes = {}, ...children) {
 }
 
 /**
- * An element of a drawing.
+ * Creates an SVG element.
  * @param {string} name
  * @param {Attributes} [attributes]
  * @param {...(Child | Child[])} children
@@ -46,7 +46,7 @@ function fill(element, attributes, children) {
   return element;
 }
 
-/** What `keep` has made, by its name. */
+/** The elements that `keep` has cached, by name. */
 /** @type {Map<string, {inputs: unknown[], element: Element}>} */
 const kept = new Map();
 
@@ -54,7 +54,7 @@ const kept = new Map();
 const isKept = new WeakSet();
 
 /**
- * An element that takes long to make, and is made anew only when one of its `inputs` is another one.
+ * Caches an expensive element, and rebuilds it only when one of its `inputs` changes.
  * @param {string} name
  * @param {unknown[]} inputs
  * @param {() => Element} make
@@ -71,8 +71,8 @@ export function keep(name, inputs, make) {
 }
 
 /**
- * Makes `element` look like having `children`, and keeps what is the same: where the reader is, what they have marked, and
- * what they have opened.
+ * Updates `element` to have `children`. Unchanged nodes are kept, and with them the user's position, selection and
+ * expanded sections.
  * @param {Element} element
  * @param {Node[]} children
  */
@@ -112,7 +112,7 @@ function adopt(known, next) {
     if (known.nodeValue !== next.nodeValue) known.nodeValue = next.nodeValue;
     return;
   }
-  // What is opened is the reader's affair, and so is what they type.
+  // Keep what the user has expanded or typed.
   const own = known instanceof HTMLDetailsElement ? ["open"] : [];
   for (const { name } of [...known.attributes]) {
     if (!next.hasAttribute(name) && !own.includes(name)) known.removeAttribute(name);

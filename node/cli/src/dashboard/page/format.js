@@ -24,7 +24,7 @@ export function counted(many, what) {
 }
 
 /**
- * A moment in this browser's time; the whole of it is shown on demand.
+ * A timestamp in the browser's time zone; the full form is shown on demand.
  * @param {number} millis
  */
 export function moment(millis) {
@@ -50,7 +50,7 @@ export function size(bytes) {
 }
 
 /**
- * What a node is called. One that is known no more has only its id.
+ * The display name of a node. An unknown node has only its id.
  * @param {Summary} summary
  * @param {string} id
  */
@@ -80,7 +80,7 @@ export function nodes(summary, ids) {
 }
 
 /**
- * How one node sees another, in words.
+ * The reachability of one node from another, in words.
  * @param {string} seen
  */
 export function seen(seen) {

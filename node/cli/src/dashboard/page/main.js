@@ -1,4 +1,4 @@
-// Draws the page anew when the mesh, the address or the window changes; at most once for each picture on the screen.
+// Redraws the dashboard when the mesh, the address or the window changes, at most once per frame.
 
 import { Refused, ask, begin, follow } from "./api.js";
 import { copy } from "./command.js";
@@ -19,13 +19,13 @@ import { overview } from "./views/overview.js";
 /** @typedef {import("./types.js").Answer} Answer */
 /** @typedef {import("./types.js").View} View */
 
-/** Until the stream of changes is opened again, in milliseconds. */
+/** Delay before the stream of changes is reopened, in milliseconds. */
 const RETRY = 2000;
 
-/** A page that is loaded in the background may have no width yet, in pixels. */
+/** The width in pixels to assume for a tab that loads in the background and has none yet. */
 const NARROWEST = 280;
 
-/** What the address names, with the title of each list and, where there is one, of a single thing in it. */
+/** The views that an address can name, with the title of each list and of its detail view, if it has one. */
 /** @type {Record<string, {title: string, all: View, one?: View}>} */
 const VIEWS = {
   "": { title: "Overview", all: overview },
@@ -54,7 +54,7 @@ let stopLog = () => {};
 /** @param {string} id */
 function element(id) {
   const found = document.getElementById(id);
-  if (!found) throw new Error(`the page has no element ${id}`);
+  if (!found) throw new Error(`the dashboard has no element ${id}`);
   return found;
 }
 
@@ -66,7 +66,7 @@ function draw() {
   if (notice.textContent !== (said ?? "")) notice.textContent = said ?? "";
   notice.hidden = !said;
   update(header, top(place.view));
-  // Until the node has answered once, there is nothing but why it has not.
+  // Until the node's first response, there is only the error to show.
   if (!summary || !("nodes" in summary)) return;
   const view = (place.names.length > 0 ? found?.one : found?.all) ?? missing;
   const path = to([place.view, ...place.names]);
@@ -81,19 +81,19 @@ function draw() {
 }
 
 /**
- * What happens once when the reader comes to another place.
+ * Runs once when the user navigates to another view.
  * @param {import("./types.js").Place} place
  */
 function enter(place) {
   readLog(place);
-  // Not on the first one, where the browser has begun at the top by itself.
+  // Not for the first view, where the browser already starts at the top.
   if (drawn === "") return;
   scrollTo(0, 0);
   main.focus({ preventScroll: true });
 }
 
 /**
- * Reads the log that the page shows, if it shows one.
+ * Follows the log that the dashboard shows, if any.
  * @param {import("./types.js").Place} place
  */
 function readLog(place) {
@@ -126,7 +126,7 @@ function due() {
 }
 
 /**
- * What the node has answered to a question, which is asked when a view wants to know, and anew for as long as it does.
+ * The node's response to a query. It is requested when a view needs it, and refreshed while it does.
  * @param {string} path
  * @param {number} [seconds]
  * @returns {Answer}
@@ -147,14 +147,14 @@ function answer(path, seconds = Infinity) {
  */
 async function load(path, asked) {
   const found = await ask(path).then((value) => ({ value }), (error) => ({ error: String(error.message) }));
-  // The reader may be elsewhere by now.
+  // The user may have navigated away by now.
   if (answers.get(path) !== asked) return;
   const next = { ...found, at: Date.now(), every: asked.every };
   answers.set(path, next);
   due();
 }
 
-/** Asks again what a view wants to see as it changes. */
+/** Repeats the queries that a view wants to keep current. */
 function refresh() {
   if (document.hidden) return;
   for (const [path, asked] of answers) {
@@ -166,7 +166,7 @@ function refresh() {
   }
 }
 
-/** Follows the mesh while the page is seen: browsers have few connections to one server, for all of its pages. */
+/** Follows the mesh while the tab is visible. Browsers share a few connections per server among all tabs. */
 async function watch() {
   for (;;) {
     const abort = new AbortController();
@@ -181,10 +181,10 @@ async function watch() {
         problem = undefined;
         due();
       });
-      problem = "wattle ui has ended; what is shown is how the mesh was.";
+      problem = "wattle ui has ended; this is the last known state of the mesh.";
     } catch (error) {
       if (error instanceof Refused && error.status === 401) return lost(error.message);
-      if (!abort.signal.aborted) problem = "wattle ui does not answer; what is shown is how the mesh was.";
+      if (!abort.signal.aborted) problem = "wattle ui is not responding; this is the last known state of the mesh.";
     }
     document.removeEventListener("visibilitychange", hide);
     due();
@@ -192,7 +192,7 @@ async function watch() {
   }
 }
 
-/** Waits until the page is looked at. */
+/** Waits until the tab is visible. */
 function seen() {
   return new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
 }
@@ -207,7 +207,7 @@ document.addEventListener("click", (event) => {
   const target = event.target instanceof Element ? event.target.closest("button, a.skip") : null;
   if (!(target instanceof HTMLElement)) return;
   if (target.matches(".skip")) {
-    // The address says where the reader is.
+    // The address determines the current view.
     event.preventDefault();
     main.focus();
   } else if (target.hasAttribute("data-copy")) void copy(target);

@@ -1,7 +1,7 @@
 // Changes of the summary, as JSON merge patches (RFC 7396).
 
 /**
- * What `patch` makes of `value`. What has not changed stays the same object.
+ * Applies `patch` to `value`. Unchanged parts keep their identity.
  * @param {unknown} value
  * @param {unknown} patch
  * @returns {unknown}
@@ -14,7 +14,7 @@ export function merge(value, patch) {
     if (part === null) merged.delete(name);
     else merged.set(name, merge(merged.get(name), part));
   }
-  // Names are other people's: `__proto__` is one like any other here.
+  // Names are untrusted: `__proto__` is treated like any other.
   return Object.fromEntries(merged);
 }
 

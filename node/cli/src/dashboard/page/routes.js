@@ -1,4 +1,4 @@
-// Where the reader is: all of it stands behind the `#`, so links, the back button and bookmarks work.
+// Routing. The whole location is in the URL fragment, so links, the back button and bookmarks work.
 
 /** @typedef {import("./types.js").Place} Place */
 

@@ -1,4 +1,4 @@
-// Tables, a page at a time: a thousand rows are drawn as fast as ten.
+// Paginated tables: a thousand rows are drawn as fast as ten.
 
 import { h } from "./dom.js";
 import { change } from "./routes.js";
@@ -9,8 +9,8 @@ import { change } from "./routes.js";
 const ROWS_PER_PAGE = 100;
 
 /**
- * A table of `rows`, as much of it as the address says. On a narrow screen each row stands by itself, with the heads beside
- * its cells; the roles say that it still is a table.
+ * The page of `rows` that the address selects. On a narrow screen each row is a block, with the headings beside
+ * its cells; the ARIA roles keep it a table.
  * @template R
  * @param {Place} place
  * @param {string} caption
@@ -53,7 +53,7 @@ function pager(place, caption, page, pages, range) {
 }
 
 /**
- * A field that leaves out rows. What is typed stands in the address.
+ * A field that filters rows. Its text is kept in the address.
  * @param {Place} place
  * @param {string} label
  */
@@ -64,7 +64,7 @@ export function filter(place, label) {
 }
 
 /**
- * Whether one of these texts has what is typed there.
+ * Whether one of these texts matches the filter.
  * @param {Place} place
  * @param {...(string | undefined)} texts
  */

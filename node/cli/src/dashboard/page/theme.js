@@ -1,4 +1,4 @@
-// Light or dark: as the system has it, unless the reader says otherwise.
+// Light or dark theme: that of the system, unless the user chooses one.
 
 const KEY = "wattle-theme";
 const THEMES = ["system", "light", "dark"];

@@ -1,16 +1,16 @@
-// What the page is sent, as `summary.rs` writes it. Read by the type checker alone.
+// The data that the dashboard receives, as `summary.rs` writes it. Only the type checker reads this file.
 
 export type NodeId = string;
 
 /** The whole mesh, as one node sees it. */
 export interface Summary {
   mesh: string;
-  /** The node that answers. */
+  /** The responding node. */
   here: NodeId;
   verdict: Verdict;
-  /** What `wattle` has to be given to ask the same node. */
+  /** The flags with which `wattle` reaches the same node. */
   flags: string[];
-  /** Why what is shown is not the present. */
+  /** The reason why the summary is outdated. */
   stale?: string;
   nodes: Record<NodeId, NodeInfo>;
   apps: Record<string, AppInfo>;
@@ -20,10 +20,10 @@ export interface Summary {
 
 export interface Verdict {
   level: "good" | "attention" | "bad";
-  /** How the mesh is, in a sentence or two. */
+  /** The health of the mesh, in a sentence or two. */
   sentence: string;
   notices: Notice[];
-  /** How many more there are. */
+  /** The number of further notices. */
   more?: number;
 }
 
@@ -36,9 +36,9 @@ export interface Notice {
 export interface NodeInfo {
   name: string;
   cell: string;
-  /** How the node that answers sees it. */
+  /** Its reachability from the responding node. */
   seen: Seen;
-  /** Through whom calls to it go. */
+  /** The node that relays calls to it. */
   via?: NodeId;
   /** Whether it replicates between cells. */
   bridge?: boolean;
@@ -49,9 +49,9 @@ export interface NodeInfo {
   rtt?: string;
   memory?: string;
   busy?: number;
-  /** Until when its certificate is valid, in milliseconds since 1970. */
+  /** The expiry of its certificate, in milliseconds since 1970. */
   until?: number;
-  /** How it sees those others that it does not reach directly. */
+  /** Its view of the nodes that it does not reach directly. */
   sees?: Record<NodeId, Seen>;
 }
 
@@ -68,7 +68,7 @@ export type Seen =
 export interface Calls {
   total: number;
   failed?: number;
-  /** In a second, lately. */
+  /** Recent calls per second. */
   rate?: number;
 }
 
@@ -76,9 +76,9 @@ export interface AppInfo {
   components: Record<string, ComponentInfo>;
   providers?: Record<string, ProviderInfo>;
   timers?: Record<string, TimerInfo>;
-  /** How its update is doing, unless that is over and done. */
+  /** The state of its update, unless that is complete. */
   update?: string;
-  /** Where it answers on the node that answers this. */
+  /** Its URLs on the responding node. */
   urls?: string[];
   /** Its other routes. */
   routes?: string[];
@@ -87,7 +87,7 @@ export interface AppInfo {
 export interface ComponentInfo {
   wanted: number;
   running: NodeId[];
-  /** Why it does not run as often as it should. */
+  /** The reason why it has too few replicas. */
   why?: string;
   /** The nodes that should run it and can't, and why. */
   failing?: Record<NodeId, string>;
@@ -140,7 +140,7 @@ export interface AuditEntry {
   [detail: string]: unknown;
 }
 
-/** A place in the page: what stands behind the `#`. */
+/** A location in the dashboard: the URL fragment. */
 export interface Place {
   /** The first word of the path; the others are names. */
   view: string;
@@ -148,17 +148,17 @@ export interface Place {
   query: URLSearchParams;
 }
 
-/** What a view is drawn from. */
+/** The input of a view. */
 export interface Context {
   summary: Summary;
   place: Place;
-  /** What the node answers to this question; asked anew every `seconds`, if that is given. */
+  /** The node's response to this query; refreshed every `seconds`, if given. */
   ask(path: string, seconds?: number): Answer;
-  /** How many pixels there are from left to right. */
+  /** The available width, in pixels. */
   width: number;
 }
 
-/** An answer that may still be on its way. */
+/** A response that may be pending. */
 export interface Answer {
   value?: any;
   error?: string;

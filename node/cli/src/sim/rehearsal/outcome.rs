@@ -86,17 +86,17 @@ impl fmt::Display for RehearsalOutcome {
             }
             Self::GoesBack { why, rehearsals } => writeln!(
                 f,
-                "the new version would go back: {why}\nin {} with a partition and a crash, every node ran the same \
-                 version afterwards",
+                "the new version would be rolled back: {why}\n\
+                 in {} with a partition and a crash, every node ran the same version afterwards",
                 each(rehearsals)
             ),
             Self::Stops { why } => {
-                writeln!(f, "the new version would fail, and the update stop there: {why}")
+                writeln!(f, "the new version would fail, and the update would stop: {why}")
             }
             Self::Unsafe { seed, sequence, replay } => {
                 writeln!(f, "not safe: with seed {seed}, this is what happens:")?;
                 sequence.iter().try_for_each(|line| writeln!(f, "  {line}"))?;
-                writeln!(f, "the same again, with all that led to it: {replay}")
+                writeln!(f, "to replay it in full: {replay}")
             }
         }
     }

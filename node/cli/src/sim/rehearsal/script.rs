@@ -42,7 +42,7 @@ const SCENARIO: &str = "mesh.toml";
 
 /// The reasons why a component may fail in a rehearsal but not in the mesh.
 const OTHERWISE: &str =
-    "in a rehearsal, stores are empty, and secrets and values of nodes are their own names";
+    "in a rehearsal, stores are empty, and each secret or node value is replaced by its name";
 
 /// A scenario without its faults, and the manifests that it names.
 pub(super) struct Script {
@@ -126,10 +126,10 @@ impl Script {
     fn notes(&self, new: Option<&Declared>) -> Vec<String> {
         let made_up = self.made_up.iter().filter_map(|(id, why)| Some((id, why.as_ref()?)));
         let made_up: Vec<String> = made_up.map(|(id, why)| format!("`{id}` ({why})")).collect();
-        let made_up = (!made_up.is_empty()).then(|| format!("made up: {}", made_up.join(", ")));
+        let made_up = (!made_up.is_empty()).then(|| format!("stubs: {}", made_up.join(", ")));
         let is_asked = |new: &Declared| new.update.probe.is_some() || new.app.http.is_empty();
         let unasked = new.filter(|new| !is_asked(new)).map(|_| {
-            "the new version was started, and asked for no answer: [update] has no `probe`".into()
+            "the new version was started, but not probed: [update] has no `probe`".into()
         });
         made_up.into_iter().chain(unasked).collect()
     }
@@ -189,7 +189,7 @@ impl Script {
     /// Writes the scenario with these faults into a new folder, which is kept.
     fn write(&self, faults: String) -> Result<PathBuf> {
         let folder = tempfile::Builder::new().prefix("wattle-rehearsal-").tempdir();
-        let folder = folder.context("can't make a folder for the scenario")?.keep();
+        let folder = folder.context("can't create a folder for the scenario")?.keep();
         let scenario = self.text_with(&faults);
         let manifests = self.manifests.iter().map(|(name, text)| (name.as_str(), text));
         for (name, text) in manifests.chain([(SCENARIO, &scenario)]) {

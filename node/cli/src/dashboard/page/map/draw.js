@@ -1,4 +1,4 @@
-// The map: nodes in their cells, the calls between them, and who does not reach whom.
+// The map: nodes in their cells, the calls between them, and the partitions.
 
 import { keep, s } from "../dom.js";
 import { counted, name, seen } from "../format.js";
@@ -8,7 +8,7 @@ import { layout } from "./layout.js";
 /** @typedef {import("../types.js").Summary} Summary */
 /** @typedef {import("./layout.js").Point} Point */
 
-/** The lines that are drawn at most, the busiest ones; the table beside the map has all. More hide each other. */
+/** Maximum number of lines drawn, busiest first, since more would overlap. The table beside the map lists all. */
 const MOST_LINES = 50;
 
 const RADIUS = 8;
@@ -35,7 +35,7 @@ export function map(summary, width) {
 }
 
 /**
- * How many components run on each node.
+ * The number of components on each node.
  * @param {Summary} summary
  */
 export function parts(summary) {
@@ -47,7 +47,7 @@ export function parts(summary) {
 }
 
 /**
- * Who does not reach whom directly, as each side sees it.
+ * The missing direct connections, as each side sees them.
  * @param {Summary} summary
  */
 export function cuts(summary) {
@@ -69,7 +69,7 @@ export function calls(summary) {
 /** @param {Summary} summary */
 function busiest(summary) {
   const all = calls(summary).filter(({ rate }) => rate).slice(0, MOST_LINES);
-  // Sorted so that the order does not change with the rates: no line is drawn anew.
+  // Sorted independently of the rates, so that no line is redrawn.
   return all.sort((a, b) => (a.from + a.to < b.from + b.to ? -1 : 1));
 }
 
@@ -91,7 +91,7 @@ function links(summary, places) {
 }
 
 /**
- * The half of a line that lies on the side of the node which sees the other one so.
+ * The half of a line on the side of the node that reports this state.
  * @param {Map<string, Point>} places
  * @param {string} from
  * @param {string} to
@@ -107,7 +107,7 @@ function half(places, from, to, seen, radius) {
   const [x2, y2] = [a.x + x * end, a.y + y * end];
   const isCut = seen === "unreachable" || seen === "suspect" || seen === "left";
   const line = s("line", { class: isCut ? "cut" : "detour", "data-key": from + to, x1, y1, x2, y2 });
-  // Across its end, where the line breaks off.
+  // A bar across the end, where the line breaks off.
   const bar = isCut && s("line", { class: "bar", x1: x2 - y * 6, y1: y2 + x * 6, x2: x2 + y * 6, y2: y2 - x * 6 });
   return s("g", { "data-key": from + to }, line, bar);
 }
@@ -123,7 +123,7 @@ function arc(places, from, to, rate, radius) {
   const [a, b] = [places.get(from) ?? { x: 0, y: 0 }, places.get(to) ?? { x: 0, y: 0 }];
   const long = Math.hypot(b.x - a.x, b.y - a.y) || 1;
   const [x, y] = [(b.x - a.x) / long, (b.y - a.y) / long];
-  // Both directions are seen: each bends to its own right.
+  // Each direction bends to its own right, so that both are visible.
   const bend = Math.min(40, long / 6);
   const middle = { x: (a.x + b.x) / 2 - y * bend, y: (a.y + b.y) / 2 + x * bend };
   const edge = radius + 5;

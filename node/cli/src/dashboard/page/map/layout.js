@@ -1,4 +1,4 @@
-// Where nodes stand in the map. A node keeps its place whatever happens to the others: who looks twice must find it again.
+// The positions of nodes in the map. A node keeps its position whatever happens to the others, so it is easy to find.
 
 /** @typedef {import("../types.js").NodeInfo} NodeInfo */
 /** @typedef {{x: number, y: number, isUp?: boolean}} Point a node whose name stands above it `isUp` */
@@ -7,16 +7,16 @@
 
 /** @typedef {{cell: string, places: Map<string, Point>, width: number, height: number}} Cell */
 
-/** As many stand in a ring, where every line between two of them is seen; more stand in rows. */
+/** Maximum number of nodes in a ring, where every line is visible. More are arranged in rows. */
 const LARGEST_RING = 10;
 
-/** Beyond that, names would cover each other. */
+/** With more nodes than this, names would overlap. */
 const MOST_LABELS = 60;
 
 const GAP = 16;
 const HEAD = 30;
 
-/** Which place of its cell each node has had since the page was opened. */
+/** The slot in its cell that each node has had since the dashboard was opened. */
 /** @type {Map<string, Map<string, number>>} */
 const slots = new Map();
 
@@ -48,7 +48,7 @@ export function layout(nodes, width) {
     used += next.width + GAP;
   }
   for (const row of rows) {
-    // What is left of the width is shared by the cells of a row.
+    // The cells of a row share the remaining width.
     const more = (width - row.reduce((sum, cell) => sum + cell.width + GAP, -GAP)) / row.length;
     const height = Math.max(...row.map((cell) => cell.height));
     let x = 0;
@@ -102,11 +102,11 @@ function slotsOf(cell, ids) {
  */
 function ring(count, available) {
   const label = 130;
-  // Two stand side by side.
+  // Two nodes are placed side by side.
   const high = count <= 2 ? 0 : 44 + count * 9;
   const wide = count === 1 ? 0 : Math.min(count === 2 ? 90 : high * 1.7, (available - label) / 2);
   const begin = count === 2 ? Math.PI : -Math.PI / 2;
-  // Names stand outside of the ring, where no line is.
+  // Names are outside the ring, where there are no lines.
   const above = count > 2 ? 40 : 20;
   const [width, height] = [2 * wide + label, HEAD + above + 2 * high + 60];
   const place = (/** @type {number} */ slot) => {

@@ -27,7 +27,7 @@ export function app(context) {
     h("h1", {}, name),
     h("p", { class: "quiet" },
       ...(places.length > 0 ? ["Answers at ", ...places.flatMap((place, at) => [at > 0 && ", ", place]), " · "] : []),
-      h("a", { href: to(["logs", name]) }, "What it logs")),
+      h("a", { href: to(["logs", name]) }, "View logs")),
     declared(context, name),
     app.update ? h("p", {}, app.update) : null,
     h("h2", {}, "Components"),
@@ -37,11 +37,11 @@ export function app(context) {
     ...timers(context, name),
     ...links(context, name),
     ...versions(context, name),
-    h("h2", {}, "Change it"),
+    h("h2", {}, "Commands"),
     commands(summary, [
-      ["Say of each node why it runs a component, or does not", "why", `${name}/${first ?? ""}`],
+      ["Explain why each node runs a component or not", "why", `${name}/${first ?? ""}`],
       ["Show the changes of its declaration", "history", `app/${name}`],
-      ["Go back to the version before, after showing what changes", "revert", name],
+      ["Roll back to the last healthy version, after showing the changes", "revert", name],
       ["Remove it; the data of its stores stays", "rm", name],
     ]),
   ];
@@ -104,7 +104,7 @@ function timers({ summary, place }, name) {
 const SECONDS = 10;
 
 /**
- * When it was declared, and by whom.
+ * The time and the signer of its declaration.
  * @param {Context} context
  * @param {string} name
  */
@@ -116,7 +116,7 @@ function declared({ summary, ask }, name) {
 }
 
 /**
- * Its versions, where the node keeps them.
+ * Its versions, if the node keeps them.
  * @param {Context} context
  * @param {string} name
  */
@@ -124,12 +124,12 @@ function versions({ summary, place, ask }, name) {
   const all = /** @type {any[]} */ (ask(`v1/history/app/${name}`, SECONDS).value?.versions ?? []);
   if (all.length === 0) return [];
   const rows = table(place, "Versions", ["Version", "Declared", "By"], all, ({ number, is_current, at_millis, by }) =>
-    [is_current ? `${number}, the present one` : number, moment(at_millis), writer(summary, by)]);
+    [is_current ? `${number} (current)` : number, moment(at_millis), writer(summary, by)]);
   return [h("h2", {}, "Versions"), rows];
 }
 
 /**
- * Who has signed a change: an operator by name, or a node by its id.
+ * The signer of a change: an operator by name, or a node by its id.
  * @param {Summary} summary
  * @param {string} by
  */
@@ -138,7 +138,7 @@ function writer(summary, by) {
 }
 
 /**
- * Where its imports lead.
+ * Its links.
  * @param {Context} context
  * @param {string} name
  */

@@ -15,7 +15,7 @@ export function apps({ summary, place }) {
   const all = rows(summary).filter(({ name, note }) => fits(place, name, note));
   return [
     h("h1", {}, "Apps"),
-    filter(place, "Show only"),
+    filter(place, "Filter"),
     all.length > 0 ? table(place, "Apps", heads, all, (row) => row.cells()) : h("p", {}, "There is no such app."),
   ];
 }

@@ -12,20 +12,20 @@ export function audit({ summary, place, ask }) {
   const { value, error } = ask("audit");
   const heading = h("h1", {}, "Audit log");
   if (error) return [heading, h("p", { class: "bad" }, error)];
-  if (!value) return [heading, h("p", { class: "quiet" }, "The log is read and checked …")];
+  if (!value) return [heading, h("p", { class: "quiet" }, "Reading and verifying the log …")];
   const all = /** @type {AuditEntry[]} */ (value.entries).toReversed()
     .map((entry) => ({ ...entry, text: details(entry) }))
     .filter(({ what, text }) => fits(place, what, text));
   return [
     heading,
-    h("p", { class: value.problem && "bad" }, value.problem ?? "Nothing in it was changed, taken out or put in."),
-    filter(place, "Show only"),
-    table(place, "Entries, the last one first", ["Number", "When", "What", "Details"], all, ({ n, at, what, text }) =>
+    h("p", { class: value.problem && "bad" }, value.problem ?? "Verified: no entry was changed, removed or inserted."),
+    filter(place, "Filter"),
+    table(place, "Entries, newest first", ["Number", "When", "What", "Details"], all, ({ n, at, what, text }) =>
       [n, moment(at), what, text]),
-    h("h2", {}, "More of it"),
+    h("h2", {}, "Commands"),
     commands(summary, [
       ["Show what was refused", "audit", "query", "--what", "refused", "--since", "2h"],
-      ["Keep the log elsewhere", "audit", "export", "--out", "audit.log"],
+      ["Export the log", "audit", "export", "--out", "audit.log"],
     ]),
   ];
 }

@@ -1,4 +1,4 @@
-// What components log, as it comes.
+// The live logs of components.
 
 import { follow } from "../api.js";
 import { h } from "../dom.js";
@@ -9,13 +9,13 @@ import { to } from "../routes.js";
 /** @typedef {import("../types.js").LogLine} LogLine */
 /** @typedef {import("../types.js").Place} Place */
 
-/** So many lines are kept on the page, the newest ones. */
+/** Maximum number of lines kept; the oldest are dropped. */
 const MOST_LINES = 1000;
 
-/** So many apps stand above the log; more are found in their own list. */
+/** Maximum number of apps listed above the log; the list of apps has the rest. */
 const MOST_CHOICES = 12;
 
-/** Until the log is read again after its end, in milliseconds. */
+/** Delay before reconnecting after the log ends, in milliseconds. */
 const RETRY = 3000;
 
 /** @type {import("../types.js").View} */
@@ -29,14 +29,14 @@ export function logs({ summary, place }) {
   });
   return [
     h("h1", {}, of ? `Log of ${of}` : "Log"),
-    h("nav", { class: "choices", "aria-label": "Whose lines" }, ...choices,
+    h("nav", { class: "choices", "aria-label": "Log source" }, ...choices,
       isLong && h("a", { href: to(["apps"]) }, "Choose an app")),
     h("div", { class: "log", role: "log", "aria-live": "off", "aria-label": "Lines", tabindex: 0, "data-own": of ?? "", "data-key": `log/${of}` }),
   ];
 }
 
 /**
- * Fills the log on the page until it is stopped.
+ * Fills the log view until it is stopped.
  * @param {HTMLElement} log
  * @param {Place} place
  * @param {() => Summary | undefined} summary
@@ -49,7 +49,7 @@ export function fill(log, place, summary) {
   /** @type {Node[]} */
   let waiting = [];
   const show = () => {
-    // Who reads further up is left there.
+    // Don't scroll if the user has scrolled up.
     const isAtEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 30;
     log.append(...waiting.slice(-MOST_LINES));
     waiting = [];
@@ -63,7 +63,7 @@ export function fill(log, place, summary) {
   const read = async () => {
     let isFirst = true;
     await follow(path, abort.signal, (value) => {
-      // It begins with the last lines, of which some are here already.
+      // The stream starts with the last lines, some of which are already shown.
       if (isFirst) log.replaceChildren();
       isFirst = false;
       add(value.error ? note(value.error) : line(summary(), value));

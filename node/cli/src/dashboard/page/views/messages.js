@@ -13,10 +13,10 @@ export function messages({ summary, place, ask }) {
   const error = outbox.error ?? parked.error;
   const heading = h("h1", {}, "Messages");
   if (error) return [heading, h("p", { class: "bad" }, error)];
-  if (!outbox.value || !parked.value) return [heading, h("p", { class: "quiet" }, "The node is asked …")];
+  if (!outbox.value || !parked.value) return [heading, h("p", { class: "quiet" }, "Loading …")];
   const groups = /** @type {any[]} */ (outbox.value.groups);
   const stuck = /** @type {any[]} */ (parked.value.messages);
-  const waiting = table(place, "Messages that wait", ["Group", "Waiting", "Size", "Oldest", "Parked", "Expired", "To", "Problem"], groups,
+  const waiting = table(place, "Waiting messages", ["Group", "Waiting", "Size", "Oldest", "Parked", "Expired", "To", "Problem"], groups,
     (group) => [
       group.group, count(group.waiting), size(group.bytes), group.oldest_millis === null ? "–" : age(group.oldest_millis),
       h("span", { class: group.parked > 0 && "bad" }, count(group.parked)), count(group.expired),
@@ -28,11 +28,11 @@ export function messages({ summary, place, ask }) {
   ]);
   return [
     heading,
-    h("p", { class: "quiet" }, "Durable messages that this node took, and that their subscribers have not handled yet."),
-    groups.length > 0 ? waiting : h("p", {}, "Nothing ever waited here."),
+    h("p", { class: "quiet" }, "Durable messages that this node accepted, and that their subscribers have not handled yet."),
+    groups.length > 0 ? waiting : h("p", {}, "No message has been queued on this node."),
     ...(stuck.length > 0
-      ? [h("h2", {}, "Parked, as their handler failed too often"),
-          table(place, "Parked messages", ["Group", "Number", "Subject", "Age", "Why"], stuck, (message) =>
+      ? [h("h2", {}, "Parked because their handler failed too often"),
+          table(place, "Parked messages", ["Group", "Number", "Subject", "Age", "Error"], stuck, (message) =>
             // After a restore the numbers are larger than JavaScript can hold exactly.
             [message.group, Number.isSafeInteger(message.sequence) ? message.sequence : "see wattle outbox parked",
               message.subject, age(message.age_millis), message.why]),

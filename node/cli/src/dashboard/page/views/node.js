@@ -1,4 +1,4 @@
-// One node: what it is, what runs there, and whom it reaches.
+// One node: its properties, its components and its connectivity.
 
 import { commands } from "../command.js";
 import { h } from "../dom.js";
@@ -18,15 +18,15 @@ export function node({ summary, place }) {
     return [h("h1", {}, id), h("p", {}, "No such node is known here. ", h("a", { href: to(["nodes"]) }, "All nodes"))];
   }
   const rows = [
-    ["Is", h("span", { class: isAway(node) && "bad" }, seen(node.seen))],
+    ["Status", h("span", { class: isAway(node) && "bad" }, seen(node.seen))],
     ["Id", h("code", {}, id)],
-    ["Cell", node.bridge ? `${node.cell}, of which it is a bridge` : node.cell],
+    ["Cell", node.bridge ? `${node.cell} (bridge)` : node.cell],
     ["Labels", node.labels],
     ["Reached through", node.via && link(summary, node.via)],
     ["Round trip", node.rtt],
     ["Address", node.address && h("code", {}, node.address)],
     ["HTTP", node.http && h("code", {}, node.http)],
-    ["Calls under way", node.busy],
+    ["Calls in progress", node.busy],
     ["Memory", node.memory],
     ["Version", node.version],
     ["Certificate", node.until && h("span", { class: "bad" }, "valid until ", moment(node.until), " only")],
@@ -35,14 +35,14 @@ export function node({ summary, place }) {
   return [
     h("h1", {}, node.name),
     h("dl", { class: "facts" }, ...rows.flatMap(([name, value]) => [h("dt", {}, name), h("dd", {}, value)])),
-    h("h2", {}, "What runs there"),
+    h("h2", {}, "Components"),
     runs(summary, place, id),
     ...traffic(summary, place, id),
     ...(away.length > 0
-      ? [h("h2", {}, "Whom it does not reach directly"),
-          table(place, "Whom it does not reach directly", ["Node", "As it sees that"], away, ([other, how]) => [link(summary, other), seen(how)])]
+      ? [h("h2", {}, "Nodes that it does not reach directly"),
+          table(place, "Nodes that it does not reach directly", ["Node", "Status from this node"], away, ([other, how]) => [link(summary, other), seen(how)])]
       : []),
-    h("h2", {}, "Change it"),
+    h("h2", {}, "Commands"),
     commands(summary, [
       ["Show how it was admitted", "history", `admitted/${id}`],
       ["Revoke its key, for instance when the machine was stolen", "revoke", id, "--reason", "stolen"],
@@ -61,7 +61,7 @@ function runs(summary, place, id) {
       .filter(([, part]) => part.running.includes(id) || part.failing?.[id])
       .map(([name, part]) => ({ app, name, why: part.failing?.[id] })));
   if (all.length === 0) return h("p", {}, "Nothing.");
-  return table(place, "What runs there", ["Component", "App", "Note"], all, ({ app, name, why }) =>
+  return table(place, "Components", ["Component", "App", "Note"], all, ({ app, name, why }) =>
     [name, h("a", { href: to(["apps", app]) }, app), why && h("span", { class: "bad" }, why)]);
 }
 
@@ -73,7 +73,7 @@ function runs(summary, place, id) {
 function traffic(summary, place, id) {
   const all = calls(summary).filter(({ from, to }) => from === id || to === id);
   if (all.length === 0) return [];
-  const rows = table(place, "Calls", ["From", "To", "A second", "Calls", "Failed"], all, ({ from, to, rate, total, failed }) =>
+  const rows = table(place, "Calls", ["From", "To", "Per second", "Calls", "Failed"], all, ({ from, to, rate, total, failed }) =>
     [nameOf(summary, from), nameOf(summary, to), count(rate ?? 0), count(total), count(failed ?? 0)]);
   return [h("h2", {}, "Calls"), rows];
 }

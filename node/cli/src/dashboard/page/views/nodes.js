@@ -13,7 +13,7 @@ export function nodes({ summary, place }) {
   const all = Object.entries(summary.nodes)
     .filter(([id, node]) => fits(place, node.name, id, node.cell, node.labels))
     .sort(([, a], [, b]) => a.cell.localeCompare(b.cell) || a.name.localeCompare(b.name));
-  const heads = ["Node", "Is", "Cell", "Labels", "Runs", "Round trip", "Version"];
+  const heads = ["Node", "Status", "Cell", "Labels", "Runs", "Round trip", "Version"];
   const rows = table(place, "Nodes", heads, all, ([id, node]) => [
     link(summary, id),
     h("span", { class: isAway(node) && "bad" }, seen(node.seen)),
@@ -23,7 +23,7 @@ export function nodes({ summary, place }) {
     node.rtt ?? "–",
     node.version ?? "–",
   ]);
-  return [h("h1", {}, "Nodes"), filter(place, "Show only"), all.length > 0 ? rows : h("p", {}, "There is no such node.")];
+  return [h("h1", {}, "Nodes"), filter(place, "Filter"), all.length > 0 ? rows : h("p", {}, "There is no such node.")];
 }
 
 /** @param {NodeInfo} node */

@@ -1,4 +1,4 @@
-// The first screen: how the mesh is, in a sentence, a map and what needs somebody.
+// The overview: the health of the mesh in a sentence, a map, and the problems that need attention.
 
 import { h } from "../dom.js";
 import { count, counted, name, node, seen } from "../format.js";
@@ -38,7 +38,7 @@ function facts(summary) {
     counted(nodes.length, "node") + (cells > 1 ? ` in ${cells} cells` : ""),
     counted(Object.keys(summary.apps).length, "app"),
     counted(components, "component"),
-    `${count(Math.round(rate))} calls a second between nodes`,
+    `${count(Math.round(rate))} calls per second between nodes`,
   ].join(" · ");
 }
 
@@ -47,27 +47,27 @@ function legend(summary) {
   const hasCuts = cuts(summary).length > 0;
   return h("figcaption", { class: "legend" },
     h("span", { class: "calls" }, "calls"),
-    hasCuts && h("span", { class: "cut" }, "doesn't reach, as the near side sees it"),
-    hasCuts && h("span", { class: "detour" }, "no direct way"),
-    h("span", { class: "here" }, `${name(summary, summary.here)}, which tells this`));
+    hasCuts && h("span", { class: "cut" }, "unreachable from the near side"),
+    hasCuts && h("span", { class: "detour" }, "no direct connection"),
+    h("span", { class: "here" }, `${name(summary, summary.here)}, the reporting node`));
 }
 
 /**
- * What the lines of the map say, to be read.
+ * The lines of the map as a table.
  * @param {Context} context
  */
 function between({ summary, place }) {
   const [made, missed] = [calls(summary), cuts(summary)];
   if (made.length + missed.length === 0) return null;
-  const heading = h("summary", {}, "The lines as a table");
-  // Hundreds of rows, which are made when they are looked at.
+  const heading = h("summary", {}, "Connections as a table");
+  // There may be hundreds of rows, so they are built only when shown.
   const isOpen = document.querySelector("details#between[open]") !== null;
   if (!isOpen) return h("details", { id: "between" }, heading);
   const rows = [
     ...missed.map(({ from, to, seen: how }) => [node(summary, from), node(summary, to), seen(how), "", ""]),
     ...made.map((calls) => {
       const { from, to, total, rate, failed } = calls;
-      return [node(summary, from), node(summary, to), `${count(rate ?? 0)} calls a second`, count(total), count(failed ?? 0)];
+      return [node(summary, from), node(summary, to), `${count(rate ?? 0)} calls per second`, count(total), count(failed ?? 0)];
     }),
   ];
   return h("details", { id: "between" }, heading,
@@ -81,7 +81,7 @@ function apps({ summary, place }) {
   if (all.length === 0) {
     return [h("h2", {}, "Apps"), h("p", {}, "No app is declared yet. In a project, ", h("code", {}, "wattle deploy"), " declares one.")];
   }
-  // Those that need somebody come first.
+  // Apps that need attention come first.
   const first = [...all].sort((a, b) => Number(b.isBad) - Number(a.isBad)).slice(0, MOST);
   const rest = all.length > MOST && h("p", {}, h("a", { href: to(["apps"]) }, `All ${count(all.length)} apps`));
   return [h("h2", {}, "Apps"), table(place, "Apps", appHeads, first, (row) => row.cells()), ...(rest ? [rest] : [])];
