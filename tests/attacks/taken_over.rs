@@ -63,7 +63,7 @@ async fn a_node_in_other_hands_gets_nothing_signed_but_what_was_asked_for() {
     assert!(said.contains("do not trust it"), "{said}");
     // Nor who wants something else.
     let said = ask(&["config", "put", "shop/basket", "currency=EUR", "--ahead"]).await.refused();
-    assert!(said.contains("than was asked for"), "{said}");
+    assert!(said.contains("differs from your request"), "{said}");
     let heard = std::mem::take(&mut *asked.lock().unwrap());
     assert_eq!(heard, ["GET /v1/nodes HTTP/1.1", "PATCH /v1/config/shop/basket HTTP/1.1"]);
 

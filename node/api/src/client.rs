@@ -252,8 +252,7 @@ impl Client {
     ) -> Result<T, ClientError> {
         let (status, bytes) = self.exchange(method, path, body).await?;
         if status == StatusCode::ACCEPTED {
-            let why =
-                "the node requested a signature although nothing was to be declared; do not \
+            let why = "the node requested a signature although nothing was to be declared; do not \
                  trust it";
             return Err(ClientError::Unsigned(why.into()));
         }

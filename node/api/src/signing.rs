@@ -175,7 +175,7 @@ mod tests {
             draft(RecordKey::OperatorsOnly, RecordBody::Tombstone),
         ] {
             let refused = sign_draft(draft, &key, &asked, &[]).unwrap_err().to_string();
-            assert!(refused.contains("than was asked for"), "{refused}");
+            assert!(refused.contains("differs from your request"), "{refused}");
         }
         let text = "app = \"shop\"\n[provider.carts]\ncontract = \"wasi:keyvalue\"\n";
         let manifest = Manifest::parse("app.toml", text).unwrap();
@@ -247,7 +247,7 @@ mod tests {
         signs(&key, "shop", 0).unwrap();
         assert!(signs(&other, "shop", 0).unwrap_err().contains(REPLACE_FUTURE));
         assert!(signs(&key, "bank", 0).is_err());
-        assert!(signs(&key, "shop", 1).unwrap_err().contains("set the clocks right"));
+        assert!(signs(&key, "shop", 1).unwrap_err().contains("correct the clocks"));
     }
 
     #[test]
@@ -268,7 +268,7 @@ mod tests {
         for (millis, which) in [(now + 3_600_000, "ahead of"), (now - 3_600_000, "behind")] {
             let error = at(millis).unwrap_err().to_string();
             assert!(error.contains(&format!("{which} this machine's")), "{error}");
-            assert!(error.contains("set the clocks right"), "{error}");
+            assert!(error.contains("correct the clocks"), "{error}");
         }
     }
 }

@@ -43,10 +43,8 @@ fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
     let components = app.components.iter().map(|component| {
         let total = Total::of(component);
         // No report is not the same as no calls.
-        let count = |count: u64| match component.calls.is_empty() {
-            true => "-".into(),
-            false => count.to_string(),
-        };
+        let count =
+            |count: u64| if component.calls.is_empty() { "-".into() } else { count.to_string() };
         [
             component.id.to_string(),
             "component".into(),

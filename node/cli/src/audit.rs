@@ -119,12 +119,11 @@ impl Verify {
     fn run(self) -> Result<ExitCode> {
         let keep = |_: Found<'_>| Ok(());
         let mut reports = Vec::new();
-        match self.files.is_empty() {
-            true => reports.push(Report::of_folder(&self.data.folder(), keep)?),
-            false => {
-                for file in &self.files {
-                    reports.push(Report::of_files(std::slice::from_ref(file), keep)?);
-                }
+        if self.files.is_empty() {
+            reports.push(Report::of_folder(&self.data.folder(), keep)?)
+        } else {
+            for file in &self.files {
+                reports.push(Report::of_files(std::slice::from_ref(file), keep)?);
             }
         }
         let between = cross_check(&reports);
@@ -146,7 +145,7 @@ impl Verify {
                 "good": is_good, "logs": verdicts, "between": between
             }))?;
         } else {
-            let text: String = verdicts.iter().map(told).collect();
+            let text: String = verdicts.iter().map(verdict_text).collect();
             let between: String = between.iter().map(|one| format!("  {one}\n")).collect();
             print(&(text + &between))?;
         }
@@ -154,14 +153,15 @@ impl Verify {
     }
 }
 
-fn told(verdict: &Verdict) -> String {
+fn verdict_text(verdict: &Verdict) -> String {
     let Verdict { node, first, last, hash, signatures, problems, more_problems } = verdict;
     let mut text = format!(
         "{node}: entries {first} to {last}, {signatures} signatures; the last one is {hash}\n"
     );
-    match problems.is_empty() {
-        true => text.push_str("  whole\n"),
-        false => problems.iter().for_each(|problem| text.push_str(&format!("  {problem}\n"))),
+    if problems.is_empty() {
+        text.push_str("  whole\n")
+    } else {
+        problems.iter().for_each(|problem| text.push_str(&format!("  {problem}\n")))
     }
     if *more_problems > 0 {
         text.push_str(&format!("  and {more_problems} more\n"));
@@ -194,14 +194,13 @@ impl Query {
         let wants = |line: &str, entry: &Entry| self.wants(line, entry);
         let (last, is_whole) = last_entries(&self.data.data, self.last, wants)?;
         for entry in &last {
-            let line = match self.json {
-                true => serde_json::to_string(entry)?,
-                false => {
-                    let details = entry.event.iter().filter(|(name, _)| *name != "what");
-                    let details: Vec<String> = details.map(|(k, v)| format!("{k}={v}")).collect();
-                    let (at, what) = (rfc3339(entry.at), entry.what());
-                    format!("{:>7}  {at}  {what:18} {}", entry.n, details.join(" "))
-                }
+            let line = if self.json {
+                serde_json::to_string(entry)?
+            } else {
+                let details = entry.event.iter().filter(|(name, _)| *name != "what");
+                let details: Vec<String> = details.map(|(k, v)| format!("{k}={v}")).collect();
+                let (at, what) = (rfc3339(entry.at), entry.what());
+                format!("{:>7}  {at}  {what:18} {}", entry.n, details.join(" "))
             };
             print(&(line + "\n"))?;
         }

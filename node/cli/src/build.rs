@@ -30,7 +30,8 @@ impl Build {
         let here = std::env::current_dir().unwrap_or_default();
         for part in &project.parts {
             let built = part.build(&mut |line| show(part, line))?;
-            let size = std::fs::metadata(&built.wasm).context("can't read the built component")?.len();
+            let size =
+                std::fs::metadata(&built.wasm).context("can't read the built component")?.len();
             let shown = built.wasm.strip_prefix(&here).unwrap_or(Path::new(&built.wasm));
             let news = if built.changed { "" } else { ", unchanged" };
             print(&format!("{} ({} KiB{news})\n", shown.display(), size.div_ceil(1024)))?;

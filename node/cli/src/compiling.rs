@@ -23,7 +23,7 @@ pub(super) async fn told<T>(
     work: impl Future<Output = T>,
 ) -> T {
     let tell = async {
-        let mut told = Told::default();
+        let mut told = Reported::default();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             // `work` itself reports a node that does not respond.
@@ -48,12 +48,12 @@ pub(super) async fn told<T>(
 
 /// The compilations that have been seen and reported.
 #[derive(Default)]
-struct Told {
+struct Reported {
     /// The times at which each was first seen and last reported.
     known: BTreeMap<(ComponentId, NodeId), (Instant, Option<Instant>)>,
 }
 
-impl Told {
+impl Reported {
     fn lines<'a>(
         &mut self,
         now: Instant,
@@ -90,7 +90,7 @@ mod tests {
             node: NodeId::from_bytes([1; 32]),
             millis,
         };
-        let (mut told, begun) = (Told::default(), Instant::now());
+        let (mut told, begun) = (Reported::default(), Instant::now());
         let mut count = |seconds, millis| {
             let now = begun + Duration::from_secs(seconds);
             told.lines(now, [info(millis)].iter(), &Names::default()).len()

@@ -138,9 +138,10 @@ pub(super) fn deploy_command(node: &NodeArgs, folder: &Path, key: Option<&Path>)
 
 /// Signs a component, unless it is built elsewhere and already signed.
 pub(super) fn signed(is_built_here: bool, file: Vec<u8>, key: &SigningKey) -> Result<Vec<u8>> {
-    match is_built_here || artifact::signers(&file)?.is_empty() {
-        true => Ok(artifact::sign(&file, key)?),
-        false => Ok(file),
+    if is_built_here || artifact::signers(&file)?.is_empty() {
+        Ok(artifact::sign(&file, key)?)
+    } else {
+        Ok(file)
     }
 }
 

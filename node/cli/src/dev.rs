@@ -42,7 +42,7 @@ pub(super) struct Dev {
 const PORTS: std::ops::Range<u16> = 8080..8180;
 
 /// Interval between two checks whether the node is up.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Dev {
     pub(super) async fn run(self) -> Result<()> {
@@ -107,7 +107,7 @@ async fn work(
     http: SocketAddr,
 ) -> Result<()> {
     while node.nodes().await?.is_none() {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let (client, data): (Client, PathBuf) = (node.client(), node.data().to_path_buf());
     let mut session = Session::new(project, key, client, http, data);

@@ -22,9 +22,10 @@ pub(super) struct History {
 
 /// Parses an app's name, or any other record key.
 fn about(text: &str) -> Result<RecordKey, String> {
-    match text.contains('/') {
-        true => text.parse().map_err(|error| format!("{error}")),
-        false => text.parse::<AppName>().map(RecordKey::App).map_err(|error| format!("{error}")),
+    if text.contains('/') {
+        text.parse().map_err(|error| format!("{error}"))
+    } else {
+        text.parse::<AppName>().map(RecordKey::App).map_err(|error| format!("{error}"))
     }
 }
 
@@ -37,7 +38,7 @@ impl History {
             return print_json(&with_changes(&reply)?);
         }
         if reply.current.is_none() && reply.lost.is_empty() && reply.held_back.is_empty() {
-            return print(&format!("no history is known for {}\n", self.key));
+            return print(&format!("nothing is known of {}\n", self.key));
         }
         let row = |change: &Change, state: &str| {
             let what = if change.is_delete { "deleted" } else { "declared" };
@@ -48,10 +49,7 @@ impl History {
         let lost = reply.lost.iter().rev().map(|c| row(c, "lost to one made at the same time"));
         let rows: Vec<_> = held.chain(current).chain(lost).collect();
         let changes = table(["WHEN", "WRITTEN BY", "WHAT", "STATE"], &rows);
-        let went_back = match reply.versions.is_empty() {
-            true => false,
-            false => went_back(&client, &self.key).await?,
-        };
+        let went_back = !reply.versions.is_empty() && went_back(&client, &self.key).await?;
         let listed = listed(&reply.versions, went_back)?;
         // For an app, the versions are enough, unless a change was superseded or held back.
         match (listed.is_empty(), rows.len() > 1 || reply.version == Some(0)) {

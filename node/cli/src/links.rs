@@ -151,9 +151,10 @@ impl FromStr for Name {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        match text.contains('/') {
-            true => text.parse().map(Self::Whole),
-            false => text.parse().map(Self::Local),
+        if text.contains('/') {
+            text.parse().map(Self::Whole)
+        } else {
+            text.parse().map(Self::Local)
         }
     }
 }

@@ -98,10 +98,8 @@ impl LogsVerb {
     }
 
     fn print(&self, line: &NodeLine, names: &Names) -> Result<()> {
-        let text = match self.node.json {
-            true => serde_json::to_string(line)?,
-            false => in_place(line, names),
-        };
+        let text =
+            if self.node.json { serde_json::to_string(line)? } else { in_place(line, names) };
         print(&(text + "\n"))
     }
 }
@@ -150,18 +148,12 @@ impl Wanted {
     }
 
     fn covers(&self, component: &ComponentId) -> bool {
-        match self.whole_app {
-            true => component.app == self.target.app,
-            false => *component == self.target,
-        }
+        if self.whole_app { component.app == self.target.app } else { *component == self.target }
     }
 
     /// As it is written on the command line.
     fn name(&self) -> String {
-        match self.whole_app {
-            true => self.target.app.to_string(),
-            false => self.target.to_string(),
-        }
+        if self.whole_app { self.target.app.to_string() } else { self.target.to_string() }
     }
 
     /// Fails if nothing of this name is declared.

@@ -27,9 +27,10 @@ impl New {
     pub(super) fn run(self) -> Result<()> {
         let created = create(&self.folder, self.template, self.language)?;
         let folder = created.folder.display().to_string();
-        let enter = match created.folder == Path::new(".") {
-            true => String::new(),
-            false => format!("cd {} && ", quoted(&folder)),
+        let enter = if created.folder == Path::new(".") {
+            String::new()
+        } else {
+            format!("cd {} && ", quoted(&folder))
         };
         print(&format!(
             "created `{}` in {folder}; see its README.md\nnext: {enter}wattle dev\n",
@@ -40,8 +41,9 @@ impl New {
 
 /// A path as it can be typed in a shell.
 fn quoted(path: &str) -> String {
-    match path.chars().all(|c| c.is_alphanumeric() || "/._-~+".contains(c)) {
-        true => path.to_owned(),
-        false => format!("'{}'", path.replace('\'', "'\\''")),
+    if path.chars().all(|c| c.is_alphanumeric() || "/._-~+".contains(c)) {
+        path.to_owned()
+    } else {
+        format!("'{}'", path.replace('\'', "'\\''"))
     }
 }

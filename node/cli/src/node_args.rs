@@ -131,8 +131,9 @@ pub(super) fn socket_of(data: &Path) -> PathBuf {
     let own = data.join("api.sock");
     let is_named = wattle_node_local::input::variable("WATTLE_DATA").is_some()
         || data != DataDir::default_root();
-    match is_named || own.exists() || !Path::new(SERVICE_SOCKET).exists() {
-        true => own,
-        false => SERVICE_SOCKET.into(),
+    if is_named || own.exists() || !Path::new(SERVICE_SOCKET).exists() {
+        own
+    } else {
+        SERVICE_SOCKET.into()
     }
 }

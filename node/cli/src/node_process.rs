@@ -92,10 +92,7 @@ impl NodeProcess {
         let status = tokio::time::timeout(STOP_TIMEOUT, self.process.wait())
             .await
             .with_context(|| format!("the {} node did not stop", self.name))??;
-        match status.success() {
-            true => Ok(()),
-            false => bail!("{}", self.ended(status)),
-        }
+        if status.success() { Ok(()) } else { bail!("{}", self.ended(status)) }
     }
 
     fn ended(&self, status: ExitStatus) -> String {

@@ -91,9 +91,10 @@ fn damage(reply: &NodesReply) -> String {
 fn duplicates(reply: &NodesReply) -> String {
     let duplicates = reply.nodes.iter().filter(|node| node.duplicate_key);
     let text = duplicates.map(|NodeInfo { id, is_self, addresses, .. }| {
-        let where_seen = match is_self {
-            true => "one of them is this node".into(),
-            false => format!("seen at {}", addresses.join(", ")),
+        let where_seen = if *is_self {
+            "one of them is this node".into()
+        } else {
+            format!("seen at {}", addresses.join(", "))
         };
         format!(
             "\n\
@@ -119,13 +120,12 @@ fn certificates(reply: &NodesReply) -> String {
             format!("the certificate of {id} is valid until {until} only: ")
         });
         let remedy = "renew it with the mesh's key: wattle mesh renew";
-        text.push_str(&match reply.renewers.is_empty() {
-            true => format!("{remedy} {id} (or let a node do it: wattle mesh renewer)\n"),
-            false => {
-                let names: Vec<String> = reply.renewers.iter().map(ToString::to_string).collect();
-                let names = names.join(", ");
-                format!("check that a renewer is up ({names}), or {remedy} {id}\n")
-            }
+        text.push_str(&if reply.renewers.is_empty() {
+            format!("{remedy} {id} (or let a node do it: wattle mesh renewer)\n")
+        } else {
+            let names: Vec<String> = reply.renewers.iter().map(ToString::to_string).collect();
+            let names = names.join(", ");
+            format!("check that a renewer is up ({names}), or {remedy} {id}\n")
         });
     }
     text
@@ -169,12 +169,13 @@ fn versions(reply: &NodesReply) -> String {
             version => format!("{}, version {version}", names.short(node.id)),
         })
         .collect();
-    match behind.is_empty() {
-        true => String::new(),
-        false => format!(
+    if behind.is_empty() {
+        String::new()
+    } else {
+        format!(
             "\nnot updated yet: {}; until then, features of later versions can't be declared\n",
             behind.join(", ")
-        ),
+        )
     }
 }
 
@@ -196,10 +197,7 @@ fn row(node: &NodeInfo, names: &Names) -> [String; 9] {
     [
         node.id.to_string(),
         dash(node.name.clone().unwrap_or_default()),
-        match node.bridge {
-            true => format!("{} (ambassador)", node.cell),
-            false => node.cell.to_string(),
-        },
+        if node.bridge { format!("{} (ambassador)", node.cell) } else { node.cell.to_string() },
         status,
         rtt,
         labels(&node.labels),

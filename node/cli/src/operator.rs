@@ -235,9 +235,10 @@ impl Accept {
             }
         }
         let apps: Vec<&str> = apps.iter().map(AppName::as_str).collect();
-        let what = match apps.is_empty() {
-            true => "a viewer".into(),
-            false => format!("an operator of {}", apps.join(", ")),
+        let what = if apps.is_empty() {
+            "a viewer".into()
+        } else {
+            format!("an operator of {}", apps.join(", "))
         };
         let (role, out) = (if apps.is_empty() { "viewer" } else { "operator" }, out.display());
         let outcome = json!({ "key": id.to_string(), "role": role, "apps": apps, "key_file": out.to_string() });
@@ -268,11 +269,10 @@ impl Ls {
                 [one.name.clone(), role.into(), apps, one.key.clone()]
             })
             .collect();
-        let mut text = match reply.only_operators {
-            true => String::new(),
-            false => {
-                "no admin yet: every member may declare (wattle operator add --admin)\n".into()
-            }
+        let mut text = if reply.only_operators {
+            String::new()
+        } else {
+            "no admin yet: every member may declare (wattle operator add --admin)\n".into()
         };
         if !rows.is_empty() {
             text.push_str(&table(["NAME", "ROLE", "APPS", "KEY"], &rows));
@@ -282,7 +282,9 @@ impl Ls {
         }
         for one in &reply.former_authorities {
             let (key, until) = (one.key, rfc3339(one.until));
-            text.push_str(&format!("before: {key}, whose certificates are accepted until {until}\n"));
+            text.push_str(&format!(
+                "before: {key}, whose certificates are accepted until {until}\n"
+            ));
         }
         for one in reply.renewers.iter().filter(|one| !one.revoked) {
             let (node, days, until) =

@@ -33,9 +33,10 @@ pub(super) fn start_log(verb: &Verb) {
         .with_env_filter(filter)
         .with_writer(|| RedactedStderr)
         .with_ansi(std::io::stderr().is_terminal());
-    match json {
-        true => log.json().finish().with(NodeLogExport).init(),
-        false => log.finish().with(NodeLogExport).init(),
+    if json {
+        log.json().finish().with(NodeLogExport).init()
+    } else {
+        log.finish().with(NodeLogExport).init()
     }
 }
 
@@ -114,7 +115,21 @@ pub(super) fn print_json(value: &impl Serialize) -> Result<()> {
 
 /// Lines up `rows` under `header`. On a terminal, the table is fitted to its width.
 pub(super) fn table<const N: usize>(header: [&str; N], rows: &[[String; N]]) -> String {
-    table::lay_out(header, rows, terminal_width())
+    let width = terminal_width();
+    let header = if width.is_some() { header.map(terminal_heading) } else { header };
+    table::lay_out(header, rows, width)
+}
+
+/// The heading of a column on a terminal. Pipes keep the released headings, which scripts depend on.
+fn terminal_heading(heading: &str) -> &str {
+    match heading {
+        "IS" => "KIND",
+        "SAID BY" => "SOURCE",
+        "THROUGH" => "WRITTEN BY",
+        "AT" => "CHANGED",
+        "WHY" => "ERROR",
+        other => other,
+    }
 }
 
 /// The width of the terminal, if standard output is one.

@@ -93,9 +93,10 @@ impl Rotate {
         }
         let renewers = delegate(&client, &new, &known).await?;
         self.report(&new, given, renewers, &missed)?;
-        match missed.is_empty() {
-            true => Ok(()),
-            false => bail!("no new certificate for these:\n  {}", missed.join("\n  ")),
+        if missed.is_empty() {
+            Ok(())
+        } else {
+            bail!("no new certificate for these:\n  {}", missed.join("\n  "))
         }
     }
 
@@ -141,14 +142,15 @@ impl Rotate {
         }
         let found = data_dir::read_authority(&self.out)?;
         let is_it = found.key_rotations().last().is_some_and(|last| last.body.former == former);
-        match is_it {
-            true => Ok(Some(found)),
-            false => bail!(
+        if is_it {
+            Ok(Some(found))
+        } else {
+            bail!(
                 "{} already exists, and is not a key that {} was rotated to: choose another file \
                  with --out",
                 self.out.display(),
                 self.key.display()
-            ),
+            )
         }
     }
 

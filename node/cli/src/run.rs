@@ -51,7 +51,7 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) async fn run(self) -> ExitCode {
-        match self.to_its_end().await {
+        match self.run_to_completion().await {
             Ok(status) => ExitCode::from(status),
             Err(error) => {
                 super::output::print_error(&error);
@@ -60,7 +60,7 @@ impl Run {
         }
     }
 
-    async fn to_its_end(&self) -> Result<u8> {
+    async fn run_to_completion(&self) -> Result<u8> {
         let (target, arguments) = self.command.split_first().context("no component was given")?;
         let target: ComponentId = target.parse()?;
         let client = self.node.client()?;
@@ -110,7 +110,9 @@ impl Run {
                 CommandLine::Stdout(_) | CommandLine::Stderr(_) => {}
             }
         }
-        anyhow::bail!("the node's response ended before the command did: is the node being stopped?")
+        anyhow::bail!(
+            "the node's response ended before the command did: is the node being stopped?"
+        )
     }
 }
 

@@ -103,12 +103,11 @@ impl Put {
         if let Some(what) = unintended(&value) {
             eprintln!("wattle: secret `{about}` {what}");
         }
-        match node.json {
-            true => Ok(()),
-            false => {
-                let names = Names::known_to(&client).await?;
-                print(&format!("sealed to {}\n", names.all(&nodes)))
-            }
+        if node.json {
+            Ok(())
+        } else {
+            let names = Names::known_to(&client).await?;
+            print(&format!("sealed to {}\n", names.all(&nodes)))
         }
     }
 }
@@ -209,9 +208,9 @@ mod tests {
     fn what_editors_add_to_a_password_is_told_and_keys_are_left_alone() {
         let told: [(&[u8], &str); 6] = [
             (b"", "empty"),
-            (b"token\r", "line end"),
-            (b"token \n\n", "line end"),
-            (b" token", "blank"),
+            (b"token\r", "line break"),
+            (b"token \n\n", "line break"),
+            (b" token", "a space"),
             (b"\xef\xbb\xbftoken", "byte-order mark"),
             (b"\xff\xfet\0o\0", "UTF-16"),
         ];

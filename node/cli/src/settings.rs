@@ -117,9 +117,10 @@ impl Settings {
 /// to the system service, not to users' nodes.
 pub(crate) fn files_of(data: &Path) -> Vec<PathBuf> {
     let own = data.join(FILE);
-    match data == Path::new(wattle_node_local::data_dir::SERVICE_DATA) {
-        true => vec![own, Path::new("/etc/wattle").join(FILE)],
-        false => vec![own],
+    if data == Path::new(wattle_node_local::data_dir::SERVICE_DATA) {
+        vec![own, Path::new("/etc/wattle").join(FILE)]
+    } else {
+        vec![own]
     }
 }
 

@@ -97,17 +97,15 @@ fn graph_in(folder: &Path) -> Option<&'static str> {
 
 /// A program is signed in the form of a component.
 fn as_component(file: Vec<u8>) -> Result<Vec<u8>> {
-    match artifact::is_program(&file) {
-        true => Ok(artifact::of_program(&file)?),
-        false => Ok(file),
-    }
+    if artifact::is_program(&file) { Ok(artifact::of_program(&file)?) } else { Ok(file) }
 }
 
 /// Converts a module for WASI preview 1 into a component.
 fn component_of(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
-    match bytes.starts_with(b"\0asm") {
-        true => Ok(componentize(bytes, None)?),
-        false => Ok(Cow::Borrowed(bytes)),
+    if bytes.starts_with(b"\0asm") {
+        Ok(componentize(bytes, None)?)
+    } else {
+        Ok(Cow::Borrowed(bytes))
     }
 }
 

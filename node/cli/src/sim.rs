@@ -126,9 +126,10 @@ impl Run {
     fn run(self) -> Result<ExitCode> {
         let scenario = Scenario::load(&self.scenario)?;
         let seed = self.seed.unwrap_or(scenario.seed);
-        let faults = match self.swarm {
-            true => kept(explore::swarm(&scenario, seed), self.keep.as_deref())?,
-            false => Vec::new(),
+        let faults = if self.swarm {
+            kept(explore::swarm(&scenario, seed), self.keep.as_deref())?
+        } else {
+            Vec::new()
         };
         let code = code(&scenario, self.wasm)?;
         let bar = bar(scenario.run.as_secs(), "{wide_bar} {percent} % of the virtual time")?;
@@ -148,7 +149,7 @@ impl Run {
         if self.json {
             print_json(&outcome)?;
         } else {
-            print(&told(&outcome, took))?;
+            print(&outcome_text(&outcome, took))?;
             if let Some(file) = &self.report {
                 print(&format!("report: {}\n", file.display()))?;
             }
@@ -201,7 +202,7 @@ impl Explore {
                 replay: replay.as_deref(),
             })?;
         } else if let (Some(found), Some(replay)) = (&found, &replay) {
-            print(&told(&found.outcome, took))?;
+            print(&outcome_text(&found.outcome, took))?;
             let faults = found.faults.iter().map(|fault| {
                 let lasts = fault.lasts.unwrap_or_default();
                 format!("  at {:?} for {lasts:?}: {}\n", fault.at, fault.text)
@@ -230,9 +231,10 @@ impl Explore {
     fn replay(&self, found: &Found) -> String {
         let (file, seed) = (self.scenario.display(), found.seed);
         let kept: Vec<String> = found.kept.iter().map(ToString::to_string).collect();
-        let swarm = match kept.is_empty() {
-            true => String::new(),
-            false => format!(" --swarm --keep {}", kept.join(",")),
+        let swarm = if kept.is_empty() {
+            String::new()
+        } else {
+            format!(" --swarm --keep {}", kept.join(","))
         };
         let wasm = if self.wasm { " --wasm" } else { "" };
         format!("wattle sim run {file}{wasm} --seed {seed}{swarm}")
@@ -245,7 +247,7 @@ fn bar(length: u64, style: &str) -> Result<ProgressBar> {
 }
 
 /// The outcome of a run, as text.
-fn told(outcome: &Outcome, took: Duration) -> String {
+fn outcome_text(outcome: &Outcome, took: Duration) -> String {
     let rows: Vec<[String; 4]> = outcome
         .verdicts
         .iter()

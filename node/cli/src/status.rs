@@ -61,24 +61,28 @@ impl Status {
         let is_updated =
             app.update.as_ref().is_some_and(|update| !update.is_done() && !update.went_back());
         let is_failing = app.components.iter().any(|component| fails(component, is_updated));
-        let log = match app.may_ask && is_failing {
-            true => logs::last_lines(asker, &nodes, name, LOG_LINES).await?,
-            false => Vec::new(),
+        let log = if app.may_ask && is_failing {
+            logs::last_lines(asker, &nodes, name, LOG_LINES).await?
+        } else {
+            Vec::new()
         };
         let urls = urls(&nodes.nodes, &app.http);
         let (declared_at, declared_by) =
             current.map(|current| (current.at_millis, current.by)).unzip();
         let status = AppStatus { version, declared_at, declared_by, app, urls, log };
-        match self.node.json {
-            true => print_json(&status),
-            false => print(&text(&status, &nodes.nodes, &names)),
+        if self.node.json {
+            print_json(&status)
+        } else {
+            print(&text(&status, &nodes.nodes, &names))
         }
     }
 }
 
 fn not_declared(app: &AppName, version: Option<u64>) -> String {
     match version {
-        Some(_) => format!("no app `{app}` is declared; for earlier versions: wattle history {app}"),
+        Some(_) => {
+            format!("no app `{app}` is declared; for earlier versions: wattle history {app}")
+        }
         None => format!("no app `{app}` is declared; see: wattle apps"),
     }
 }
@@ -210,9 +214,9 @@ mod tests {
             "shop: version 3, declared 1970-01-01T00:00:00Z by ann\n",
             "shop/web runs on 1 of 2 nodes\n",
             "runs since 1970-01-01T00:00:00Z, 7 calls, 0 failed\n",
-            "still runs what was declared before\n",
+            "still runs an earlier version\n",
             "http://192.0.2.7:80/buy",
-            "which is away: calls to it fail\n",
+            "which is unreachable: calls to it fail\n",
             "  out of\\u{1b}memory\n",
         ] {
             assert!(text.contains(part), "no `{part}` in\n{text}");

@@ -38,14 +38,13 @@ fn text(reply: &SurviveReply) -> String {
         breaks.iter().map(move |loss| [nodes.clone(), loss.of.clone(), loss.why.clone()])
     });
     let rows: Vec<_> = missing.chain(failures).collect();
-    match rows.is_empty() {
-        true => format!("{}\n", reply.summary),
-        false => {
-            format!(
-                "{}\n\n{}",
-                reply.summary,
-                table(["IF THIS FAILS", "THIS BREAKS", "BECAUSE"], &rows)
-            )
-        }
+    if rows.is_empty() {
+        format!("{}\n", reply.summary)
+    } else {
+        format!(
+            "{}\n\n{}",
+            reply.summary,
+            table(["IF THIS FAILS", "THIS BREAKS", "BECAUSE"], &rows)
+        )
     }
 }

@@ -46,7 +46,8 @@ pub(super) struct Token {
 impl Token {
     pub(super) fn run(self) -> Result<()> {
         let path = self.operator_key.clone().unwrap_or_else(|| usual_operator_key(&self.data));
-        let key = data_dir::read_key(&path).context("can't read the operator's key; specify it with --operator-key")?;
+        let key = data_dir::read_key(&path)
+            .context("can't read the operator's key; specify it with --operator-key")?;
         let issued = timestamp::now();
         let body = AccessBody {
             mesh: self.mesh()?,
@@ -75,10 +76,8 @@ impl Token {
         if let Some(mesh) = self.mesh {
             return Ok(mesh);
         }
-        let certificate = match self.data.exists() {
-            true => DataDir::open(&self.data)?.certificate()?,
-            false => None,
-        };
+        let certificate =
+            if self.data.exists() { DataDir::open(&self.data)?.certificate()? } else { None };
         match certificate {
             Some(certificate) => Ok(certificate.body.mesh),
             None => bail!(

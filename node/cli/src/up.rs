@@ -81,9 +81,12 @@ impl Up {
             }
         }
         for (name, said) in settings.iter() {
-            args.extend(said.iter().map(|value| match is_switch(&command, name) {
-                true => format!("--{name}").into(),
-                false => flag(name, value.as_ref()),
+            args.extend(said.iter().map(|value| {
+                if is_switch(&command, name) {
+                    format!("--{name}").into()
+                } else {
+                    flag(name, value.as_ref())
+                }
             }));
         }
         let parsed = command.try_get_matches_from_mut(args);
@@ -153,10 +156,7 @@ impl Up {
         process::run(options, &|| {
             if let Err(error) = settings::remember(&data.join(FILE), settings.told(&known)) {
                 let error = format!("{error:#}");
-                tracing::warn!(
-                    error,
-                    "failed to save this node's settings for its next start"
-                );
+                tracing::warn!(error, "failed to save this node's settings for its next start");
             }
             if let Err(error) = InEffect::of(&settings, &known).save(&data) {
                 tracing::warn!(%error, "`wattle up -d` won't notice edits of the settings");

@@ -194,9 +194,10 @@ fn absence(status: &MemberStatus) -> &'static str {
 }
 
 fn explain_provider(provider: &ProviderInfo, nodes: &[NodeInfo], names: &Names) -> Explained {
-    let on = match provider.on.is_empty() {
-        true => String::new(),
-        false => format!(" that have {}", shown(&labels(&provider.on))),
+    let on = if provider.on.is_empty() {
+        String::new()
+    } else {
+        format!(" that have {}", shown(&labels(&provider.on)))
     };
     let summary = match provider.home {
         None => format!("is served by all nodes{on}"),
@@ -300,10 +301,10 @@ mod tests {
             [
                 (id(2), State::Runs, "runs it"),
                 (id(3), State::Fails, "can't run it: out of\\u{1b}memory"),
-                (id(6), State::Starts, "compiles it"),
+                (id(6), State::Starts, "is compiling it"),
                 (id(5), State::Spare, "would run it if another node were gone"),
-                (id(1), State::Excluded, "does not carry role=store"),
-                (id(4), State::Excluded, "is not asked to: it can't be reached"),
+                (id(1), State::Excluded, "does not have role=store"),
+                (id(4), State::Excluded, "is not eligible: it can't be reached"),
             ]
         );
         assert_eq!(explained.summary, "runs on 1 of 3 nodes");
@@ -354,7 +355,7 @@ mod tests {
         for (home, part) in [
             (Some(id(1)), "has its data on"),
             (Some(id(2)), "which has left the mesh: calls to it fail"),
-            (Some(id(3)), "nothing is known here"),
+            (Some(id(3)), "which this node does not know"),
             (None, "is served by all nodes"),
         ] {
             let explained = explain_provider(&provider(home), &nodes, &Names::default());

@@ -91,9 +91,9 @@ impl DataDir {
     /// Replaces the node's key with the next one.
     pub fn take_next_node_key(&self) -> Result<()> {
         let (from, to) = (self.root.join(NEXT_NODE_KEY), self.root.join(NODE_KEY));
-        fs::rename(&from, &to).and_then(|()| File::open(&self.root)?.sync_all()).with_context(
-            || format!("can't rename {} to {}", from.display(), to.display()),
-        )
+        fs::rename(&from, &to)
+            .and_then(|()| File::open(&self.root)?.sync_all())
+            .with_context(|| format!("can't rename {} to {}", from.display(), to.display()))
     }
 
     /// Moves the files that only the previous key can open or verify into a folder of their own.
@@ -104,11 +104,12 @@ impl DataDir {
         let key = fs::read(self.root.join(NODE_KEY))?;
         replace_file(&folder.join(NODE_KEY), &key)?;
         let (from, to) = (Self::audit_of(&self.root), Self::audit_of(&folder));
-        match from.exists() && !to.exists() {
-            true => fs::rename(&from, &to)
+        if from.exists() && !to.exists() {
+            fs::rename(&from, &to)
                 .and_then(|()| File::open(&folder)?.sync_all())
-                .with_context(|| format!("can't move {} to {}", from.display(), to.display())),
-            false => Ok(()),
+                .with_context(|| format!("can't move {} to {}", from.display(), to.display()))
+        } else {
+            Ok(())
         }
     }
 
@@ -186,13 +187,12 @@ impl DataDir {
     /// The folder for the programs and files of process providers. Those that run as their own users can't access the
     /// data folder, and use one beside it.
     pub fn processes(&self, as_own_users: bool) -> PathBuf {
-        match as_own_users {
-            true => {
-                let mut beside = self.root.clone().into_os_string();
-                beside.push("-processes");
-                beside.into()
-            }
-            false => self.root.join(PROCESSES),
+        if as_own_users {
+            let mut beside = self.root.clone().into_os_string();
+            beside.push("-processes");
+            beside.into()
+        } else {
+            self.root.join(PROCESSES)
         }
     }
 
@@ -307,12 +307,15 @@ fn private_text(path: &Path) -> Result<Zeroizing<String>> {
 
 /// Reads the key of a mesh's authority, with its chain of rotations.
 pub fn read_authority(path: &Path) -> Result<Authority> {
-    let text = private_text(path).map_err(|error| match is_missing(&error) {
-        true => error.context(
-            "the mesh's key is not here: it is on the machine where `wattle up -d` created the \
+    let text = private_text(path).map_err(|error| {
+        if is_missing(&error) {
+            error.context(
+                "the mesh's key is not here: it is on the machine where `wattle up -d` created the \
              mesh, in ~/.config/wattle/mesh.key, unless it was moved",
-        ),
-        false => error,
+            )
+        } else {
+            error
+        }
     })?;
     Authority::from_text(key_in(path, &text)?, &text)
         .with_context(|| format!("can't use the key {}", path.display()))

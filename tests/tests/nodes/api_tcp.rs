@@ -190,7 +190,7 @@ async fn only_the_node_that_was_asked_for_is_believed() {
     let entries = site.node.audit("api-refused").await;
     assert!(entries.is_empty(), "{entries:?}");
     let said = viewer.verb(&format!("https://{}", site.at), &token, &["nodes"]).await.refused();
-    assert!(said.contains("which node is to answer"), "{said}");
+    assert!(said.contains("the id of the node at"), "{said}");
     let away = ports::tcp();
     let said = viewer.verb(&format!("https://{away}#{other}"), &token, &["nodes"]).await.refused();
     assert!(said.contains(&away.to_string()), "{said}");

@@ -39,7 +39,7 @@ async fn what_is_declared_is_listed_on_every_node_until_it_is_taken_back() {
     let table = b.verb(["apps"]).await.ok();
     assert!(table.contains("shop/basket") && table.contains("1/1"), "{table}");
     let why = a.verb(["why", "shop/pricing"]).await.ok();
-    assert!(why.contains("runs on 1 of 1 node\n") && why.contains("  does not carry "), "{why}");
+    assert!(why.contains("runs on 1 of 1 node\n") && why.contains("  does not have "), "{why}");
 
     // Declared again with a change: what runs follows.
     let moved = ManifestText::of_example("shop")

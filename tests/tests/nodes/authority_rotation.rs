@@ -19,7 +19,7 @@ async fn rotate(mesh: &TestMesh, by: &TestNode, grace: &str) -> PathBuf {
     let mut all = args(["mesh", "rotate", "--grace", grace], mesh.key());
     all.extend([OsString::from("--out"), out.clone().into()]);
     let said = by.verb(all).await.ok();
-    assert!(said.contains("nodes have a certificate by it"), "{said}");
+    assert!(said.contains("nodes have a certificate signed by it"), "{said}");
     out
 }
 
@@ -96,7 +96,7 @@ async fn a_mesh_goes_on_under_another_key_and_the_old_one_opens_nothing_any_more
     let mut wrong = args(["mesh", "rotate"], mesh.key());
     wrong.extend([OsString::from("--out"), eve.file().into()]);
     let refused = a.verb(wrong).await.refused();
-    assert!(refused.contains("is there already"), "{refused}");
+    assert!(refused.contains("already exists"), "{refused}");
 }
 
 /// Who renews certificates goes on renewing them, and an invitation by the old key lets in for as

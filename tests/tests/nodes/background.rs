@@ -196,7 +196,7 @@ async fn who_is_not_let_in_is_told_why_and_can_come_by_another_invitation() {
         let key = key.to_str().unwrap();
         command::run(a.command(&["mesh", "init", "--out", key]).into()).await.ok();
         let said = c.up(&["--invite", token(&invite(&["--key", key]).await.ok())]).await.refused();
-        assert!(said.contains("another mesh"), "{said}");
+        assert!(said.contains("a different mesh"), "{said}");
 
         // Nothing of all that is in the way.
         let said = c.up(&["--invite", token(&invite(&[]).await.ok())]).await.ok();

@@ -77,10 +77,10 @@ async fn a_running_mesh_is_written_down_and_what_was_written_runs() {
 
     // Nothing is written over that somebody may have changed.
     let said = a.verb(["sim", "from-mesh", "--out", file]).await.refused_in_one_line();
-    assert!(said.contains("is there already; --force writes over it"), "{said}");
+    assert!(said.contains("already exists; use --force to overwrite it"), "{said}");
     let said = a.verb(["sim", "from-mesh", "--out", file, "--force"]).await.ok();
     assert!(said.contains("3 nodes, 2 round trips measured"), "{said}");
-    assert!(said.contains("1 of 3 pairs of nodes are not known here"), "{said}");
+    assert!(said.contains("1 of 3 pairs of nodes are unknown"), "{said}");
     assert!(said.ends_with(&format!("Rehearse it: wattle sim run {file}\n")), "{said}");
 }
 

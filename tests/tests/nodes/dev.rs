@@ -40,7 +40,7 @@ async fn an_edit_answers_at_the_same_url_and_no_request_fails_meanwhile() {
     project.edit("other");
     answers("other").await;
     project.break_build();
-    let said = dev.says("hello goes on as it was").await;
+    let said = dev.says("hello keeps running the previous version").await;
     assert!(said.contains("cp: "), "the tool's own message comes first: {said}");
     answers("other").await;
     project.edit("third");

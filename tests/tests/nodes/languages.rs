@@ -43,7 +43,7 @@ async fn applied(template: &str, language: &str) -> (TestNode, TestMesh) {
     }
     // Another build makes the same, and leaves the signature.
     if language == "rust" {
-        assert!(run(&["build", project]).await.contains("as before"));
+        assert!(run(&["build", project]).await.contains("unchanged"));
     }
     let data = node.data().to_str().unwrap();
     run(&["apply", "--data", data, &format!("{project}/app.toml")]).await;

@@ -145,7 +145,7 @@ async fn a_revoked_renewer_renews_nothing_and_a_revoked_node_is_not_renewed() {
     .await;
     eventually("nobody renews", PATIENCE, async || {
         let table = b.verb(["nodes"]).await.ok();
-        holds(table.contains("(or lets a node do it: wattle mesh renewer)"), table)
+        holds(table.contains("(or let a node do it: wattle mesh renewer)"), table)
     })
     .await;
     assert_eq!(certificate(&b, &b).await.0, until);

@@ -38,8 +38,10 @@ async fn a_new_version_proves_itself_node_by_node_or_the_mesh_goes_back() {
     let foreseen = b.verb(["plan", &path, "--rehearse", "--seeds", "1"]).await;
     assert_eq!(foreseen.code, Some(4), "{foreseen:#?}");
     let why = "the request for /peek was answered with 503 Service Unavailable";
-    let said =
-        foreseen.stdout.lines().find(|line| line.starts_with("the new version would go back"));
+    let said = foreseen
+        .stdout
+        .lines()
+        .find(|line| line.starts_with("the new version would be rolled back"));
     assert!(said.is_some_and(|line| line.ends_with(why)), "{foreseen:#?}");
     let steady = Steady::start(&[&a, &b, &c]).await;
 
@@ -69,7 +71,7 @@ async fn a_new_version_proves_itself_node_by_node_or_the_mesh_goes_back() {
     // What a node runs is gossiped apart from its verdict, and may come later.
     eventually("two nodes are said to run the version before", PATIENCE, async || {
         let why = c.verb(["why", "counter/counter"]).await.ok();
-        holds(why.contains("paused") && why.matches("runs the version before").count() == 2, why)
+        holds(why.contains("paused") && why.matches("runs the previous version").count() == 2, why)
     })
     .await;
     c.apply(&next).await.ok();

@@ -14,7 +14,7 @@ use crate::questions::Asker;
 const FIRST_CALLS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between two queries of the call counters.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Watches the first calls of an app.
 pub(super) struct FirstCalls {
@@ -26,7 +26,7 @@ impl FirstCalls {
     /// Must be called before `app` is declared.
     pub(super) async fn before(args: &NodeArgs, app: &AppName) -> Result<Self> {
         let asker = Asker::new(args, &args.client()?.get("/v1/nodes").await?)?;
-        let known = look(&asker, app).await?;
+        let known = fetch_calls(&asker, app).await?;
         Ok(Self { asker, was_called: has_calls(&known) })
     }
 
@@ -34,20 +34,20 @@ impl FirstCalls {
     pub(super) async fn failing(&self, app: &AppName, patience: Duration) -> Result<Vec<String>> {
         let (begun, watch) = (Instant::now(), FIRST_CALLS_TIMEOUT.min(patience));
         loop {
-            let reply = look(&self.asker, app).await?;
+            let reply = fetch_calls(&self.asker, app).await?;
             let failing: Vec<String> =
                 reply.apps.iter().flat_map(|app| call_stats::failing(app, &reply.names)).collect();
             let waits = self.was_called && !has_calls(&reply) && begun.elapsed() < watch;
             if !waits {
                 return Ok(failing);
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Fetches the app with its call counters from all nodes. `wattle apps` reports unreachable nodes.
-async fn look(asker: &Asker, app: &AppName) -> Result<AppsReply> {
+async fn fetch_calls(asker: &Asker, app: &AppName) -> Result<AppsReply> {
     let mut reply: AppsReply = asker.client().get("/v1/apps").await?;
     reply.apps.retain(|info| info.name == *app);
     call_stats::gather(asker, &mut reply).await?;

@@ -49,22 +49,24 @@ impl Guard {
         let is_own = |origin: &str| origin.strip_prefix("http://") == host;
         let other_origin = headers.contains_key(header::ORIGIN)
             && !only(headers, &header::ORIGIN).is_some_and(is_own);
-        match other_origin {
-            true => refuse(StatusCode::FORBIDDEN, "another site may not use this dashboard"),
-            false => Ok(()),
+        if other_origin {
+            refuse(StatusCode::FORBIDDEN, "another site may not use this dashboard")
+        } else {
+            Ok(())
         }
     }
 
     /// Checks that a request carries the session token.
     pub(super) fn check_session(&self, headers: &HeaderMap) -> Result<(), SourceError> {
-        match bearer(headers).is_some_and(|token| is_same(token, &self.session)) {
-            true => Ok(()),
-            false => Err(SourceError {
+        if bearer(headers).is_some_and(|token| is_same(token, &self.session)) {
+            Ok(())
+        } else {
+            Err(SourceError {
                 status: StatusCode::UNAUTHORIZED,
                 why: "this dashboard was opened by another run of wattle ui, or without its link: \
                      open the link that wattle ui prints"
                     .into(),
-            }),
+            })
         }
     }
 

@@ -223,9 +223,10 @@ async fn audit(State(shared): State<Arc<Shared>>) -> Response {
 async fn ask(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
     let path = uri.path();
     let is_app = |name: &str| name.parse::<AppName>().is_ok();
-    match QUESTIONS.contains(&path) || path.strip_prefix(APP_HISTORY).is_some_and(is_app) {
-        true => answer(shared.source.ask(path).await),
-        false => not_found(),
+    if QUESTIONS.contains(&path) || path.strip_prefix(APP_HISTORY).is_some_and(is_app) {
+        answer(shared.source.ask(path).await)
+    } else {
+        not_found()
     }
 }
 

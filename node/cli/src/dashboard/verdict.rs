@@ -83,7 +83,7 @@ impl Verdict {
             (true, false) => Level::Attention,
             (true, true) => Level::Good,
         };
-        let mut sentence = how_apps_are(apps, &stopped);
+        let mut sentence = apps_sentence(apps, &stopped);
         if !apps.is_empty() {
             let survival = state.survival.clone().unwrap_or_else(|| survival(state, called));
             sentence = format!("{sentence} {survival}");
@@ -97,7 +97,7 @@ fn serves(app: &AppInfo) -> bool {
     app.components.iter().all(|component| component.replicas == 0 || !component.running.is_empty())
 }
 
-fn how_apps_are(apps: &[AppInfo], stopped: &[&AppInfo]) -> String {
+fn apps_sentence(apps: &[AppInfo], stopped: &[&AppInfo]) -> String {
     let names: Vec<&str> = stopped.iter().map(|app| app.name.as_str()).collect();
     match (apps, apps.len() - stopped.len()) {
         ([], _) => "No app is declared yet.".into(),
@@ -207,9 +207,10 @@ fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
         let (one, other) = (name(&from), name(&to));
         notices.push(Notice::of_node(
             from,
-            match is_mutual {
-                true => format!("{one} and {other} don't reach each other"),
-                false => format!("{one} does not reach {other}"),
+            if is_mutual {
+                format!("{one} and {other} don't reach each other")
+            } else {
+                format!("{one} does not reach {other}")
             },
         ));
     }

@@ -18,7 +18,7 @@ const STATE_INTERVAL: Duration = Duration::from_secs(1);
 const CALLS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause after a query is at least this multiple of its duration, which is long in a large mesh.
-const MOST_BUSY: u32 = 10;
+const PAUSE_FACTOR: u32 = 10;
 
 /// Maintains the summary that is sent to the dashboard.
 pub(super) struct Watcher {
@@ -91,7 +91,7 @@ impl Watcher {
 
     /// Waits for the next poll, and until there is a subscriber.
     async fn pause(&self, interval: Duration, took: Duration) {
-        sleep(interval.max(took.saturating_mul(MOST_BUSY))).await;
+        sleep(interval.max(took.saturating_mul(PAUSE_FACTOR))).await;
         loop {
             let wanted = self.wanted.notified();
             if self.summary.receiver_count() > 0 {

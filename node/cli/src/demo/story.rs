@@ -69,9 +69,11 @@ impl Story {
         let folder = tempfile::Builder::new().prefix("wattle-demo-").tempdir()?;
         let (site, manifest) = self.prepare(folder.path())?;
         self.folder = Some(folder);
-        in_time(CHAPTER_TIMEOUT, "starting the nodes did not finish", self.start_nodes(&site)).await?;
+        in_time(CHAPTER_TIMEOUT, "starting the nodes did not finish", self.start_nodes(&site))
+            .await?;
         let http =
-            in_time(CHAPTER_TIMEOUT, "applying the app did not finish", self.apply(&manifest)).await?;
+            in_time(CHAPTER_TIMEOUT, "applying the app did not finish", self.apply(&manifest))
+                .await?;
         let counted = in_time(CHAPTER_TIMEOUT, "counting did not finish", self.count(http)).await?;
         in_time(
             CHAPTER_TIMEOUT,

@@ -25,7 +25,7 @@ use crate::output::{notes, print};
 use crate::{build, logs};
 
 /// Interval between two checks whether the new version runs.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A project under development, and the node that runs it.
 pub(super) struct Session {
@@ -187,7 +187,7 @@ impl Session {
             if !waits {
                 return Ok(());
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

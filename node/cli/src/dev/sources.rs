@@ -61,7 +61,7 @@ pub(super) fn paths(paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     while let Some(path) = left.pop() {
         if path.is_dir() {
             let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-            left.extend(entries.map(|entry| entry.path()).filter(|path| !is_aside(path)));
+            left.extend(entries.map(|entry| entry.path()).filter(|path| !is_editor_file(path)));
         } else {
             files.push(path);
         }
@@ -70,7 +70,7 @@ pub(super) fn paths(paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
 }
 
 /// Whether it is hidden, a backup, or vim's write test.
-fn is_aside(path: &Path) -> bool {
+fn is_editor_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.starts_with(['.', '#']) || name.ends_with('~') || name == "4913"
 }

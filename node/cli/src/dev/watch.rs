@@ -11,13 +11,13 @@ use wattle_project::Project;
 use super::sources;
 
 /// The polling interval.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Polling takes at most one in this many parts of the time, even with very many files.
-const LOOK_SHARE: u32 = 20;
+const POLL_TIME_DIVISOR: u32 = 20;
 
 /// The debounce time. Editors and version control change several files, or one in several steps.
-const QUIET: Duration = Duration::from_millis(15);
+const DEBOUNCE_TIME: Duration = Duration::from_millis(15);
 
 /// The metadata that reveals a change without reading the file: its modification time, size and inode.
 type Marks = BTreeMap<PathBuf, (Option<SystemTime>, u64, u64)>;
@@ -56,10 +56,10 @@ impl Watcher {
                 self.seen = now;
                 break;
             }
-            tokio::time::sleep(LOOK_INTERVAL.max(begun.elapsed() * LOOK_SHARE)).await;
+            tokio::time::sleep(POLL_INTERVAL.max(begun.elapsed() * POLL_TIME_DIVISOR)).await;
         }
         loop {
-            tokio::time::sleep(QUIET).await;
+            tokio::time::sleep(DEBOUNCE_TIME).await;
             let now = marks(&self.project, &self.others);
             if now == self.seen {
                 return;

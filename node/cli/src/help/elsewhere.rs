@@ -13,17 +13,20 @@ const ELSEWHERE: &[(&[&str], &str)] = &[
          --dry-run` for a project",
     ),
     (&["start", "daemon", "server", "agent"], "`wattle up -d` starts a node on this machine"),
-    (&["restart"], "`wattle leave` and then `wattle up -d` restart a node; it keeps its data and settings"),
+    (
+        &["restart"],
+        "`wattle leave` and then `wattle up -d` restart a node; it keeps its data and settings",
+    ),
     (
         &["join"],
         "`wattle invite` creates an invitation, and `wattle up -d --invite TOKEN` joins with it",
     ),
-    (
-        &["login", "connect"],
-        "`wattle token` creates the token for a remote node (--node, --token)",
-    ),
+    (&["login", "connect"], "`wattle token` creates the token for a remote node (--node, --token)"),
     (&["exec", "invoke"], "`wattle call` calls a function, and `wattle run` runs a program"),
-    (&["get", "describe", "list", "show"], "`wattle apps` and `wattle nodes` list the apps and the nodes"),
+    (
+        &["get", "describe", "list", "show"],
+        "`wattle apps` and `wattle nodes` list the apps and the nodes",
+    ),
     (&["delete", "destroy", "undeploy", "remove"], "`wattle rm APP` removes an app"),
     (
         &["rollback", "undo"],

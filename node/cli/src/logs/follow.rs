@@ -19,7 +19,7 @@ use crate::NodeArgs;
 use crate::questions::{Answer, Asker, name_unanswered};
 
 /// Interval between two queries of the nodes that run the components.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Delay before a node that failed is queried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ pub(super) async fn follow(
     let (reader, (news, mut queue)) = (Arc::new(reader), mpsc::channel(QUEUE));
     let (mut nodes, mut tasks) = (FollowedNodes::after(last)?, JoinSet::new());
     let mut buffer = MergeBuffer::default();
-    let mut look = interval(LOOK_INTERVAL);
+    let mut look = interval(POLL_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let due = buffer.next_due();

@@ -62,11 +62,10 @@ impl MergeBuffer {
     /// The lines that have waited long enough, and all that belong before them.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<NodeLine> {
         let is_due = |arrived: Instant| now.duration_since(arrived) >= MERGE_WINDOW;
-        let last = match self.waiting.len() > MAX_WAITING {
-            true => self.waiting.keys().next_back(),
-            false => {
-                self.waiting.iter().rfind(|(_, (arrived, _))| is_due(*arrived)).map(|(at, _)| at)
-            }
+        let last = if self.waiting.len() > MAX_WAITING {
+            self.waiting.keys().next_back()
+        } else {
+            self.waiting.iter().rfind(|(_, (arrived, _))| is_due(*arrived)).map(|(at, _)| at)
         };
         let Some(last) = last.copied() else { return Vec::new() };
         let later = self.waiting.split_off(&(last.0, last.1 + 1));

@@ -211,9 +211,10 @@ impl Component<'_> {
 }
 
 fn where_to(on: &Labels) -> String {
-    match on.is_empty() {
-        true => "it may run on any node".into(),
-        false => format!("it must run on nodes with {}", labels(on)),
+    if on.is_empty() {
+        "it may run on any node".into()
+    } else {
+        format!("it must run on nodes with {}", labels(on))
     }
 }
 
@@ -252,10 +253,10 @@ mod tests {
         assert_eq!(removed, [(Action::Stop, node(1), None, "it is removed".into())]);
         let moved = steps(Some(&here), Some(&there), &["on.role"]);
         let [(Action::Move, _, Some(from), why)] = moved.as_slice() else { panic!("{moved:?}") };
-        assert_eq!((*from, why.as_str()), (node(1), "it is to run where nodes carry role=store"));
+        assert_eq!((*from, why.as_str()), (node(1), "it must run on nodes with role=store"));
         let more = steps(Some(&there), Some(&wanted(2, &store)), &[]);
         let [(Action::Start, _, None, why)] = more.as_slice() else { panic!("{more:?}") };
-        assert_eq!(why, "2 nodes are to run it instead of 1");
+        assert_eq!(why, "2 nodes should run it instead of 1");
         let fewer = steps(Some(&wanted(2, &store)), Some(&there), &[]);
         let [(Action::Stop, _, None, why)] = fewer.as_slice() else { panic!("{fewer:?}") };
         assert_eq!(why, "1 node is enough");
@@ -274,7 +275,7 @@ mod tests {
         let [notes] = steps.as_slice() else { panic!("{steps:?}") };
         assert_eq!((notes.action, notes.node), (Action::Hold, node(1)));
         let [till, carts] = unplaced.as_slice() else { panic!("{unplaced:?}") };
-        assert!(till.why.contains("no node that is alive carries role=moon"), "{}", till.why);
+        assert!(till.why.contains("no live node has the labels role=moon"), "{}", till.why);
         assert!(carts.why.contains("role=moon"), "{}", carts.why);
     }
 }

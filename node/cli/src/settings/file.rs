@@ -43,9 +43,10 @@ impl SettingsFile {
             let setting = known.iter().find(|setting| setting.name == name);
             let setting = setting.ok_or_else(|| at.error(span(), unknown(name, known)))?;
             let said = said(setting, item).map_err(|why| at.error(span(), why))?;
-            let said = match setting.is_path {
-                true => said.into_iter().map(|file| from_here(path, &file)).collect(),
-                false => said,
+            let said = if setting.is_path {
+                said.into_iter().map(|file| from_here(path, &file)).collect()
+            } else {
+                said
             };
             settings.insert(name.to_owned(), (said, span()));
         }

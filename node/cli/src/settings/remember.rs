@@ -22,10 +22,7 @@ pub(crate) fn remember<'a>(
     path: &Path,
     told: impl IntoIterator<Item = (&'a Setting, &'a Said)>,
 ) -> Result<()> {
-    let bytes = match path.exists() {
-        true => fs::read(path)?,
-        false => HEAD.into(),
-    };
+    let bytes = if path.exists() { fs::read(path)? } else { HEAD.into() };
     let name = path.display().to_string();
     let text = decode(&name, &bytes)?;
     let text = as_toml(&text);
@@ -33,9 +30,10 @@ pub(crate) fn remember<'a>(
         Text { file: &name, text: &text }.error(error.span().unwrap_or(0..0), error.message())
     })?;
     // The library treats standalone comments as the end of the file, but operators mean them as its header.
-    let head = match document.is_empty() {
-        true => document.trailing().as_str().unwrap_or_default().to_owned(),
-        false => String::new(),
+    let head = if document.is_empty() {
+        document.trailing().as_str().unwrap_or_default().to_owned()
+    } else {
+        String::new()
     };
     if !head.is_empty() {
         document.set_trailing("");
@@ -44,10 +42,7 @@ pub(crate) fn remember<'a>(
         put(&mut document, setting, said);
     }
     let text = head + &document.to_string();
-    match text.as_bytes() == bytes && path.exists() {
-        true => Ok(()),
-        false => replace(path, text.as_bytes()),
-    }
+    if text.as_bytes() == bytes && path.exists() { Ok(()) } else { replace(path, text.as_bytes()) }
 }
 
 /// Replaces a settings file atomically. A symbolic link stays one, and its target keeps its owner and permissions.

@@ -88,7 +88,7 @@ impl FromMesh {
             measured: measured.pairs(),
             notes,
         };
-        if self.node.json { print_json(&written) } else { print(&told(&written)) }
+        if self.node.json { print_json(&written) } else { print(&summary_text(&written)) }
     }
 
     /// Every round trip that the queried nodes have measured.
@@ -167,7 +167,7 @@ pub(super) async fn declaration(client: &Client, name: &str) -> Result<App> {
     }
 }
 
-fn told(written: &Written) -> String {
+fn summary_text(written: &Written) -> String {
     let Written { scenario, manifests, nodes, measured, notes: more } = written;
     let mut text = format!("{}: {nodes} nodes", scenario.display());
     text += &match measured {

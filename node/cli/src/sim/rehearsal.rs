@@ -109,9 +109,9 @@ impl Rehearsal<'_> {
             match self.after.components.get(name).filter(|_| !self.recoded.contains(name)) {
                 Some(same) => {
                     let adapters = same.adapters.iter().chain(&same.files);
-                    component.wasm = in_other_words(&self.absolute(&same.wasm));
+                    component.wasm = alias_path(&self.absolute(&same.wasm));
                     component.adapters =
-                        adapters.map(|path| in_other_words(&self.absolute(path))).collect();
+                        adapters.map(|path| alias_path(&self.absolute(path))).collect();
                 }
                 // Not a file of the same name in the working directory.
                 None => component.wasm = artifacts.join(&component.wasm),
@@ -156,7 +156,7 @@ impl Rehearsal<'_> {
 }
 
 /// A different path to the same file.
-fn in_other_words(path: &Path) -> PathBuf {
+fn alias_path(path: &Path) -> PathBuf {
     match (path.parent(), path.file_name()) {
         (Some(folder), Some(file)) => folder.join(".").join(file),
         _ => path.to_owned(),

@@ -131,9 +131,12 @@ impl Topology {
     /// The number of node pairs that have their own link.
     fn known_pairs(&self) -> usize {
         let size = |group: &usize| self.groups.get(*group).map_or(0, |group| group.nodes.len());
-        let pairs = self.links.keys().map(|(one, other)| match one == other {
-            true => size(one) * size(one).saturating_sub(1) / 2,
-            false => size(one) * size(other),
+        let pairs = self.links.keys().map(|(one, other)| {
+            if one == other {
+                size(one) * size(one).saturating_sub(1) / 2
+            } else {
+                size(one) * size(other)
+            }
         });
         pairs.sum()
     }
@@ -156,10 +159,8 @@ impl Topology {
             format!("links = {{ latency = \"{usual}\" }}\n")
         });
         let settings = settings.to_owned() + &links.unwrap_or_default();
-        let mut text = match settings.is_empty() {
-            true => String::new(),
-            false => format!("\n[mesh]\n{settings}"),
-        };
+        let mut text =
+            if settings.is_empty() { String::new() } else { format!("\n[mesh]\n{settings}") };
         for group in &self.groups {
             text += &format!("\n[[nodes]]\ngroup = {}\n", quoted(&group.name));
             let ids: Vec<String> = group.nodes.iter().map(NodeId::short).collect();

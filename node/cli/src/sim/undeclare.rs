@@ -93,10 +93,7 @@ fn provider_on(
 /// The labels that a provider requires, if any node has them.
 fn kept_if_carried(spec: &ProviderSpec, around: &Around<'_>) -> Labels {
     let carries = |of: &Labels| spec.on.iter().all(|(key, value)| of.get(key) == Some(value));
-    match around.nodes.values().any(carries) {
-        true => spec.on.clone(),
-        false => Labels::new(),
-    }
+    if around.nodes.values().any(carries) { spec.on.clone() } else { Labels::new() }
 }
 
 /// The app's links in effect: overrides take precedence over its own links.

@@ -62,7 +62,7 @@ impl Copy {
             let (from, to) = (&self.from, &self.to);
             return print_json(&Done { from, to, status: &done, links: &links });
         }
-        print(&self.told(&done, &moved))
+        print(&self.result_text(&done, &moved))
     }
 
     /// Starts the copy on the nodes, and shows its progress.
@@ -133,7 +133,7 @@ impl Copy {
     }
 
     /// The result as text.
-    fn told(&self, done: &CopyStatus, moved: &[LinkInfo]) -> String {
+    fn result_text(&self, done: &CopyStatus, moved: &[LinkInfo]) -> String {
         let (from, to) = (&self.from, &self.to);
         let CopyStatus::Copied { count, not_compared, switched } = done else {
             return String::new();
@@ -152,11 +152,9 @@ impl Copy {
                 count.kept
             ));
         }
-        remarks.extend(
-            not_compared
-                .iter()
-                .map(|why| format!("did not check for entries that only {to} has and {from} does not: {why}")),
-        );
+        remarks.extend(not_compared.iter().map(|why| {
+            format!("did not check for entries that only {to} has and {from} does not: {why}")
+        }));
         if *switched {
             text.push_str(&format!("{to} now serves the calls to {from}\n"));
             text.extend(moved.iter().map(|link| format!("put link {}\n", key(link))));

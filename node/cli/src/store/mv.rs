@@ -57,9 +57,10 @@ impl Mv {
                 }
                 done @ MoveStatus::Moved { .. } => {
                     progress.end();
-                    return match self.node.json {
-                        true => print_json(&done),
-                        false => print(&format!("moved {} to {}\n", self.store, names.short(to))),
+                    return if self.node.json {
+                        print_json(&done)
+                    } else {
+                        print(&format!("moved {} to {}\n", self.store, names.short(to)))
                     };
                 }
             }

@@ -47,9 +47,10 @@ impl Progress {
         }
         self.told = Some(Instant::now());
         let (line, mut out) = (line(), std::io::stderr().lock());
-        let _ = match self.is_terminal {
-            true => write!(out, "\r{line}\x1b[K").and_then(|()| out.flush()),
-            false => writeln!(out, "{line}"),
+        let _ = if self.is_terminal {
+            write!(out, "\r{line}\x1b[K").and_then(|()| out.flush())
+        } else {
+            writeln!(out, "{line}")
         };
     }
 

@@ -73,9 +73,10 @@ impl Rm {
                 print(&format!("deleted {} on {}\n", self.store, names.short(row.node)))?;
             }
         }
-        match self.node.json {
-            true => print_json(&json!({ "store": self.store, "deleted_on": deleted })),
-            false => Ok(()),
+        if self.node.json {
+            print_json(&json!({ "store": self.store, "deleted_on": deleted }))
+        } else {
+            Ok(())
         }
     }
 

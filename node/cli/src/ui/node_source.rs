@@ -162,7 +162,9 @@ async fn lines_here(args: &NodeArgs) -> Result<BoxStream<'static, Result<Value, 
 fn lines_of(args: Arc<NodeArgs>, app: AppName) -> BoxStream<'static, Result<Value, SourceError>> {
     let (queue, lines) = mpsc::channel(MAX_WAITING_LINES);
     let show = move |line: &logs::NodeLine| -> Result<()> {
-        queue.try_send(serde_json::to_value(line)?).context("the browser can't keep up with the log")
+        queue
+            .try_send(serde_json::to_value(line)?)
+            .context("the browser can't keep up with the log")
     };
     let following = async move { logs::follow_app(&args, &app, LAST_LINES, show).await };
     // The task ends with the stream.

@@ -70,10 +70,7 @@ impl Background {
         }
         // A user has one such service.
         let is_usual = data == DataDir::default_root() && variable("WATTLE_DATA").is_none();
-        match is_usual && has_user_manager() {
-            true => Self::User,
-            false => Self::Process(None),
-        }
+        if is_usual && has_user_manager() { Self::User } else { Self::Process(None) }
     }
 
     /// Starts the node, which reads its settings from its data folder.
@@ -81,7 +78,7 @@ impl Background {
         match self {
             Self::Machine => {
                 // It runs as a user of its own.
-                ran(Command::new("chown").args(["-R", "wattle:wattle"]).arg(data))?;
+                run_command(Command::new("chown").args(["-R", "wattle:wattle"]).arg(data))?;
                 systemctl(false, ["enable", UNIT])?;
                 systemctl(false, ["start", "--no-block", UNIT]).map(drop)
             }
@@ -171,13 +168,13 @@ impl Background {
         match self {
             Self::Machine => "and starts with this machine".into(),
             Self::User => {
-                match ran(Command::new("loginctl").args(["--no-ask-password", "enable-linger"])) {
+                match run_command(
+                    Command::new("loginctl").args(["--no-ask-password", "enable-linger"]),
+                ) {
                     Ok(_) => "and starts with this machine".into(),
-                    Err(_) => {
-                        "while you are logged in; to keep it running: sudo loginctl \
+                    Err(_) => "while you are logged in; to keep it running: sudo loginctl \
                          enable-linger $USER"
-                            .into()
-                    }
+                        .into(),
                 }
             }
             Self::Process(_) => "until this machine restarts; then: wattle up -d".into(),
@@ -260,11 +257,11 @@ fn quoted(path: &Path) -> Result<String> {
 fn systemctl<const N: usize>(user: bool, args: [&str; N]) -> Result<Output> {
     let mut command = Command::new("systemctl");
     command.args(user.then_some("--user")).arg("--quiet").args(args);
-    ran(&mut command)
+    run_command(&mut command)
 }
 
 /// Runs a command to completion, and fails if it does.
-fn ran(command: &mut Command) -> Result<Output> {
+fn run_command(command: &mut Command) -> Result<Output> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output =
         command.stdin(Stdio::null()).output().with_context(|| format!("can't run {name}"))?;

@@ -74,21 +74,24 @@ impl Before {
                 continue;
             }
             let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            told(&path, if is_folder { fs::remove_dir_all(&path) } else { fs::remove_file(&path) });
+            warn_on_failure(
+                &path,
+                if is_folder { fs::remove_dir_all(&path) } else { fs::remove_file(&path) },
+            );
         }
     }
 
     fn put_back_file(&self, name: &str, text: Option<&[u8]>) {
         let path = self.data.join(name);
         match text {
-            Some(text) => told(&path, settings::replace(&path, text)),
-            None => told(&path, fs::remove_file(&path)),
+            Some(text) => warn_on_failure(&path, settings::replace(&path, text)),
+            None => warn_on_failure(&path, fs::remove_file(&path)),
         }
     }
 }
 
 /// Warns if a file could not be restored.
-fn told<E: Into<anyhow::Error>>(path: &Path, put_back: Result<(), E>) {
+fn warn_on_failure<E: Into<anyhow::Error>>(path: &Path, put_back: Result<(), E>) {
     let Err(error) = put_back else { return };
     let error: anyhow::Error = error.into();
     let missing = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);

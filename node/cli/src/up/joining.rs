@@ -93,7 +93,8 @@ const ASK_AGAIN: &str = "Ask for another invitation: `wattle invite` prints one,
 fn remedy(reason: &str) -> String {
     if Reason::NodeRevoked.matches(reason) {
         ", and can't rejoin. To join as a new node, move its data folder away, or name another \
-         one with --data".into()
+         one with --data"
+            .into()
     } else if Reason::Invitation.matches(reason) {
         format!(". {ASK_AGAIN}")
     } else {
@@ -104,15 +105,16 @@ fn remedy(reason: &str) -> String {
 /// Advice for the case that no node has responded.
 pub(super) fn silence(invited_to: &[JoinTarget]) -> String {
     let addresses: Vec<String> = invited_to.iter().map(JoinTarget::host_and_port).collect();
-    match addresses.is_empty() {
-        true => format!(
+    if addresses.is_empty() {
+        format!(
             "the invitation names no address, and no node of the mesh was found in this network. With the address of \
              one: wattle leave, then wattle up -d --join ADDRESS:{DEFAULT_PORT}"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "no node of the mesh answers at {}. Is one running there, and does the network let UDP through to that port?",
             addresses.join(", ")
-        ),
+        )
     }
 }
 
@@ -164,7 +166,7 @@ mod tests {
         for (reason, remedy) in [
             ("the invitation is used up: 1 came by it before", "wattle invite"),
             ("the invitation has run out; is the clock right?", "wattle invite"),
-            ("the node was revoked", "as a new one"),
+            ("the node was revoked", "as a new node"),
             ("it speaks version 9 of the protocol: update the older one", "older one"),
         ] {
             let why = refusal(&[refused_at(None, false, reason)], &[], false).unwrap();

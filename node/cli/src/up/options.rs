@@ -258,12 +258,10 @@ pub(crate) fn label(text: &str) -> Result<(String, String), String> {
 }
 
 fn node_name(text: &str) -> Result<String, String> {
-    match names::is_name(text) {
-        true => Ok(text.into()),
-        false => Err(format!(
-            "expected at most {} letters, digits, spaces, `-`, `_` and `.`",
-            names::MAX
-        )),
+    if names::is_name(text) {
+        Ok(text.into())
+    } else {
+        Err(format!("expected at most {} letters, digits, spaces, `-`, `_` and `.`", names::MAX))
     }
 }
 
@@ -305,9 +303,10 @@ fn quic_address(text: &str) -> Result<Multiaddr, String> {
     let expected = "expected IP:PORT (192.0.2.1:4747, [::]:4747) or a multiaddress \
                     (/ip4/192.0.2.1/udp/4747/quic-v1)";
     let address: Multiaddr = text.parse().map_err(|_| expected.to_string())?;
-    match address.to_string().contains("/quic-v1") {
-        true => Ok(address),
-        false => Err(format!("{expected}: Wattle speaks QUIC")),
+    if address.to_string().contains("/quic-v1") {
+        Ok(address)
+    } else {
+        Err(format!("{expected}: Wattle speaks QUIC"))
     }
 }
 

@@ -64,10 +64,7 @@ pub(super) fn check(root: &Path) -> Result<()> {
     }
     let own: String = OWN.iter().map(|(name, number)| format!("{name} {number}\n")).collect();
     let now = own + &others;
-    match now == text {
-        true => Ok(()),
-        false => replace_file(&path, now.as_bytes()),
-    }
+    if now == text { Ok(()) } else { replace_file(&path, now.as_bytes()) }
 }
 
 /// Deletes the checksum files `depth` folders below `folder`. Version 0.2 writes to databases without updating them.

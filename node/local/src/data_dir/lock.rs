@@ -42,14 +42,11 @@ impl DataDirLock {
     /// version than `own`.
     pub(super) fn take(root: &Path, own: Release) -> Result<Self> {
         let path = root.join(LOCK);
-        let opened = match path.is_dir() {
-            true => {
-                check_release(root, &path, own)?;
-                File::open(&path)
-            }
-            false => {
-                OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path)
-            }
+        let opened = if path.is_dir() {
+            check_release(root, &path, own)?;
+            File::open(&path)
+        } else {
+            OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path)
         };
         let file = opened.with_context(|| format!("can't open {}", path.display()))?;
         match lock_soon(&file) {

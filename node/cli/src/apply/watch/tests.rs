@@ -50,7 +50,7 @@ fn every_wait_ends() {
     let patience = Some(Duration::from_secs(5));
     let mut watch = Watch::new("shop".parse().unwrap(), "again".into(), patience, false, DEADLINE);
     let late = watch.step(Duration::from_secs(6), &updating);
-    assert!(late.unwrap_err().to_string().contains("it goes on"));
+    assert!(late.unwrap_err().to_string().contains("the update continues"));
     let mut starting = report(None);
     starting.apps[0].components[0].running.clear();
     assert_eq!(verdict(&starting, false, 29), Ok(None));

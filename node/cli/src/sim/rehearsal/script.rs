@@ -41,7 +41,7 @@ const PROMISES: [&str; 3] = ["converge", "records-kept", "one-version"];
 const SCENARIO: &str = "mesh.toml";
 
 /// The reasons why a component may fail in a rehearsal but not in the mesh.
-const OTHERWISE: &str =
+const REHEARSAL_DIFFERENCES: &str =
     "in a rehearsal, stores are empty, and each secret or node value is replaced by its name";
 
 /// A scenario without its faults, and the manifests that it names.
@@ -89,7 +89,7 @@ impl Script {
             .zip(baseline)
             .and_then(|(new, run)| run.failed_updates.get(new.app.name.as_str()).cloned());
         if failure.is_some() {
-            notes.push(OTHERWISE.into());
+            notes.push(REHEARSAL_DIFFERENCES.into());
         }
         let untested = untested(&scenario);
         let outcome = match failure {
@@ -128,9 +128,9 @@ impl Script {
         let made_up: Vec<String> = made_up.map(|(id, why)| format!("`{id}` ({why})")).collect();
         let made_up = (!made_up.is_empty()).then(|| format!("stubs: {}", made_up.join(", ")));
         let is_asked = |new: &Declared| new.update.probe.is_some() || new.app.http.is_empty();
-        let unasked = new.filter(|new| !is_asked(new)).map(|_| {
-            "the new version was started, but not probed: [update] has no `probe`".into()
-        });
+        let unasked = new
+            .filter(|new| !is_asked(new))
+            .map(|_| "the new version was started, but not probed: [update] has no `probe`".into());
         made_up.into_iter().chain(unasked).collect()
     }
 
@@ -328,11 +328,11 @@ mod tests {
         let bad = "probe = \"/status/503\"";
         let why = "the request for /status/503 was answered with 503 Service Unavailable\n";
         let said = rehearse(bad);
-        assert!(said.starts_with("the new version would go back: web on "), "{said}");
+        assert!(said.starts_with("the new version would be rolled back: web on "), "{said}");
         assert!(said.contains(why) && said.contains("\nin 1 rehearsal with a partition"), "{said}");
         let said = rehearse(&format!("{bad}\nrevert = \"manual\""));
         assert!(
-            said.contains("and the update stop there: web on ") && said.contains(why),
+            said.contains("and the update would stop: web on ") && said.contains(why),
             "{said}"
         );
     }
@@ -360,10 +360,10 @@ mod tests {
         let files = [guest("", "album"), guest(".", "album")];
         let rest = format!("probe = \"/\"\n{}", store("web", "wasi:blobstore", ""));
         let said = rehearse(&files, &rest);
-        assert!(said.starts_with("safe: ") && !said.contains("made up"), "{said}");
+        assert!(said.starts_with("safe: ") && !said.contains("stubs: "), "{said}");
         let said = rehearse(&files, &format!("{rest}containers = [\"other\"]\n"));
         assert!(
-            said.starts_with("the new version would go back") && said.contains("500"),
+            said.starts_with("the new version would be rolled back") && said.contains("500"),
             "{said}"
         );
     }
@@ -384,9 +384,9 @@ mod tests {
         let bad = migrating("bad.wasm", "ALTER TABLE missing ADD COLUMN total integer");
         let rest = store("web", "wattle:sql", "");
         let said = rehearse(&[old.clone(), good], &rest);
-        assert!(said.starts_with("safe: ") && !said.contains("made up"), "{said}");
+        assert!(said.starts_with("safe: ") && !said.contains("stubs: "), "{said}");
         let said = rehearse(&[old, bad], &rest);
-        assert!(said.starts_with("the new version would go back: web on "), "{said}");
+        assert!(said.starts_with("the new version would be rolled back: web on "), "{said}");
     }
 
     #[test]
