@@ -11,11 +11,11 @@ check:
 test *args:
     cargo xtask test -- {{args}}
 
-# Any bytes on everything that reads what others wrote
+# Fuzz everything that parses untrusted input
 fuzz *args:
     cargo xtask fuzz {{args}}
 
-# Measurements, with the release profile
+# Benchmarks, with the release profile
 bench *args:
     cargo xtask bench -- {{args}}
 
@@ -27,6 +27,6 @@ guests:
 demo:
     cargo run --package wattle-node --bin wattle -- demo
 
-# What continuous integration runs
+# The continuous integration checks
 ci:
     bash .ci/run

@@ -1,6 +1,6 @@
-//! How much faster than real time a whole mesh is rehearsed with the parts that are not Wattle's
-//! own: chitchat's code, with 100 nodes in one cell; and with real QUIC connections, 20 nodes.
-//! Everything else runs as well: records, membership, probes, dialling, routing, placement.
+//! Measures the simulator's speed relative to real time with third-party code: chitchat with 100 nodes in one
+//! cell, and real QUIC connections with 20 nodes. Everything else runs as well: records, membership, probes,
+//! dialling, routing, placement.
 //!
 //! `cargo bench -p wattle-sim --bench gossip`
 
@@ -13,7 +13,7 @@ use wattle_sim::simulated_mesh::Plan;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::{Fidelity, GossipBy, Settings, SimulatedMesh};
 
-/// The one of a node's binary, and so of `wattle sim`.
+/// The allocator of the `wattle` binary, and so of `wattle sim`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -23,8 +23,8 @@ fn main() {
     bench("chitchat, QUIC", 20, 60, GossipBy::Chitchat, Fidelity::Quic, 0.0);
 }
 
-/// A mesh of one cell, from its start on: an edit every ten seconds, 0.5 % of packets lost, and
-/// one node killed and started again in each minute.
+/// Runs a mesh of one cell from its start: an edit every ten seconds, 0.5 % packet loss, and one node killed
+/// and restarted every minute.
 fn bench(
     what: &str,
     nodes: usize,

@@ -1,7 +1,7 @@
-//! What a node costs that has nothing to do, in cells of many and in many cells, in virtual time:
-//! gossip by chitchat's own code, records, probes, pings and reports, with a quality of links as
-//! between sites. What whole processes cost, with QUIC, is measured by `tests/benches/idle_mesh.rs`,
-//! which a machine of two cores bears for a hundred nodes, and not for a thousand.
+//! Measures the cost of an idle node in virtual time, in large cells and in many cells: chitchat gossip,
+//! records, probes, pings and reports, over links like those between sites. `tests/benches/idle_mesh.rs`
+//! measures whole processes with QUIC, but a machine with two cores can run a hundred of those, not a
+//! thousand.
 //!
 //! `cargo bench -p wattle-sim --bench idle [NODES]`
 
@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 use wattle_mesh_core::time::Time;
 use wattle_sim::{GossipBy, Scenario, Settings, SimulatedMesh};
 
-/// The one of a node's binary, and so of `wattle sim`.
+/// The allocator of the `wattle` binary, and so of `wattle sim`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Until all have found each other, and what that brought has died down.
+/// Time for the nodes to discover each other and for the resulting traffic to subside.
 const REST: Duration = Duration::from_secs(60);
-/// How long is measured.
+/// Duration of the measurement.
 const WATCH: Duration = Duration::from_secs(30);
 
 fn main() {
@@ -47,7 +47,7 @@ fn idle(cells: usize, each: usize) {
     (0..nodes).for_each(|number| mesh.start(number));
     let mut pass = |time: Duration| {
         let end = mesh.now().plus(time);
-        // What was seen is kept until it is asked for.
+        // Events accumulate until they are taken.
         while mesh.now() < end {
             let step = mesh.now().plus(Duration::from_secs(1)).min(end);
             mesh.run_until(step);

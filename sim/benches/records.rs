@@ -1,5 +1,5 @@
-//! What the record plane costs, and how fast it is, in virtual time: the state machines that a
-//! real node runs, on a network that is made up.
+//! Measures the cost and speed of record replication in virtual time, with the state machines of a real node
+//! on a simulated network.
 //!
 //! `cargo bench -p wattle-sim --bench records [NAME]`
 
@@ -35,7 +35,7 @@ fn main() {
     }
 }
 
-/// A record put on one of 50 nodes: until it is seen on all. 20 ms on the way.
+/// Measures the time for a record written on one of 50 nodes to reach all, with 20 ms of latency.
 fn spread() {
     // `WATTLE_RUNS=200` for a full measurement.
     let runs = std::env::var("WATTLE_RUNS").ok().and_then(|text| text.parse().ok());
@@ -54,7 +54,7 @@ fn spread() {
     }
 }
 
-/// Two halves of 100,000 records that changed 1,000 each while they were apart.
+/// Two halves share 100,000 records, and each changes 1,000 during a partition.
 fn halves() {
     const ALL: usize = 100_000;
     const CHANGED: usize = 1_000;
@@ -134,7 +134,7 @@ fn halves() {
     );
 }
 
-/// What a mesh says in which nothing happens.
+/// Measures the traffic of an idle mesh.
 fn idle() {
     for (nodes, peers) in [(100, 100), (1_000, 120), (10_000, 40)] {
         let text = format!(
@@ -148,7 +148,7 @@ fn idle() {
         (0..20).for_each(|nth| _ = put(&mut mesh, nth * nodes / 20, &format!("k{nth}")));
         mesh.run_for(SECOND);
         let agreed = mesh.wait_for(SECOND, 120 * SECOND, SimulatedMesh::records_agree);
-        // Rumours are told on for a few rounds.
+        // Rumours are forwarded for a few more rounds.
         mesh.run_for(10 * SECOND);
         let (before, seconds) = (mesh.traffic(), 20);
         mesh.run_for(SECOND * seconds);

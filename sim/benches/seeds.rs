@@ -1,10 +1,10 @@
-//! Many seeds over the whole library of scenarios, each with random faults of its own: what
-//! `wattle sim explore` does, for all scenarios one after the other, and what came of it.
+//! Runs many seeds with random faults over the whole scenario library, and reports the results. Equivalent to
+//! `wattle sim explore` on each scenario in turn.
 //!
 //! `cargo bench -p wattle-sim --bench seeds -- [--seeds N] [--first SEED] [--only NAME]`
 //!
-//! Of N seeds, each scenario gets so many that all take about the same time: hundreds for five
-//! nodes and an hour, a few for a thousand nodes. In slices: `--first` is the first seed.
+//! The N seeds are divided so that all scenarios take about the same time: hundreds for five nodes and an
+//! hour, a few for a thousand nodes. To run in slices, set the first seed with `--first`.
 
 #![allow(
     clippy::unwrap_used,
@@ -19,11 +19,11 @@ use std::time::{Duration, Instant};
 use wattle_sim::Scenario;
 use wattle_sim::explore::{Plan, explore, swarm};
 
-/// The one of a node's binary, and so of `wattle sim`.
+/// The allocator of the `wattle` binary, and so of `wattle sim`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// After so many, a scenario is left alone: they have most likely one cause.
+/// Number of failures after which a scenario is skipped: they most likely have one cause.
 const ENOUGH: usize = 3;
 
 fn main() {
@@ -53,8 +53,7 @@ fn main() {
     assert_eq!(total.found, 0, "a promise was broken: see above");
 }
 
-/// About how long a run takes: by how many pairs of nodes have to do with each other, and for how
-/// many steps.
+/// Estimates the duration of a run from the number of communicating pairs of nodes and the number of steps.
 fn cost(scenario: &Scenario) -> f64 {
     let nodes = scenario.nodes.len() as f64;
     let known =

@@ -1,4 +1,4 @@
-//! How much faster than real time a mesh is rehearsed, on one core.
+//! Measures the simulator's speed relative to real time, on one core.
 //!
 //! - `mild`: records, membership, probes, dialling, routing and placement of every node, with mild
 //!   faults. Without gossip, which would grow with the square of the nodes; each node has connections
@@ -21,7 +21,7 @@ use wattle_sim::simulated_mesh::CallPlan;
 use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::{Options, Scenario, Settings, SimulatedMesh, run};
 
-/// The one of a node's binary, and so of `wattle sim`.
+/// The allocator of the `wattle` binary, and so of `wattle sim`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -40,8 +40,7 @@ fn main() {
     }
 }
 
-/// A thousand nodes in twenty cells, with everything that a node does, of which one is cut off for a
-/// minute; the oracles included.
+/// Runs a thousand complete nodes in twenty cells, with the oracles. One of them is partitioned for a minute.
 fn cells() {
     let group = |cell: usize| {
         let labels = format!("labels = {{ cell = \"cell-{cell}\" }}");
@@ -68,7 +67,7 @@ fn cells() {
     );
 }
 
-/// Three nodes, with everything that a node does, that call each other.
+/// Runs three complete nodes that call each other.
 fn ping() {
     const EVERY: Duration = Duration::from_millis(10);
     const TIME: Duration = Duration::from_secs(600);
@@ -127,9 +126,8 @@ fn ping() {
     );
 }
 
-/// A mesh after it has come up: an edit every ten seconds, 0.5 % of packets lost, and one node
-/// in a hundred killed and started again in each minute. Of an edit, each node checks the
-/// signature: that is what a busier mesh would mostly spend its time on.
+/// Runs a formed mesh with an edit every ten seconds, 0.5 % packet loss, and one node in a hundred killed and
+/// restarted every minute. Every node verifies each edit's signature, which would dominate in a busier mesh.
 fn mild(nodes: usize, seconds: u64, target: f64) {
     let text = format!(
         "name = \"bench\"\nrun = \"1h\"\n[mesh]\nknown-peers = 12\n[mesh.links]\nlatency = \"10ms\"\n\
@@ -168,7 +166,7 @@ fn mild(nodes: usize, seconds: u64, target: f64) {
         mesh.take_seen();
     }
     let (took, worked) = (begun.elapsed().as_secs_f64(), worked() - worked_before);
-    // The machine may have something else to do.
+    // Use CPU time, since the machine may be busy with other work.
     let faster = seconds as f64 / worked;
     let bytes = (sent(mesh.traffic()) - sent(traffic)) as f64;
     println!(
@@ -187,14 +185,14 @@ fn mild(nodes: usize, seconds: u64, target: f64) {
     );
 }
 
-/// How many seconds of a core this process has used, to the hundredth.
+/// The CPU time of this process in seconds, accurate to a hundredth.
 fn worked() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
     (fields[11].parse::<f64>().unwrap() + fields[12].parse::<f64>().unwrap()) / 100.0
 }
 
-/// The most that this process ever held.
+/// The peak resident memory of this process.
 fn resident_mebibytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -1,11 +1,10 @@
-//! A mesh of a thousand nodes that is cut in half for a minute: records, membership, probes and
+//! Partitions a mesh of a thousand nodes in half for a minute, and measures records, membership, probes and
 //! dialling together, in virtual time, over several seeds.
 //!
 //! `cargo bench -p wattle-sim --bench split [SEEDS [CHANGES]]`
 //!
-//! What is counted: each message of the plane of records; each ping and each answer to it; each
-//! question whether a node is there, and each answer; and for each attempt to dial, what the
-//! handshake and the certificates take. Idle is counted in the same way.
+//! The counts include every record message, every ping and probe with its response, and the handshake and
+//! certificate exchange of every dial attempt. Idle traffic is counted in the same way.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a bench that fails has failed")]
 
@@ -22,7 +21,7 @@ use wattle_sim::simulated_mesh::{Plan, Traffic};
 use wattle_sim::{Settings, SimulatedMesh};
 
 const NODES: usize = 1_000;
-/// Each node has connections to so many of its choice, and to those that chose it.
+/// Number of peers that each node chooses. It is also connected to the nodes that chose it.
 const CHOSEN: usize = 30;
 const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(200);
@@ -54,14 +53,14 @@ fn main() {
     }
 }
 
-/// What a heal took, and cost.
+/// The duration and cost of recovering from a partition.
 #[derive(Clone, Copy, Default)]
 struct Healed {
-    /// Until all held the same records.
+    /// Time until all nodes held the same records.
     records: Duration,
-    /// Until all held all of their peers to be alive.
+    /// Time until all nodes considered all their peers alive.
     alive: Duration,
-    /// Until each had a connection to each of its peers.
+    /// Time until every node was connected to all its peers.
     linked: Duration,
     idle: Rates,
     worst: Rates,
@@ -155,7 +154,7 @@ fn split(seed: u64, changes: usize) -> Healed {
         put(&mut mesh, change, &format!("left-{change}"));
         put(&mut mesh, NODES - 1 - change, &format!("right-{change}"));
     }
-    // Of these two, one loses and goes into the history.
+    // One of these two writes is superseded and goes into the history.
     put(&mut mesh, 0, "both");
     put(&mut mesh, NODES - 1, "both");
     mesh.run_for(55 * SECOND);
@@ -189,7 +188,7 @@ fn split(seed: u64, changes: usize) -> Healed {
     healed
 }
 
-/// A mesh that has come up, and who is whose peer.
+/// Returns a formed mesh and the peers of each node.
 fn form(seed: u64) -> (SimulatedMesh, Vec<BTreeSet<usize>>) {
     let mut rng = Seeded::new(seed);
     let mut peers = vec![BTreeSet::new(); NODES];
@@ -207,7 +206,7 @@ fn form(seed: u64) -> (SimulatedMesh, Vec<BTreeSet<usize>>) {
     let plans: Vec<Plan> = peers.iter().enumerate().map(plan).collect();
     let millis = Duration::from_millis;
     let usual = Quality { latency: millis(10), jitter: millis(20), ..Quality::default() };
-    // Gossip is inside of a cell, and none of this.
+    // Gossip stays within a cell, and is not measured here.
     let settings = Settings { gossip: false, ..Settings::default() };
     let mut mesh = SimulatedMesh::new(seed, &plans, usual, settings);
     (0..NODES).for_each(|number| mesh.start(number));

@@ -1,5 +1,5 @@
-//! How much faster than real time a mesh is rehearsed whose components are real: 100 nodes with
-//! everything, one app of two components, ten virtual minutes, a call every 200 ms.
+//! Measures the simulator's speed relative to real time with real components: 100 complete nodes, one app of
+//! two components, ten virtual minutes, a call every 200 ms.
 //!
 //! `cargo xtask guests && cargo bench -p wattle-sim --bench wasm`
 
@@ -30,7 +30,7 @@ every = "10s"
 bytes = "10MB/s"
 "#;
 
-/// The one of a node's binary, and so of `wattle sim`.
+/// The allocator of the `wattle` binary, and so of `wattle sim`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,5 +1,5 @@
-//! Many seeds, each with random faults on top of a scenario's own, and what is left of a schedule
-//! that breaks a rule once all that does not matter is taken out.
+//! Runs many seeds with random faults on top of a scenario's own, and shrinks a failing fault schedule to a
+//! minimal one.
 
 mod swarm;
 
@@ -13,43 +13,43 @@ use crate::machine::Fidelity;
 use crate::run::{Options, Outcome, run};
 use crate::scenario::{Fault, Scenario};
 
-/// What is to be explored.
+/// The parameters of an exploration.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// The first seed.
     pub first: u64,
-    /// How many.
+    /// Number of seeds.
     pub seeds: u64,
-    /// How many runs at once.
+    /// Number of parallel runs.
     pub jobs: usize,
-    /// The real components of the scenario's apps, where they are to be run.
+    /// The compiled components of the scenario's apps, if real ones are to run.
     pub code: Option<crate::wasm::Code>,
-    /// A rule that is broken on purpose.
+    /// A deliberately injected bug.
     pub broken: Option<crate::mutant::Mutant>,
 }
 
-/// A seed that breaks a rule.
+/// A seed that violates an invariant.
 #[derive(Debug)]
 pub struct Found {
     /// The seed.
     pub seed: u64,
-    /// The run with what is left of its random faults.
+    /// The outcome of the run with the remaining random faults.
     pub outcome: Outcome,
-    /// How many random faults there were.
+    /// Number of random faults before shrinking.
     pub before: usize,
-    /// Which of them are left, counted from 1.
+    /// The positions of the remaining faults, counted from 1.
     pub kept: Vec<usize>,
-    /// These.
+    /// The remaining faults.
     pub faults: Vec<Fault>,
 }
 
-/// Runs every seed, until one breaks a rule: then the lowest such seed of those that were begun,
-/// with its faults shrunk. `done` is told each time how many are done.
+/// Runs seeds until one violates an invariant. Returns the lowest failing seed among those started, with its
+/// faults shrunk. Calls `done` with the number of finished runs after each one.
 pub fn explore(scenario: &Scenario, plan: &Plan, done: impl Fn(u64) + Sync) -> Option<Found> {
     explore_faults(scenario, plan, |seed| swarm(scenario, seed), done)
 }
 
-/// The same with the faults that `draw` has for a seed, in the place of those of [`swarm`].
+/// Like [`explore`], but takes each seed's faults from `draw` instead of [`swarm`].
 pub fn explore_faults(
     scenario: &Scenario,
     plan: &Plan,
@@ -92,8 +92,8 @@ fn attempt(
     run(scenario, &options, |_| {})
 }
 
-/// Takes out of a schedule what is not needed to break the rule (Zeller and Hildebrandt,
-/// "Simplifying and Isolating Failure-Inducing Input", 2002): ever smaller parts of it.
+/// Removes ever smaller parts of a schedule that are not needed for the violation (Zeller and Hildebrandt,
+/// "Simplifying and Isolating Failure-Inducing Input", 2002).
 fn shrink(scenario: &Scenario, plan: &Plan, seed: u64, all: &[Fault]) -> Found {
     let take = |kept: &[usize]| -> Vec<Fault> {
         kept.iter().filter_map(|index| all.get(*index).cloned()).collect()
@@ -144,7 +144,7 @@ mod tests {
         let found = explore(&scenario, &plan, count).unwrap();
         assert!(done.into_inner() >= 1);
         assert!((1..=2).contains(&found.faults.len()), "{:?}", found.faults);
-        // The command that is shown does the same.
+        // The printed command reproduces the run.
         let all = swarm(&scenario, found.seed);
         let faults = found.kept.iter().map(|number| all[number - 1].clone()).collect();
         let options = Options { seed: Some(found.seed), faults, broken, ..Options::default() };

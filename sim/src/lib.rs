@@ -1,10 +1,10 @@
-//! A mesh in a box: the state machines that a real node runs, on a network, disks and clocks that
-//! are made up from a seed.
+//! A deterministic simulator: the state machines of a real node, on a network, disks and clocks that are
+//! simulated from a seed.
 //!
-//! Nothing here is a model of the code under test: [`wattle_mesh_core`] itself decides, as it
-//! does on a real node, and the [`SimulatedMesh`] only delivers, loses, delays and doubles what it sends,
-//! cuts nodes off, kills them and starts them again. One thread, one queue of events, one seeded
-//! source of randomness: the same seed gives the same run, down to the hash of its [`trace`].
+//! The code under test is not modelled. [`wattle_mesh_core`] makes the decisions, as on a real node. The
+//! [`SimulatedMesh`] only delivers, drops, delays and duplicates its messages, and partitions, kills and
+//! restarts nodes. With one thread, one event queue and one seeded random source, the same seed gives the same
+//! run, down to the hash of its [`trace`].
 //!
 //! The simulator opens no socket, reads no wall clock and never sleeps.
 

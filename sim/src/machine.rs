@@ -1,9 +1,8 @@
-//! One simulated node: the state machines of `mesh::core`, joined as the drivers of a real node
-//! join them.
+//! One simulated node: the state machines of `mesh::core`, wired together as by the drivers of a real node.
 //!
-//! What is decided is decided in `mesh::core`. Here stands what `mesh::net` and the node's daemon
-//! do around it: who is asked what when, and what is done with the answer. A machine knows no
-//! world: it is handed a moment and an input, and gives back effects.
+//! `mesh::core` makes all decisions. This module mirrors the glue around it in `mesh::net` and the daemon,
+//! which passes inputs to the state machines and executes their outputs. A machine does no I/O: it takes a
+//! time and an input, and returns effects.
 
 mod authorize;
 mod calls;
@@ -56,7 +55,7 @@ pub(crate) use requests::Asking;
 pub use requests::OutsideHost;
 pub use settings::{Behaviour, Fidelity, GossipBy, Settings};
 
-/// What a machine is handed besides its input.
+/// The context that a machine receives with each input.
 pub(crate) struct Cx<'a> {
     /// The node's monotonic clock.
     pub(crate) now: Time,
@@ -80,7 +79,7 @@ impl Cx<'_> {
     }
 }
 
-/// What a machine wants done.
+/// An action that a machine requests from the simulator.
 #[derive(Debug)]
 pub(crate) enum Effect {
     Send {
@@ -114,7 +113,7 @@ pub(crate) enum Effect {
     Happens(SimEvent),
 }
 
-/// What travels over a connection.
+/// A message sent over a connection.
 #[derive(Debug, Clone)]
 pub(crate) enum Payload {
     Control(wattle_contracts::control::Control),
@@ -122,7 +121,7 @@ pub(crate) enum Payload {
     Call(Box<Frame>),
 }
 
-/// What is done once a write has ended.
+/// The continuation of a disk write.
 #[derive(Debug)]
 pub(crate) enum Then {
     Nothing,
@@ -133,7 +132,7 @@ pub(crate) enum Then {
     Stored(u64),
 }
 
-/// What a machine wants to be woken for.
+/// The reason for a wake-up.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Wake {
     Tick(u64),
@@ -163,24 +162,24 @@ pub(crate) struct Machine {
     pub(crate) me: NodeId,
     key: Arc<SigningKey>,
     settings: Arc<Settings>,
-    /// Whom this node may know; everybody where there is no limit.
+    /// The peers that this node may know, or `None` for all.
     known_peers: Option<Arc<BTreeSet<NodeId>>>,
-    /// Decides, as in a real node.
+    /// The node's state machine, as in a real node.
     pub(crate) node: Node<u64>,
-    /// All nodes that belong to the mesh, as a real one knows them by their certificates.
+    /// All members of the mesh, which a real node recognises by their certificates.
     members: Arc<BTreeSet<NodeId>>,
     labels: Arc<Labels>,
     cell: CellName,
-    /// The numbers of the statements of this node.
+    /// The sequence numbers of this node's statements.
     sequence: Sequence,
-    /// Whom it has tried to reach, where nobody is tried twice.
+    /// The targets dialled so far, if redialling is disabled.
     dialled: BTreeSet<Target>,
     gossip: GossipTransport,
     is_bridge: bool,
     /// Number of times that it has become a bridge of its cell.
     pub(crate) bridge_terms: u64,
     replicator: Replicator<(), ()>,
-    /// When the replicator is woken next.
+    /// The time of the replicator's next wake-up.
     replicator_wakes: Time,
     desired: DesiredState,
     subscriptions: outbox::Subscriptions,
@@ -195,16 +194,16 @@ pub(crate) struct Machine {
     receiving: receive::Receiving,
     timers: timers::TimerRunner,
     updates: updates::Updates,
-    /// What the others read, in a mesh that began with several versions.
+    /// The peers' wire versions, in a mesh that began with several versions.
     mixed: Option<versions::Mixed>,
     stores: StoreServer,
     guests: Option<Box<Guests<guests::Ends>>>,
-    /// Something that others go by has changed since it was last looked at.
+    /// Whether state that other parts depend on has changed since the last check.
     changed: bool,
     ticks: Ticks,
 }
 
-/// Who a node is.
+/// The identity of a node.
 pub(crate) struct Identity {
     pub(crate) id: NodeId,
     pub(crate) key: Arc<SigningKey>,
@@ -212,12 +211,12 @@ pub(crate) struct Identity {
     pub(crate) labels: Arc<Labels>,
     pub(crate) cell: CellName,
     pub(crate) known_peers: Option<Arc<BTreeSet<NodeId>>>,
-    /// What it reads, in a mesh that began with several versions.
+    /// Its wire version, in a mesh that began with several versions.
     pub(crate) reads: Option<u16>,
 }
 
 impl Machine {
-    /// Starts a node with what is on its disk, and the addresses that it is given.
+    /// Starts a node from its disk and its configured addresses.
     pub(crate) fn start(
         identity: Identity,
         settings: Arc<Settings>,
@@ -250,7 +249,7 @@ impl Machine {
             cell,
             sequence: Sequence::after(kept.said()),
             dialled: BTreeSet::new(),
-            // As chitchat, which takes another life for another node: later, whatever the clock says.
+            // chitchat treats a new generation as a new node, so it must increase even if the clock was set back.
             gossip: GossipTransport::new(id, UnixMillis(cx.wall.0.max(kept.said())), &settings),
             is_bridge: false,
             bridge_terms: 0,
@@ -287,7 +286,7 @@ impl Machine {
         machine
     }
 
-    /// Something that the machine asked to be woken for is due.
+    /// Handles a wake-up that the machine requested.
     pub(crate) fn wake(&mut self, what: Wake, cx: &mut Cx<'_>) {
         match what {
             Wake::Tick(number) if self.ticks.is_current(number) => {
@@ -318,7 +317,7 @@ impl Machine {
         self.settle(cx);
     }
 
-    /// What came over a connection.
+    /// Handles a payload received over a connection.
     pub(crate) fn receive(&mut self, connection: u64, payload: Payload, cx: &mut Cx<'_>) {
         use wattle_contracts::control::Control;
         let Some(from) = self.node.peer_of(connection) else { return };
@@ -343,7 +342,7 @@ impl Machine {
         self.settle(cx);
     }
 
-    /// A write has ended.
+    /// Handles the completion of a disk write.
     pub(crate) fn written(&mut self, then: Then, is_done: bool, cx: &mut Cx<'_>) {
         match then {
             Then::Nothing => {}
@@ -358,7 +357,7 @@ impl Machine {
         self.settle(cx);
     }
 
-    /// A person changes a record here.
+    /// Applies a user's change of a record.
     pub(crate) fn edit(&mut self, key: RecordKey, body: RecordBody, cx: &mut Cx<'_>) {
         self.put_record(key, body, cx);
         self.settle(cx);
@@ -368,7 +367,7 @@ impl Machine {
         self.node.handle_timeout(cx.now, cx.wall, cx.rng, &self.streams);
     }
 
-    /// After every input: what follows from it.
+    /// Processes the consequences of an input. Runs after each one.
     fn settle(&mut self, cx: &mut Cx<'_>) {
         self.perform_outputs(cx);
         while std::mem::take(&mut self.changed) {

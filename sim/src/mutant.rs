@@ -1,41 +1,40 @@
-//! Rules that are broken on purpose, to see that an oracle notices.
+//! Deliberately injected bugs, which check that the oracles detect them.
 //!
-//! Each is a switch in the glue of this crate, between the mesh's state machines and the simulated
-//! world: the shipped code has none of it. No scenario and no command can turn one on, only a
-//! caller of [`crate::run::Options::broken`].
+//! Each is a switch in this crate's glue between the state machines and the simulation, so the shipped code
+//! contains none. Scenarios and commands can't enable one; only [`crate::run::Options::broken`] can.
 
-/// One broken rule.
+/// An injected bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mutant {
-    /// The disk says that a write is done, and has not begun.
+    /// The disk acknowledges a write before starting it.
     SkipSync,
-    /// A node that is sent an older change signs it again, and so it wins.
+    /// A node that receives an older change signs it again, so that it wins.
     OlderWins,
-    /// A node that starts leaves its tombstones on the disk.
+    /// A starting node does not load its tombstones from the disk.
     ForgetTombstones,
-    /// A message is given to its component whether it was handled before or not.
+    /// A message is delivered to its component even if it was already handled.
     HandleAgain,
-    /// A delivery that got no answer counts as one that was handled.
+    /// A delivery without a response counts as handled.
     LoseMessages,
-    /// Every call may be made again, whatever its link says.
+    /// Every call may be repeated, regardless of its link.
     RepeatEverything,
-    /// Nobody watches a call's deadline.
+    /// Call deadlines are not enforced.
     NoDeadline,
-    /// A node that sees less than half of the mesh takes no changes.
+    /// A node that sees less than half of the mesh refuses changes.
     NeedMajority,
-    /// What runs is never stopped.
+    /// Running components are never stopped.
     NeverStop,
-    /// A connection over which one ping is lost is closed, and its peer given up.
+    /// One lost ping closes the connection and marks its peer as dead.
     SilenceIsDeath,
-    /// No comparison of records is answered.
+    /// Record comparisons get no response.
     NoReconciliation,
-    /// Nobody is dialled a second time.
+    /// No peer is dialled a second time.
     NoRedial,
-    /// Every answer of gossip goes to everybody, five times.
+    /// Every gossip reply is sent to all peers, five times.
     Chatter,
-    /// A node runs timers as if there were no other.
+    /// A node runs timers as if it were the only node.
     RunAlone,
-    /// A node keeps a new version that runs there, whatever becomes of it elsewhere.
+    /// A node never rolls back a new version that runs on it, even if it fails elsewhere.
     NeverGoBack,
     /// A call takes a link whatever the link grants, and its callee's node accepts it.
     IgnoreGrants,
@@ -54,7 +53,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// All of them.
+    /// All mutants.
     pub const ALL: [Self; 22] = [
         Self::SkipSync,
         Self::OlderWins,

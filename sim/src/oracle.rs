@@ -1,5 +1,5 @@
-//! What must hold, whatever goes wrong. Each oracle sees everything that happens, looks at the mesh
-//! now and then and in the end, and names what it found broken. One file each.
+//! Oracles: invariants that must hold under any fault. Each oracle sees every event, inspects the mesh
+//! periodically and at the end, and reports violations. Each has its own file.
 
 mod both_sides;
 mod bounds;
@@ -41,30 +41,30 @@ pub const NAMES: [&str; 13] = [
     "bounds",
 ];
 
-/// At most so many breaches of one oracle are told.
+/// Maximum number of violations reported per oracle.
 const MAX_REPORTED_BREACHES: usize = 20;
 
-/// What an oracle is handed besides what happened.
+/// The context that an oracle receives with each event.
 pub struct Scene<'a> {
     /// The mesh.
     pub mesh: &'a mut SimulatedMesh,
-    /// What it is put through.
+    /// The scenario being run.
     pub scenario: &'a Scenario,
-    /// Since when no fault is there that delays anything; `None` while there is one.
+    /// The time since which no fault that causes delays is active, or `None` while one is.
     pub calm: Option<Time>,
-    /// Since when no fault is there because of which nodes may be taken for dead.
+    /// The time since which no fault that can make live nodes appear dead is active.
     pub whole: Option<Time>,
-    /// Since when each node is up.
+    /// The time since which each node is up.
     pub up: &'a [Option<Time>],
 }
 
 impl Scene<'_> {
-    /// Whether it was calm for so long.
+    /// Whether no fault has caused delays for at least `time`.
     fn is_calm_for(&self, time: Duration) -> bool {
         self.calm.is_some_and(|since| self.mesh.now() >= since.plus(time))
     }
 
-    /// The nodes that are up for so long, and honest.
+    /// The honest nodes that have been up for at least `time`.
     fn steady(&self, time: Duration) -> Vec<usize> {
         let now = self.mesh.now();
         let is_steady = |since: &Option<Time>| since.is_some_and(|since| now >= since.plus(time));
@@ -74,25 +74,25 @@ impl Scene<'_> {
     }
 }
 
-/// Something that should not be.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Breach {
     /// The oracle that found it.
     pub oracle: &'static str,
-    /// When, in virtual microseconds since the run began.
+    /// The time, in virtual microseconds since the run began.
     pub at_micros: u64,
-    /// On which node.
+    /// The node on which it happened.
     pub node: usize,
-    /// Another node that it is about.
+    /// Another node involved.
     pub other: Option<usize>,
-    /// What.
+    /// The description.
     pub text: String,
 }
 
-/// What an oracle found.
+/// The findings of an oracle.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// How often the rule was put to the test.
+    /// Number of times that the invariant was checked.
     checked: u64,
     breaches: Vec<(Time, usize, Option<usize>, String)>,
 }
@@ -110,36 +110,36 @@ impl Findings {
     }
 }
 
-/// One rule.
+/// A check of one invariant.
 pub(crate) trait Oracle {
     /// One of [`NAMES`].
     fn name(&self) -> &'static str;
 
-    /// What it stands for, in a sentence.
+    /// The invariant, as a sentence.
     fn promise(&self, scenario: &Scenario) -> String;
 
-    /// Something happened.
+    /// Observes an event.
     fn see(&mut self, _event: &TimedEvent, _scene: &mut Scene<'_>) {}
 
-    /// Some time has passed.
+    /// Inspects the mesh. Called periodically.
     fn look(&mut self, _scene: &mut Scene<'_>) {}
 
-    /// The run is over.
+    /// Runs the final checks at the end of the run.
     fn end(&mut self, _scene: &mut Scene<'_>) {}
 
     fn findings(&self) -> &Findings;
 }
 
-/// What became of one rule.
+/// The result of one oracle.
 #[derive(Debug, Clone, Serialize)]
 pub struct Verdict {
     /// The oracle.
     pub oracle: &'static str,
-    /// What it stands for.
+    /// The invariant, as a sentence.
     pub promise: String,
-    /// How often that was put to the test.
+    /// Number of times that the invariant was checked.
     pub checked: u64,
-    /// What it found broken.
+    /// The violations found.
     pub breaches: Vec<Breach>,
 }
 
@@ -147,7 +147,7 @@ pub struct Verdict {
 pub(crate) struct Jury(Vec<Box<dyn Oracle>>);
 
 impl Jury {
-    /// All but those that the scenario does not ask.
+    /// Creates all oracles except those that the scenario turns off.
     pub(crate) fn new(scenario: &Scenario) -> Self {
         let all: Vec<Box<dyn Oracle>> = vec![
             Box::<converge::Converge>::default(),
@@ -181,7 +181,7 @@ impl Jury {
         self.0.iter_mut().for_each(|oracle| oracle.end(scene));
     }
 
-    /// How many breaches were found so far.
+    /// Number of violations found so far.
     pub(crate) fn breaches(&self) -> usize {
         self.0.iter().map(|oracle| oracle.findings().breaches.len()).sum()
     }

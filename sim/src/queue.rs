@@ -1,36 +1,35 @@
-//! What happens next.
+//! The event queue.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
 use wattle_mesh_core::time::Time;
 
-/// Things to come are kept in slots of so many microseconds, as a power of two.
+/// Base-2 logarithm of a slot's width in microseconds.
 const WIDTH: u32 = 10;
-/// So many slots: more than eight seconds.
+/// Number of slots. Together they cover more than eight seconds.
 const SLOTS: usize = 1 << 13;
 const WORDS: usize = SLOTS / 64;
-/// So many emptied slots keep their memory.
+/// Number of emptied slots whose allocation is kept for reuse.
 const SPARE: usize = 1 << 10;
 
-/// Things to come, by time, and within one time in the order in which they were put in: so that
-/// nothing is left to chance.
+/// Events ordered by time, and by insertion within the same time, so that the order is deterministic.
 ///
-/// A calendar queue (Brown, "Calendar queues: a fast O(1) priority queue implementation for the
-/// simulation event set problem", 1988): only what comes within the same millisecond is sorted.
+/// A calendar queue (Brown, "Calendar queues: a fast O(1) priority queue implementation for the simulation
+/// event set problem", 1988): only events within the same millisecond are sorted.
 #[derive(Debug)]
 pub struct Queue<T> {
-    /// What comes in this slot, or should have come before it.
+    /// The events of the current slot, and overdue ones.
     due: BinaryHeap<Reverse<Entry<T>>>,
-    /// The slot that is due, counted from the beginning of time.
+    /// The index of the current slot, counted from time zero.
     slot: u64,
-    /// What comes in each of the next slots.
+    /// The events of each upcoming slot.
     slots: Vec<Vec<Entry<T>>>,
-    /// Which of them hold anything.
+    /// A bitmap of the non-empty slots.
     filled: [u64; WORDS],
-    /// Memory of slots that were emptied lately, to be used again while it is at hand.
+    /// Allocations of recently emptied slots, reused while they are still in the cache.
     spare: Vec<Vec<Entry<T>>>,
-    /// What comes after those.
+    /// The events beyond the last slot.
     later: BinaryHeap<Reverse<Entry<T>>>,
     put: u64,
 }
@@ -57,13 +56,13 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Puts something in, to come at that time.
+    /// Schedules an event at `at`.
     pub fn put(&mut self, at: Time, what: T) {
         self.put += 1;
         self.place(Entry { at, order: self.put, what });
     }
 
-    /// Takes the next thing out, if it comes by `end`.
+    /// Removes the next event, if it is due by `end`.
     pub fn take(&mut self, end: Time) -> Option<(Time, T)> {
         while self.due.is_empty() {
             let next = self.next_slot()?;
@@ -101,7 +100,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// The next slot in which anything comes.
+    /// The next non-empty slot.
     fn next_slot(&self) -> Option<u64> {
         let later = self.later.peek().map(|Reverse(entry)| slot_of(entry.at));
         let soon = self.next_filled();
@@ -110,7 +109,7 @@ impl<T> Queue<T> {
 
     fn next_filled(&self) -> Option<u64> {
         let from = index(self.slot + 1);
-        // From this word on to itself again, whose first bits come last.
+        // Wrap around to the starting word, whose first bits come last.
         for step in 0..=WORDS {
             let at = (from / 64 + step) % WORDS;
             let first = u64::MAX << (from % 64);
@@ -197,7 +196,7 @@ mod tests {
     }
 
     proptest! {
-        /// As a plain heap gives them, whatever is put in between, however far off, or in the past.
+        /// The order matches a plain heap, with interleaved insertions of near, distant and past events.
         #[test]
         fn the_order_is_that_of_a_heap(
             steps in prop::collection::vec(

@@ -1,5 +1,5 @@
-//! A page about one run, for somebody who did not write Wattle: one file, nothing loaded from
-//! anywhere, light or dark as the browser asks.
+//! The HTML report of a run, for readers who don't know Wattle's internals. It is one self-contained file that
+//! follows the browser's light or dark theme.
 
 mod curve;
 mod page;
@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 use crate::run::Outcome;
 use crate::scenario::Scenario;
 
-/// The page.
+/// Renders the report.
 pub fn html(scenario: &Scenario, outcome: &Outcome) -> String {
     let mut body = String::new();
     let broken: usize = outcome.verdicts.iter().filter(|v| !v.breaches.is_empty()).count();
@@ -147,7 +147,7 @@ fn around(outcome: &Outcome) -> String {
     )
 }
 
-/// Text as HTML.
+/// Escapes text for HTML.
 fn text(plain: &str) -> String {
     plain.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
@@ -182,7 +182,7 @@ mod tests {
         let scenario = Scenario::parse("s.toml", SCENARIO, &|name| Err(name.into())).unwrap();
         let outcome = run(&scenario, &Options::default(), |_| {});
         let page = html(&scenario, &outcome);
-        // What SVG calls its language is the only address, and is not fetched.
+        // The report refers to no URL.
         assert!(!page.contains("http://") && !page.contains("https://"));
         assert!(
             !page.contains("<script src") && !page.contains("<link") && !page.contains("@import")

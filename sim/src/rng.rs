@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rand::{Rng as _, RngCore};
 
-/// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014):
-/// owned by this crate, so that a seed means the same run whatever version of `rand` is built in.
+/// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014). Implemented
+/// here so that a seed gives the same run with any version of `rand`.
 #[derive(Debug, Clone)]
 pub struct Seeded(u64);
 
@@ -15,7 +15,7 @@ impl Seeded {
         Self(seed)
     }
 
-    /// A random duration of at most `interval`, so that not all nodes do the same at once.
+    /// A random duration of at most `interval`, used as jitter between nodes.
     pub fn up_to(&mut self, interval: Duration) -> Duration {
         let micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(self.random_range(0..=micros))

@@ -1,5 +1,4 @@
-//! One run of a scenario: sets the mesh up, does what the scenario says when it says so, and asks
-//! the oracles.
+//! Runs a scenario: sets up the mesh, executes the scenario's timeline, and consults the oracles.
 
 mod active_faults;
 mod record;
@@ -24,50 +23,50 @@ use crate::simulated_mesh::SimulatedMesh;
 use crate::simulated_mesh::event::SimEvent;
 use crate::wasm::Code;
 
-/// What is noted when a node gets another disk.
+/// The trace text for a replaced disk.
 pub(crate) const NEW_DISK: &str = "its disk is another one";
 
-/// How a scenario is run.
+/// Options of a run.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// The seed; the scenario's own if none is given.
     pub seed: Option<u64>,
-    /// Faults beside those of the scenario.
+    /// Faults in addition to those of the scenario.
     pub faults: Vec<Fault>,
-    /// The real components of the scenario's apps, where they are to be run.
+    /// The compiled components of the scenario's apps, if real ones are to run.
     pub code: Option<Code>,
-    /// A rule that is broken on purpose.
+    /// A deliberately injected bug.
     pub broken: Option<Mutant>,
-    /// What the connections between nodes are.
+    /// The connection model.
     pub fidelity: Fidelity,
-    /// Whether to end with the first breach.
+    /// Whether to stop at the first violation.
     pub stop_early: bool,
 }
 
-/// What came of a run.
+/// The outcome of a run.
 #[derive(Debug, Clone, Serialize)]
 pub struct Outcome {
     /// The scenario.
     pub scenario: String,
     /// The seed.
     pub seed: u64,
-    /// The hash of everything that happened: the same for the same scenario and seed.
+    /// The hash of all events. It is the same for the same scenario and seed.
     pub trace: String,
-    /// How many things happened.
+    /// Number of events.
     pub events: u64,
-    /// How long the run was, in virtual seconds.
+    /// The duration of the run, in virtual seconds.
     pub virtual_seconds: u64,
-    /// What each oracle found.
+    /// The result of each oracle.
     pub verdicts: Vec<Verdict>,
     /// The names of the nodes.
     pub nodes: Vec<String>,
-    /// What was sent by all nodes, in bytes.
+    /// The bytes sent by all nodes.
     pub bytes: Bytes,
-    /// What each node has sent, in bytes.
+    /// The bytes sent by each node.
     pub node_bytes: Vec<u64>,
-    /// How things went.
+    /// Counts of edits, messages and calls.
     pub counts: Counts,
-    /// How many requests from outside had which status, where real components run.
+    /// Number of responses to external requests by HTTP status, when real components run.
     pub responses: BTreeMap<u16, u64>,
     /// The responses of real components to requests with `at`, by the request's index in [`Scenario::load`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -75,24 +74,24 @@ pub struct Outcome {
     /// The components that each node ran at the time of each request with `at`, and at the end.
     #[serde(skip)]
     pub placements: BTreeMap<Duration, Vec<Vec<ComponentId>>>,
-    /// For how many times each node ran each timer.
+    /// Number of runs of each timer on each node.
     pub timers: BTreeMap<String, BTreeMap<String, u64>>,
     /// The apps whose new version has failed, each with the reason.
     pub failed_updates: BTreeMap<String, String>,
-    /// How the mesh was, from time to time.
+    /// Periodic samples of the mesh's state.
     pub samples: Vec<Sample>,
-    /// What nodes thought of each other, when that changed.
+    /// Changes in the nodes' views of each other's status.
     #[serde(rename = "thoughts")]
     pub status_changes: Vec<StatusChange>,
-    /// When faults began and ended.
+    /// The starts and ends of faults.
     pub faults: Vec<Line>,
-    /// What happened before the first breach, on the nodes that it is about.
+    /// The events before the first violation, on the nodes involved.
     pub around: Vec<Line>,
-    /// What these nodes held and thought then.
+    /// The state of those nodes at that time.
     pub views: Vec<String>,
 }
 
-/// What was sent, in bytes.
+/// Bytes sent, by kind of traffic.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Bytes {
     /// Records.
@@ -105,14 +104,14 @@ pub struct Bytes {
     pub other: u64,
 }
 
-/// How many of what there was.
+/// Counts of the operations in a run.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Counts {
     /// Changes that were acknowledged.
     pub edits: u64,
     /// Changes that were refused.
     pub edits_refused: u64,
-    /// Messages that were taken from publishers.
+    /// Messages accepted from publishers.
     pub published: u64,
     /// Messages that were handled, counted for each group.
     pub handled: u64,
@@ -122,24 +121,24 @@ pub struct Counts {
     pub answered: u64,
     /// Calls that real components executed.
     pub executed: u64,
-    /// What was refused because no honest node sends it.
+    /// Input that was refused because no honest node sends it.
     pub refused: u64,
 }
 
 impl Outcome {
-    /// Whether every rule held.
+    /// Whether every invariant held.
     pub fn is_good(&self) -> bool {
         self.verdicts.iter().all(|verdict| verdict.breaches.is_empty())
     }
 
-    /// The first breach.
+    /// The first violation.
     pub fn first_breach(&self) -> Option<&crate::oracle::Breach> {
         let breaches = self.verdicts.iter().flat_map(|verdict| &verdict.breaches);
         breaches.min_by_key(|breach| breach.at_micros)
     }
 }
 
-/// Runs a scenario. `progress` is told the virtual time from time to time.
+/// Runs a scenario. Calls `progress` periodically with the virtual time.
 pub fn run(scenario: &Scenario, options: &Options, mut progress: impl FnMut(Duration)) -> Outcome {
     let seed = options.seed.unwrap_or(scenario.seed);
     let mut run = Run::new(scenario, seed, options);
@@ -166,7 +165,7 @@ pub fn run(scenario: &Scenario, options: &Options, mut progress: impl FnMut(Dura
     run.outcome(seed)
 }
 
-/// Where what is new in an app can't be started.
+/// The nodes on which each new component version fails to start.
 fn refused(scenario: &Scenario) -> BTreeMap<Digest, BTreeSet<NodeId>> {
     let ids: Vec<NodeId> = SimulatedMesh::ids_of(scenario.nodes.len()).collect();
     let (mut known, mut refused) = (BTreeSet::new(), BTreeMap::new());
@@ -237,7 +236,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Lets time pass, and shows the oracles what happened.
+    /// Advances time, and passes the events to the oracles.
     fn until(&mut self, at: Time) {
         self.mesh.run_until(at);
         self.drain();
@@ -279,7 +278,7 @@ impl<'a> Run<'a> {
         self.recorder.keep_placement(&self.mesh);
     }
 
-    /// Asks the oracles. True if they have found the first breach now.
+    /// Consults the oracles. Returns true if they have just found the first violation.
     fn ask(&mut self, ask: impl FnOnce(&mut Jury, &mut Scene<'_>)) -> bool {
         let before = self.jury.breaches();
         let mut scene = Scene {
@@ -293,7 +292,7 @@ impl<'a> Run<'a> {
         before == 0 && self.jury.breaches() > 0
     }
 
-    /// Keeps what happened before the first breach, and what both nodes held.
+    /// Saves the events before the first violation, and the state of the nodes involved.
     fn first_breach(&mut self) {
         let verdicts = self.jury.verdicts(self.scenario);
         let breaches = verdicts.iter().flat_map(|verdict| &verdict.breaches);
@@ -339,7 +338,7 @@ impl<'a> Run<'a> {
         let on = declared.on.iter().find(|number| self.mesh.is_up(*number));
         match on {
             Some(number) => _ = self.mesh.declare(number, &declared.app, &declared.update),
-            // Nobody is there to take it: again in a moment.
+            // No node is up to accept it, so retry shortly.
             None => {
                 let later = self.mesh.now().plus(Duration::from_secs(1));
                 self.timeline.put(later, Act::Declare(index));

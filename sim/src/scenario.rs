@@ -1,6 +1,5 @@
-//! What a person writes (TOML) to have a mesh rehearsed: nodes, links, apps, load, what goes wrong
-//! when, and what must hold. Read as a manifest is: everything wrong is an error that points at
-//! line and column.
+//! Scenario files (TOML): nodes, links, apps, load, faults and expectations. As in a manifest, every error
+//! points at a line and column.
 
 mod app;
 mod fault;
@@ -26,55 +25,55 @@ use crate::simulated_mesh::fabric::{Link, Quality};
 use crate::simulated_mesh::nodes::NodeSet;
 use crate::simulated_mesh::{CallPlan, Plan, RequestPlan};
 
-/// Gives the name and the text of a file that a scenario names, or says why it can't be read.
+/// Returns the name and text of a file that a scenario refers to, or the reason why it can't be read.
 pub type Read<'a> = dyn Fn(&str) -> Result<(String, String), String> + 'a;
 
-/// A checked scenario.
+/// A validated scenario.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// What it is called.
+    /// The name.
     pub name: String,
-    /// What it is about, for a person.
+    /// The description.
     pub about: String,
-    /// How long it runs, in virtual time.
+    /// The duration, in virtual time.
     pub run: Duration,
-    /// The seed, if none is given.
+    /// The default seed.
     pub seed: u64,
-    /// By how much everything that a node does at intervals is slowed down.
+    /// The factor by which a node's periodic tasks are slowed down.
     pub pace: u32,
-    /// Whether nodes gossip.
+    /// Whether nodes gossip. Without gossip, each knows only the peers that it is connected to.
     pub gossip: bool,
-    /// By whose code they do.
+    /// The gossip implementation.
     pub gossip_by: GossipBy,
     /// The nodes.
     pub nodes: Vec<Plan>,
-    /// When each starts.
+    /// The start time of each node.
     pub starts: Vec<Duration>,
     /// The groups that they belong to, by name.
     pub groups: BTreeMap<String, NodeSet>,
-    /// Sets of nodes with a translator of addresses in front.
+    /// Sets of nodes behind a NAT.
     pub nats: Vec<NodeSet>,
-    /// How links are that nothing else is said of.
+    /// The default link quality.
     pub usual: Quality,
-    /// Links that are otherwise.
+    /// Links with a different quality.
     pub links: Vec<Link>,
-    /// What is declared, when and where.
+    /// The app declarations, each with its time and node.
     pub apps: Vec<Declared>,
-    /// How components behave.
+    /// The behaviour of stub components.
     pub behaviours: BTreeMap<ComponentId, Behaviour>,
-    /// The components that are made up where others are real ones.
+    /// The components that remain stubs when real ones run.
     pub made_up: BTreeSet<ComponentId>,
-    /// The hosts outside of the mesh that components may ask, by name.
+    /// The external hosts that components may call, by name.
     pub outside: BTreeMap<String, OutsideHost>,
-    /// What is done all the time.
+    /// The workload.
     pub load: Vec<Load>,
-    /// What goes wrong.
+    /// The faults.
     pub faults: Vec<Fault>,
-    /// What must hold.
+    /// The expectations.
     pub expect: Expect,
 }
 
-/// An app that is declared.
+/// A declaration of an app.
 #[derive(Debug, Clone)]
 pub struct Declared {
     /// The app.
@@ -83,72 +82,72 @@ pub struct Declared {
     pub files: BTreeMap<LocalName, PathBuf>,
     /// The files of the adapters of each component.
     pub adapters: BTreeMap<LocalName, Vec<PathBuf>>,
-    /// What it has to prove where an earlier version runs.
+    /// The update policy, if an earlier version runs.
     pub update: UpdatePolicy,
-    /// The nodes on which what is new in it can't be started.
+    /// The nodes on which its new component versions fail to start.
     pub fails_on: NodeSet,
-    /// When.
+    /// The time of the declaration.
     pub at: Duration,
-    /// On which of these nodes: on one.
+    /// The candidate nodes, of which one is used.
     pub on: NodeSet,
 }
 
 /// An action that is done once or repeatedly, each time on one of some nodes.
 #[derive(Debug, Clone)]
 pub struct Load {
-    /// On one of these.
+    /// The candidate nodes, of which one is used.
     pub on: NodeSet,
     /// The average interval, or `None` for a single action at `start`.
     pub every: Option<Duration>,
-    /// From when.
+    /// The start time.
     pub start: Duration,
-    /// Until when.
+    /// The end time.
     pub until: Duration,
-    /// What.
+    /// The action.
     pub what: LoadKind,
 }
 
-/// What is done.
+/// The kind of action in a load.
 #[derive(Debug, Clone)]
 pub enum LoadKind {
     /// A call.
     Call(CallPlan),
-    /// A request over HTTP from outside of the mesh.
+    /// An HTTP request from outside the mesh.
     Request(RequestPlan),
     /// A durable message.
     Publish {
-        /// What about.
+        /// The subject.
         subject: Subject,
-        /// How large, in bytes.
+        /// The size, in bytes.
         size: usize,
-        /// What it says, where a real component reads it.
+        /// The body, if a real component reads it.
         text: Option<Arc<str>>,
     },
-    /// A change of a record: a configuration value, or where a link goes.
+    /// A change of a record: a configuration value, or the target of a link.
     Edit {
-        /// Of one of so many keys.
+        /// Number of keys to choose from.
         keys: u32,
-        /// How often it is a delete, in millionths.
+        /// The share of deletes, in millionths.
         deletes_ppm: u32,
     },
 }
 
-/// What must hold. Times count from when the last fault is over.
+/// The expectations of a scenario. Times count from the end of the last fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expect {
-    /// Until all nodes hold every acknowledged record.
+    /// Time until all nodes hold every acknowledged record.
     pub converge: Duration,
-    /// Until every message is handled.
+    /// Time until every message is handled.
     pub deliver: Duration,
-    /// Until what is declared runs as often as it should.
+    /// Time until every declared component has the right number of replicas.
     pub place: Duration,
-    /// As long as not more than this is lost, in millionths, nobody is taken for dead.
+    /// The packet loss up to which no live node may be considered dead, in millionths.
     pub loss_ppm: u32,
-    /// What a node sends at most, in bytes per second over a minute.
+    /// Maximum traffic of a node, in bytes per second over a minute.
     pub bytes: u64,
-    /// How many records a node holds at most.
+    /// Maximum number of records on a node.
     pub records: usize,
-    /// Oracles that are not asked, by name.
+    /// The names of the disabled oracles.
     pub off: Vec<String>,
 }
 
@@ -166,19 +165,19 @@ impl Default for Expect {
     }
 }
 
-/// Why a scenario is not run.
+/// An error from loading a scenario.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
     /// A file can't be read.
     #[error("can't read the scenario {file}: {error}")]
     Read {
-        /// Which.
+        /// The file.
         file: String,
-        /// Why.
+        /// The cause.
         error: std::io::Error,
     },
-    /// Something in it is wrong.
+    /// The scenario is invalid.
     #[error(transparent)]
     Wrong(#[from] ScenarioError),
 }
@@ -201,8 +200,8 @@ impl Scenario {
         Ok(Self::parse(&file, &text, &read)?)
     }
 
-    /// Reads a scenario's text. `file` is its name in errors; `read` gives the name and the text of
-    /// a manifest that it names.
+    /// Parses a scenario. `file` is its name in errors; `read` returns the name and text of a manifest that it
+    /// refers to.
     pub fn parse(file: &str, text: &str, read: &Read<'_>) -> Result<Self, ScenarioError> {
         parse::scenario(file, text, read)
     }

@@ -1,9 +1,8 @@
-//! A mesh in a box: nodes with every state machine of `mesh::core`, on a network, disks and clocks
-//! that are made up from a seed.
+//! The simulated mesh: nodes with every state machine of `mesh::core`, on a network, disks and clocks that are
+//! simulated from a seed.
 //!
-//! One thread, one queue of events, one source of randomness. What happens is noted in a
-//! [`trace`](crate::trace) whose hash is the same whenever the seed is, and as [`TimedEvent`] for
-//! the oracles and the report.
+//! It has one thread, one event queue and one random source. Events are recorded in a [`trace`](crate::trace),
+//! whose hash is the same for the same seed, and as [`TimedEvent`]s for the oracles and the report.
 
 pub mod clock;
 mod dialling;
@@ -61,15 +60,15 @@ pub struct SimulatedMesh {
     fabric: Fabric,
     settings: Arc<Settings>,
     nodes: Vec<Node>,
-    /// Whether they began with several versions.
+    /// Whether the nodes began with several versions.
     is_mixed: bool,
     numbers: BTreeMap<NodeId, usize>,
     by_address: BTreeMap<String, usize>,
     pipes: Slots<Pipe>,
-    /// The connections, where they are real ones and not pipes.
+    /// The QUIC connections, if they are used instead of pipes.
     quic: Option<quic::Net>,
     next_pipe: u64,
-    /// When which node last dialled which together with it: what opens a NAT.
+    /// The time of the last hole punching attempt between two nodes, which opens a NAT.
     unfinished_handshakes: BTreeMap<(usize, usize), Time>,
     next_call: u64,
     queue: Queue<Event>,
@@ -80,26 +79,26 @@ pub struct SimulatedMesh {
     record_loss_ppm: u32,
     /// Number of messages with a record that was not yet on the sender's disk.
     premature_sends: u64,
-    /// What machines want done is collected here, again and again.
+    /// A reusable buffer for the machines' effects.
     effects: Vec<Effect>,
-    /// What one node has found signed, the next need not find out again.
+    /// Signatures verified by one node, so that the others need not verify them again.
     checked: Remembered,
 }
 
-/// What was sent so far, by all nodes.
+/// The traffic of all nodes so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traffic {
-    /// How many messages, of all kinds but the two below.
+    /// Number of messages, except pings and handshakes.
     pub messages: u64,
-    /// How many of them were of the plane of records.
+    /// Number of those messages that were about records.
     pub record_messages: u64,
-    /// How many pings of connections and answers to them.
+    /// Number of pings and their responses.
     pub pings: u64,
-    /// How many packets for handshakes: four of each side that takes part.
+    /// Number of handshake packets: four from each side that takes part.
     pub dials: u64,
     /// Bytes of records.
     pub records: u64,
-    /// Those of them that went from one cell to another.
+    /// Bytes of records that crossed between cells.
     pub records_between_cells: u64,
     /// Bytes of gossip.
     pub gossip: u64,
@@ -120,24 +119,24 @@ struct Node {
     known_peers: Option<Arc<BTreeSet<NodeId>>>,
     /// All nodes of the mesh.
     members: Arc<BTreeSet<NodeId>>,
-    /// The newest version of the wire that it reads from its next start on.
+    /// The newest wire version that the node reads from its next start.
     reads: u16,
     clocks: Clocks,
     disk: Disk,
-    /// How long a write takes.
+    /// The duration of a disk write.
     disk_takes: Duration,
-    /// The last flush that was begun or is to begin: from when, until when.
+    /// The start and end of the last flush, which may still be ahead.
     flush: (Time, Time),
-    /// How much later everything reaches it.
+    /// The extra delay of all its input.
     slow: Duration,
     is_hostile: bool,
     machine: Option<Box<Machine>>,
-    /// Counts its starts and stops, so that what was meant for an earlier life is dropped.
+    /// Counts starts and stops, so that events for an earlier incarnation are dropped.
     life: u64,
     bytes: u64,
 }
 
-/// What is to happen.
+/// A scheduled event.
 #[derive(Debug)]
 enum Event {
     Node { to: usize, life: u64, what: ForNode },
@@ -150,10 +149,10 @@ enum Event {
     Established { from: (usize, u64), to: (usize, u64), target: Target },
 }
 
-/// What is to happen to one node, if it is still the same life of it.
+/// A scheduled event for one node. It is dropped if the node has restarted since.
 #[derive(Debug)]
 enum ForNode {
-    /// What it wanted to be woken for, and when, by its own clock.
+    /// A requested wake-up, with its time on the node's clock.
     Wake(Time, Wake),
     Synced(u64),
     Written {
@@ -168,14 +167,14 @@ enum ForNode {
     },
 }
 
-/// Where a node is reached.
+/// The address of a node.
 pub(crate) fn address(node: NodeId) -> String {
     let bytes: [u8; 8] = node.as_bytes().first_chunk().copied().unwrap_or_default();
     format!("sim/{:016x}", u64::from_be_bytes(bytes))
 }
 
 impl SimulatedMesh {
-    /// A mesh of these nodes, all down, with links that are all so.
+    /// Creates a mesh of these nodes, all down, with `usual` as the quality of all links.
     pub fn new(seed: u64, plans: &[Plan], usual: Quality, settings: Settings) -> Self {
         let keys: Vec<Arc<SigningKey>> = Self::keys_of(plans.len()).map(Arc::new).collect();
         let ids: Vec<NodeId> = keys.iter().map(|key| NodeId::from_bytes(key.public())).collect();
@@ -242,7 +241,7 @@ impl SimulatedMesh {
         Self::keys_of(count).map(|key| NodeId::from_bytes(key.public()))
     }
 
-    /// Lets time pass.
+    /// Advances time until `end`.
     pub fn run_until(&mut self, end: Time) {
         self.remembering(|mesh| {
             while let Some((at, event)) = mesh.queue.take(end) {
@@ -253,12 +252,12 @@ impl SimulatedMesh {
         self.now = self.now.max(end);
     }
 
-    /// Lets `time` pass.
+    /// Advances time by `time`.
     pub fn run_for(&mut self, time: Duration) {
         self.run_until(self.now.plus(time));
     }
 
-    /// Lets time pass in steps until `is_done`. Returns how long that took, or `None` after `limit`.
+    /// Advances time in steps until `is_done`. Returns the elapsed time, or `None` after `limit`.
     pub fn wait_for(
         &mut self,
         step: Duration,
@@ -275,7 +274,7 @@ impl SimulatedMesh {
         Some(self.now.since(start))
     }
 
-    /// Does something during which no signature is checked that was found good before.
+    /// Runs `act` with the cache of verified signatures.
     fn remembering<T>(&mut self, act: impl FnOnce(&mut Self) -> T) -> T {
         let mut checked = std::mem::take(&mut self.checked);
         let done = checked.during(|| act(self));
@@ -283,12 +282,12 @@ impl SimulatedMesh {
         done
     }
 
-    /// Changes a record at a node, as a person would. False if it is down.
+    /// Changes a record at a node, as a user would. Returns false if the node is down.
     pub fn edit(&mut self, number: usize, key: RecordKey, body: RecordBody) -> bool {
         self.remembering(|mesh| mesh.with(number, |machine, cx| machine.edit(key, body, cx)))
     }
 
-    /// Declares an app at a node, as a person would; one that runs already is updated. False if it is down.
+    /// Declares or updates an app at a node, as a user would. Returns false if the node is down.
     pub fn declare(&mut self, number: usize, app: &App, policy: &UpdatePolicy) -> bool {
         self.remembering(|mesh| mesh.with(number, |machine, cx| machine.declare(app, policy, cx)))
     }
@@ -298,13 +297,13 @@ impl SimulatedMesh {
         self.with(number, |machine, cx| _ = machine.publish(subject, size, None, None, cx))
     }
 
-    /// The same with a body that a real component reads.
+    /// Publishes a durable message with a body that a real component reads.
     pub fn publish_body(&mut self, number: usize, subject: &Subject, body: Arc<[u8]>) -> bool {
         self.with(number, |machine, cx| _ = machine.publish(subject, 0, Some(body), None, cx))
     }
 
-    /// Makes a call at a node: of `to`, or where a link of `from` leads. False if it is down or stops, or if
-    /// `from` does not run there.
+    /// Makes a call at a node, to `to` or along a link of `from`. Returns false if the node is down or
+    /// stopping, or if `from` does not run there.
     pub fn call(&mut self, number: usize, what: &CallPlan) -> bool {
         self.next_call += 1;
         let calling = Calling {
@@ -369,7 +368,7 @@ impl SimulatedMesh {
         }
     }
 
-    /// Wakes a node, unless its clock runs slower than when that was planned: then later.
+    /// Wakes a node, or reschedules the wake-up if its clock has slowed down since.
     fn wake(&mut self, number: usize, at: Time, what: Wake) {
         let Some(node) = self.nodes.get(number) else { return };
         if node.clocks.local(self.now) < at {
@@ -379,7 +378,7 @@ impl SimulatedMesh {
         self.with(number, |machine, cx| machine.wake(what, cx));
     }
 
-    /// Lets a node's machine do something, and does what it then wants done. False if it is down.
+    /// Runs `act` on a node's machine, and executes the effects. Returns false if the node is down.
     fn with(&mut self, number: usize, act: impl FnOnce(&mut Machine, &mut Cx<'_>)) -> bool {
         let Self { nodes, rng, now, effects, .. } = self;
         let Some(node) = nodes.get_mut(number) else { return false };
@@ -436,7 +435,7 @@ impl SimulatedMesh {
         let Some(node) = self.nodes.get_mut(number) else { return };
         let takes = node.disk_takes + jitter;
         let (begins, ends) = &mut node.flush;
-        // What is asked for during a flush goes with the next one.
+        // A write requested during a flush joins the next one.
         match () {
             () if now >= *ends => (*begins, *ends) = (now, now.plus(takes)),
             () if now >= *begins => (*begins, *ends) = (*ends, ends.plus(takes)),

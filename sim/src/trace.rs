@@ -1,23 +1,23 @@
-//! What happened, as one hash: two runs are equal exactly when theirs are.
+//! A hash of all events. Two runs are equal exactly when their hashes are.
 
 use std::fmt::{self, Write as _};
 
 use wattle_contracts::id::Digest;
 use wattle_mesh_core::time::Time;
 
-/// So much is hashed at once.
+/// Number of bytes hashed at once.
 const BLOCK: usize = 16 * 1024;
 
-/// The hash of everything that was noted so far.
+/// The hash of all events recorded so far.
 #[derive(Debug, Clone)]
 pub struct Trace {
     hash: Digest,
     events: u64,
-    /// What is not hashed yet.
+    /// The bytes that are not hashed yet.
     pending: Text,
 }
 
-/// Text that bytes can be put into.
+/// A buffer for both formatted text and bytes.
 #[derive(Debug, Clone, Default)]
 struct Text(Vec<u8>);
 
@@ -35,7 +35,7 @@ impl Default for Trace {
 }
 
 impl Trace {
-    /// Notes an event: what it is, and the bytes that it carries.
+    /// Records an event's description and payload.
     pub fn note(&mut self, event: fmt::Arguments<'_>, bytes: &[u8]) {
         let before = self.pending.0.len();
         let _ = self.pending.write_fmt(event);
@@ -44,7 +44,7 @@ impl Trace {
         self.end(before, bytes);
     }
 
-    /// Notes what happens often, and is told by numbers.
+    /// Records a frequent event as numbers.
     pub fn note_numbers(&mut self, numbers: &[u64]) {
         let before = self.pending.0.len();
         for number in numbers {
@@ -53,7 +53,7 @@ impl Trace {
         self.end(before, &[]);
     }
 
-    /// Notes that a message is sent by a node, or comes to it, over a connection.
+    /// Records that a node sent or received a message over a connection.
     pub fn note_message(&mut self, at: Time, pipe: u64, node: usize, bytes: &[u8]) {
         let before = self.pending.0.len();
         for number in [micros(at), pipe, node as u64] {
@@ -78,13 +78,13 @@ impl Trace {
         Digest::of(&[self.hash.as_bytes().as_slice(), &self.pending.0].concat())
     }
 
-    /// How many events were noted.
+    /// Number of recorded events.
     pub fn events(&self) -> u64 {
         self.events
     }
 }
 
-/// A moment as a number.
+/// Converts a time to microseconds.
 pub(crate) fn micros(at: Time) -> u64 {
     u64::try_from(at.elapsed().as_micros()).unwrap_or(u64::MAX)
 }

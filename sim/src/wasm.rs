@@ -1,11 +1,10 @@
-//! Real components in the place of made-up ones: run by wasmtime, in virtual time.
+//! Runs real components instead of stubs, with wasmtime in virtual time.
 //!
-//! A simulated node polls its components by hand, from the one loop that everything else runs in.
-//! No thread and no clock of the machine is asked: what a component computes is counted as fuel,
-//! and [`NANOS_PER_FUEL`] nanoseconds of virtual time pass for each unit of it, in steps of
-//! [`wattle_runtime::Engine::FUEL_PER_STEP`]; what it calls goes the way that any call of a simulated node goes;
-//! its clocks are the node's, and its randomness comes from the seed. So the same seed is the same
-//! run, down to what each component returned.
+//! A simulated node polls its components from the simulator's event loop, without threads or the machine's
+//! clock. Computation is measured as fuel: each unit takes [`NANOS_PER_FUEL`] nanoseconds of virtual time, in
+//! steps of [`wattle_runtime::Engine::FUEL_PER_STEP`]. A component's calls take the same path as any simulated
+//! call, its clocks are the node's, and its randomness comes from the seed. So the same seed gives the same
+//! run, including each component's results.
 
 mod code;
 mod compiler;
@@ -30,35 +29,35 @@ pub use self::store::{
 use wattle_contracts::call::{CallError, ErrorKind};
 pub(crate) use wattle_runtime::{IncomingMessage as Message, TimerFiring};
 
-/// So much virtual time passes for one unit of fuel, which is about one instruction.
+/// Virtual time per unit of fuel, which is about one instruction.
 pub const NANOS_PER_FUEL: u64 = 1;
 
-/// What a call gives to whom it calls.
+/// The input of a call.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Input {
-    /// Nothing that anybody reads: the callee is made up.
+    /// No input: the callee is a stub.
     #[default]
     Nothing,
-    /// Values, as a person writes them (WAVE).
+    /// Values in WAVE text.
     Text(Arc<str>),
-    /// Values, as they travel between nodes.
+    /// Values in their wire encoding.
     Bytes(Arc<[u8]>),
     /// A message.
     Message(Arc<Message>),
-    /// One of the times at which a timer is due.
+    /// A firing of a timer.
     Timer(Arc<TimerFiring>),
-    /// A request over HTTP ([`http`]).
+    /// An HTTP request ([`http`]).
     Http(Arc<[u8]>),
     /// A request to a store.
     Store(Arc<StoreCall>),
-    /// Nothing, as nothing is called: an instance is made.
+    /// No call: the component is only instantiated.
     Instantiate,
 }
 
-/// What a call gives back: nothing where the callee is made up.
+/// The output of a call. Empty if the callee is a stub.
 pub(crate) type Output = Arc<[u8]>;
 
-/// So much of virtual time does so much fuel take.
+/// Converts fuel to virtual time.
 fn time_of(fuel: u64) -> std::time::Duration {
     std::time::Duration::from_nanos(fuel.saturating_mul(NANOS_PER_FUEL))
 }

@@ -1,4 +1,4 @@
-//! What is not, or not any more, what a trusted publisher has signed does not run.
+//! Only artifacts signed by a currently trusted publisher run.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ async fn trust(node: &TestNode, publisher: &Publisher, name: &str, rules: &[&str
     node.verb(add.iter().chain(rules)).await.ok()
 }
 
-/// Waits until `node` does not run `component`, and `asked` says why.
+/// Waits until `node` does not run `component`, and `asked` reports the reason.
 async fn refused(asked: &TestNode, component: &str, node: &TestNode, why: &[&str]) {
     eventually("it is refused, and that is said", PATIENCE, async || {
         let apps = asked.apps().await;
@@ -50,7 +50,7 @@ async fn what_runs_stops_when_its_publisher_or_a_rule_goes() {
     let listed = b.verb(["publisher", "ls"]).await.ok();
     assert!(listed.contains("acme") && listed.contains("everything"), "{listed}");
 
-    // A narrower rule: it stops, and every node says why.
+    // With a narrower rule it stops, and every node reports why.
     let said = trust(&b, &publisher, "acme", &["--app", "shop-*"]).await;
     assert!(said.contains("store/echo") && said.contains("rule: app"), "{said}");
     refused(&a, "store/echo", &b, &["`acme`", "rule: app"]).await;
@@ -58,14 +58,14 @@ async fn what_runs_stops_when_its_publisher_or_a_rule_goes() {
     assert!(table.contains("fails on") && table.contains("rule: app"), "{table}");
     assert!(a.call("store/echo", "echo", "[1]").await.is_err());
 
-    // One that leaves out what the component exports.
+    // A rule that omits the component's exports.
     let said = trust(&b, &publisher, "acme", &["--contract", "example:other"]).await;
     assert!(said.contains("store/echo") && said.contains("rule: contract"), "{said}");
     refused(&a, "store/echo", &b, &["`acme`", "rule: contract"]).await;
     let said = a.apply(&manifest).await.refused();
     assert!(said.contains("rule: contract"), "{said}");
 
-    // Back again; then somebody else has it for itself; then the publisher goes.
+    // Restore the rule, then reserve it for another publisher, then remove the publisher.
     trust(&a, &publisher, "acme", &["--app", "store"]).await;
     a.sees_running("store/echo", &[&b]).await;
     let other = Publisher::new(mesh.folder().join("other.key")).await;
@@ -99,7 +99,7 @@ async fn a_signature_beside_the_file_counts_and_one_byte_changed_does_not_run() 
     let inspected = command::wattle(inspect()).await.ok();
     let signed = format!("signed by {}", mesh.publisher().public());
     assert!(inspected.contains(&signed) && !inspected.contains("BAD"), "{inspected}");
-    // With each contract what it is made of, the beginning of it at least.
+    // Each contract is listed with at least the start of its definition.
     let json: Value = command::wattle(inspect().chain(["--json".into()])).await.json();
     let echo = &json["exports"][0];
     let (_, digits) = echo["fingerprint"].as_str().unwrap().split_once("sha256:").unwrap();
@@ -139,7 +139,7 @@ wasm = "misbehave.wasm"
     let [one, other] = &files[..] else { panic!("two files of code: {files:?}") };
     let (first, second) = (fs::read(one).unwrap(), fs::read(other).unwrap());
     node.kill();
-    // Both are genuine, each under the other's name.
+    // Swap two genuine files.
     fs::write(one, &second).unwrap();
     fs::write(other, &first).unwrap();
     node.restart().await;
@@ -149,10 +149,10 @@ wasm = "misbehave.wasm"
     assert_eq!(node.call("two/misbehave", "recurse", "0").await.unwrap(), "1");
     let log = node.process().log();
     assert!(log.matches("compiling again").count() >= 2, "{log}");
-    // What stands there now is what was compiled again: each under its own name.
+    // Both were recompiled, each under its own name.
     assert_ne!(fs::read(one).unwrap(), second);
 
-    // And one byte of an artifact: it is not what was asked for any more.
+    // With one byte changed, an artifact no longer matches its digest.
     node.kill();
     let artifacts = fs::read_dir(node.data().join("artifacts")).unwrap();
     for file in artifacts.map(|file| file.unwrap().path()) {
@@ -176,7 +176,7 @@ fn node_data(node: &TestNode) -> &std::path::Path {
     node.data()
 }
 
-/// Names become parts of paths and of addresses: nothing but a name is taken for one.
+/// Names become parts of paths and addresses, so only valid names are accepted.
 #[tokio::test]
 async fn names_that_lead_elsewhere_are_no_names() {
     let mesh = TestMesh::new().await;
@@ -199,7 +199,7 @@ async fn names_that_lead_elsewhere_are_no_names() {
     assert!(node.apps().await.apps.is_empty() && node.links().await.links.is_empty());
     let after = fs::read_dir(mesh.folder()).unwrap().count();
     assert_eq!(after, before + 1, "only the manifest was written");
-    // The node is as well as before.
+    // The node still works.
     let manifest = app("fine").write(&mesh, "fine.toml").await;
     node.run(&manifest, "fine/echo", &node).await;
 }

@@ -1,4 +1,4 @@
-//! Who gets in, what a member may declare, and what is left of both after a revocation.
+//! Admission, members' rights to declare, and the effects of revocation on both.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -14,7 +14,7 @@ use wattle_tests::{TestMesh, TestNode, Up, command};
 
 const ECHO: &str = "app = \"echo\"\n\n[component.echo]\nwasm = \"echo.wasm\"\n";
 
-/// Waits until `node` knows nothing of a node any more.
+/// Waits until `node` has forgotten the node `gone`.
 async fn has_forgotten(node: &TestNode, gone: &str) {
     eventually(&format!("{} has cut it off", node.name()), PATIENCE, async || {
         let nodes = node.nodes().await;
@@ -36,7 +36,7 @@ async fn revoke(node: &TestNode, what: &str, key: &Path) {
     node.verb([OsStr::new("revoke"), what.as_ref(), "--key".as_ref(), key.as_os_str()]).await.ok();
 }
 
-/// Two nodes that came by one invitation, which is used up by that.
+/// Starts two nodes with one invitation, which uses it up.
 async fn two_invited(mesh: &TestMesh) -> ([TestNode; 2], Invite) {
     let flags = ["--uses", "2", "--labels", "role=store,site=north"];
     let invite = mesh.invite(flags).await;
@@ -55,7 +55,7 @@ async fn two_invited(mesh: &TestMesh) -> ([TestNode; 2], Invite) {
 async fn by_an_invitation_nodes_come_without_the_authority_and_no_more_than_it_has_uses() {
     let mesh = TestMesh::new().await;
     let ([a, mut b], invite) = two_invited(&mesh).await;
-    // Nobody who knows the mesh's key is there.
+    // No holder of the mesh's key is present.
     let away = mesh.folder().join("away");
     fs::rename(mesh.key(), &away).unwrap();
     for (node, other) in [(&a, &b), (&b, &a)] {
@@ -64,14 +64,14 @@ async fn by_an_invitation_nodes_come_without_the_authority_and_no_more_than_it_h
         assert_eq!(labels.get("role").map(String::as_str), Some("store"), "{nodes:#?}");
         assert_eq!(labels.get("site").map(String::as_str), Some("north"), "{nodes:#?}");
     }
-    // What it says of itself can't be another thing.
+    // It can't claim to be something else.
     let data = mesh.folder().join("liar");
     let lie = ["--invite", &invite.token, "--label", "role=compute", "--data"];
     let said = command::failing_up(lie.map(OsStr::new).into_iter().chain([data.as_os_str()])).await;
     let said = said.refused();
     assert!(said.contains("role=store") && said.contains("role=compute"), "{said}");
 
-    // Somebody has stolen the token, after its last use.
+    // The token is stolen after its last use.
     let thief = mesh.node("thief").invited(&invite.token).start().await;
     counts(&[&thief], "refused_by_peers").await;
     counts(&[&a, &b], "papers_refused").await;
@@ -79,7 +79,7 @@ async fn by_an_invitation_nodes_come_without_the_authority_and_no_more_than_it_h
     for node in [&a, &b] {
         assert!(node.nodes().await.get(thief.id()).is_none());
     }
-    // Those who came come back, and need no token for that.
+    // Admitted nodes rejoin without a token.
     b.restart().await;
     eventually("both are together again", PATIENCE, async || {
         let nodes = a.nodes().await;
@@ -139,7 +139,7 @@ async fn a_revoked_node_is_cut_off_at_once_and_stays_so_across_restarts() {
     a.restart().await;
     meet(&[&a, &b], PATIENCE).await;
     counts(&[&c], "refused_by_peers").await;
-    // A node can't take it back, nor anybody else.
+    // Neither a node nor anybody else can revoke it.
     let said = b.verb(["revoke", b.id(), "--key", "/nowhere"]).await.refused();
     assert!(said.contains("/nowhere"), "{said}");
     let ls = b.verb(["operator", "ls"]).await.ok();
@@ -162,7 +162,7 @@ async fn what_is_revoked_while_it_is_cut_off_is_refused_on_both_sides_after_the_
     let admin = mesh.admin(&a).await;
     let manifest = ManifestText::new(ECHO).write(&mesh, "echo.toml").await;
     let by = |who: &Path| [manifest.clone().into_os_string(), "--operator-key".into(), who.into()];
-    // Two operators of the app; one of them has it declared.
+    // Two operators of the app, one of whom declared it.
     let mut keys = Vec::new();
     for name in ["good", "bad"] {
         let invite = mesh.invite(["--role", "operator", "--app", "echo"]).await;
@@ -182,7 +182,7 @@ async fn what_is_revoked_while_it_is_cut_off_is_refused_on_both_sides_after_the_
         said["current"]["writer"].as_str().unwrap().to_owned()
     };
     let good = current(&a).await;
-    // The far side has to know the one who is busy there later.
+    // The far side must know the operator who acts there later.
     let operators: serde_json::Value = a.verb(["operator", "ls", "--json"]).await.json();
     let all = operators["operators"].as_array().unwrap();
     let bad = all.iter().find(|one| one["name"] == "bad").unwrap()["key"].as_str().unwrap();
@@ -197,7 +197,7 @@ async fn what_is_revoked_while_it_is_cut_off_is_refused_on_both_sides_after_the_
     // On the one side, a node and an operator are revoked.
     revoke(&a, x.id(), &admin).await;
     revoke(&a, bad, &admin).await;
-    // On the other, nobody knows, and the revoked operator is busy.
+    // The other side does not know yet, and the revoked operator makes changes there.
     b.verb(apply(&keys[1])).await.ok();
     has_heard(&x, "app/echo").await;
     let theirs = current(&b).await;
@@ -230,7 +230,7 @@ async fn a_member_declares_what_its_role_allows_and_a_node_alone_nothing() {
     let echo = ManifestText::new(ECHO).write(&mesh, "echo.toml").await;
     let other = ManifestText::new(ECHO).named("other").on("component.echo", "a");
     let other = other.write(&mesh, "other.toml").await;
-    // Before there are operators, whoever can use a node declares, and what was declared stays.
+    // Before there are operators, any user of a node can declare, and those declarations stay.
     a.run(&other, "other/echo", &a).await;
     let admin = mesh.admin(&a).await;
     has_heard(&b, "charter/operators").await;
@@ -241,12 +241,12 @@ async fn a_member_declares_what_its_role_allows_and_a_node_alone_nothing() {
     let said = b.verb(["config", "put", "other/echo", "x=1"]).await.refused();
     assert!(said.contains("this mesh has operators"), "{said}");
     b.sees_running("other/echo", &[&a]).await;
-    // It goes on where it runs; to call it there from elsewhere is for people with a key.
+    // It keeps running, but calling it from another node requires a key.
     assert_eq!(a.call("other/echo", "echo", "[1]").await.unwrap(), "[1]");
     let error = b.call("other/echo", "echo", "[1]").await.unwrap_err();
     assert_eq!(error.kind, "not-allowed", "{error:?}");
 
-    // An operator of one app, by an invitation, with its key in the folder of the node it uses.
+    // An invited operator of one app, with the key in the folder of the node that they use.
     let invite = mesh.invite(["--role", "operator", "--app", "echo"]).await;
     b.verb(["operator", "accept", &invite.token, "--name", "ann"]).await.ok();
     b.apply(&echo).await.ok();
@@ -255,7 +255,7 @@ async fn a_member_declares_what_its_role_allows_and_a_node_alone_nothing() {
     let third = ManifestText::new(ECHO).named("third").write(&mesh, "third.toml").await;
     let said = b.apply(&third).await.refused();
     assert!(said.contains("is an operator of echo, and of nothing else"), "{said}");
-    // What its own component would be given belongs to somebody else.
+    // The link would give its component access to another owner's app.
     let opens = ["link", "put", "echo/echo", "wattle:bench/echo", "other/echo", "--ahead"];
     let said = b.verb(opens).await.refused();
     assert!(said.contains("an operator of `other` may link"), "{said}");
@@ -263,7 +263,7 @@ async fn a_member_declares_what_its_role_allows_and_a_node_alone_nothing() {
     assert!(said.contains("only an admin may write this record"), "{said}");
     let said = b.verb(["rm", "other"]).await.refused();
     assert!(said.contains("nothing else"), "{said}");
-    // Somebody else with the same invitation comes too late, wherever the first is known.
+    // A second user of the invitation is refused wherever the first is known.
     eventually("the first is known there", PATIENCE, async || {
         let ls: serde_json::Value = a.verb(["operator", "ls", "--json"]).await.json();
         let mut operators = ls["operators"].as_array().unwrap().iter();
@@ -273,12 +273,12 @@ async fn a_member_declares_what_its_role_allows_and_a_node_alone_nothing() {
     let said = a.verb(["operator", "accept", &invite.token, "--name", "eve"]).await.refused();
     assert!(said.contains("used up"), "{said}");
     assert!(!a.data().join("operator.key").exists());
-    // Whoever is an operator of something is told the same, and keeps the key.
+    // An existing operator gets the same error, and keeps the key.
     let elsewhere = TestMesh::new().await.invite(["--role", "operator", "--app", "other"]).await;
     b.verb(["operator", "accept", &elsewhere.token, "--name", "ann"]).await.refused();
     assert!(b.data().join("operator.key").exists());
 
-    // An admin may all of that, but make no other admin.
+    // An admin may do all of that, but not create another admin.
     let as_admin = |args: &[&str]| {
         let args: Vec<OsString> = args.iter().map(OsString::from).collect();
         args.into_iter().chain(["--operator-key".into(), admin.clone().into_os_string()])
@@ -305,7 +305,7 @@ async fn a_mesh_for_development_is_one_node_on_loopback_whose_owner_is_its_admin
         !addresses.is_empty() && addresses.iter().all(|at| at.starts_with("/ip4/127.0.0.1/")),
         "{addresses:?}"
     );
-    // Its owner is told what it is.
+    // The log tells its owner that this is a development mesh.
     dev.has_logged("a mesh for development: this node alone, on loopback").await;
     dev.has_logged("Its authority's key was discarded").await;
     let ls = dev.verb(["operator", "ls"]).await.ok();
@@ -320,7 +320,7 @@ async fn a_mesh_for_development_is_one_node_on_loopback_whose_owner_is_its_admin
     dev.restart().await;
     dev.verb(["rm", "echo"]).await.ok();
 
-    // What is no such mesh is not taken for one, whatever flag it is started with.
+    // No flag turns a real mesh into a development mesh.
     let mut real = mesh.node("real").start().await;
     assert!(real.stop(PATIENCE).await.success());
     let up = [OsStr::new("up"), "--dev".as_ref(), "--data".as_ref(), real.data().as_os_str()];
@@ -344,13 +344,13 @@ async fn a_certificate_that_runs_out_is_renewed_over_the_mesh_and_kept() {
         holds(fs::read(&certificate).unwrap() != before, "the old one")
     })
     .await;
-    // The invitation among its flags gives it no other one in the place of that.
+    // The invitation in its flags does not replace that certificate.
     let renewed = fs::read(&certificate).unwrap();
     b.kill();
     let b = mesh.node("b").invited(&invite.token).start().await;
     meet(&[&a, &b], PATIENCE).await;
     assert_eq!(fs::read(&certificate).unwrap(), renewed);
-    // Nor is there one for somebody of whom nobody knows as what he came.
+    // No certificate is issued to a node whose admission is unknown.
     let stranger = TestMesh::new().await.node("stranger").start().await;
     let renew = ["mesh", "renew", stranger.id(), "--key"].map(OsStr::new);
     let said = a.verb(renew.into_iter().chain([mesh.key().as_os_str()])).await.refused();

@@ -1,5 +1,4 @@
-//! A member of the mesh that lies: it has certificates, speaks the protocol, and says what it
-//! likes.
+//! A malicious member of the mesh: it has valid certificates and speaks the protocol, but sends arbitrary messages.
 
 use crate::liar::{Liar, rule};
 use wattle_contracts::call::{Encoding, ErrorKind, Relay, Source};
@@ -38,17 +37,17 @@ async fn a_node_that_calls_in_anothers_name_is_refused() {
     liar.knows(&far, 1).await;
     let price = ("shop/pricing", PRICING, "price");
     let values = Encoding::Values;
-    // As the basket, which runs elsewhere.
+    // Impersonate the basket, which runs elsewhere.
     let call = liar.call(&far, component("shop/basket"), price, values, Vec::new(), None).await;
     assert_eq!(rule(call), "speaker");
-    // The same, in the name of the node on which it does.
+    // The same, claiming to be the basket's node.
     let to = far.id().parse().unwrap();
     let path = vec![near.id().parse().unwrap()];
     let passed_on = Relay { to, call: 7, path, proof: None };
     let call =
         liar.call(&far, component("shop/basket"), price, values, Vec::new(), Some(passed_on));
     assert_eq!(rule(call.await), "speaker");
-    // And once it has told everybody that the basket is its own: it does not carry its labels.
+    // Again after announcing that it runs the basket: it lacks the required labels.
     let key = RecordKey::App("shop".parse().unwrap());
     let app = liar.mesh.records().get(&key).map(|record| record.version.at);
     let declaration = Declaration { app: app.unwrap(), config: 0 };
@@ -63,7 +62,7 @@ async fn a_node_that_calls_in_anothers_name_is_refused() {
     .await;
     let call = liar.call(&far, component("shop/basket"), price, values, Vec::new(), None).await;
     assert_eq!(rule(call), "speaker");
-    // As a component that is linked to nothing, as a gateway, and as a person.
+    // Impersonate a component without links, a gateway, and an operator.
     let call = liar.call(&far, component("shop/pricing"), price, values, Vec::new(), None).await;
     assert_eq!(rule(call), "contract");
     let incoming = ("shop/pricing", "wasi:http/incoming-handler@0.2.0", "handle");
@@ -81,8 +80,8 @@ async fn a_node_that_calls_in_anothers_name_is_refused() {
     assert_eq!(denied["caller"], "shop/basket", "{denied}");
     assert_eq!(denied["target"], "shop/pricing", "{denied}");
     assert!(denied["why"].as_str().unwrap().contains("rule: speaker"), "{denied}");
-    // Messages carry their own proof. Of those that have none it is recorded who brought them, and
-    // not in whose name.
+    // Messages carry their own proof. For those without one, the audit log names the sender, not the claimed
+    // publisher.
     let delivery = Delivery {
         publisher: near.id().parse().unwrap(),
         first: None,
@@ -101,7 +100,7 @@ async fn a_node_that_calls_in_anothers_name_is_refused() {
     let caller = Source::Messages.to_string();
     let denied = far.written("call-denied", |entry| entry["caller"] == caller.as_str()).await;
     assert_eq!(denied["from"], liar.id().as_str(), "{denied}");
-    // Whoever may call is answered as before.
+    // Authorized callers are still served.
     near.call("shop/basket", "cheapest", r#"["tea"]"#).await.unwrap();
 }
 
@@ -160,13 +159,13 @@ bytes_per_call = "100B"
         liar.call(&far, source, what, values, vec![0; bytes], None).await
     };
     let call = async |function| call_with(function, 0).await;
-    // What it may call fails for what it sends: there are no arguments.
+    // An authorized call fails for its payload, which has no arguments.
     for _ in 0..6 {
         assert_ne!(call("price").await.unwrap_err().kind, ErrorKind::NotAllowed);
     }
     assert_eq!(rule(call("catalogue").await), "function");
     assert_eq!(rule(call_with("price", 101).await), "bytes-per-call");
-    // Twice its rate at once; then it has to wait.
+    // It may burst to twice its rate, and is then throttled.
     let mut refused = 0;
     for _ in 0..20 {
         if call("price").await.unwrap_err().kind == ErrorKind::NotAllowed {
@@ -198,7 +197,7 @@ bytes_per_call = "100B"
         assert!(metrics.counter(&format!("calls_denied_in{{rule=\"{name}\"}}")) > 0, "{name}");
     }
 
-    // Taken back, it is refused at once, whatever was decided before.
+    // After removal it is refused immediately, regardless of earlier decisions.
     far.verb(["rm", "shop"]).await.ok();
     assert!(matches!(rule(call("price").await).as_str(), "contract"));
 }
@@ -222,7 +221,7 @@ async fn where_a_call_leaves_the_component_is_told_which_rule_is_missing() {
     let denied = near.written("call-denied", |entry| entry["caller"] == "shop/basket").await;
     assert!(denied["why"].as_str().unwrap().contains("rule: function"), "{denied}");
     assert_eq!(denied.get("from"), None, "{denied}");
-    // It never left.
+    // The call never left its node.
     assert_eq!(far.metrics().await.counter("calls_denied_in"), 0);
     let put = async |args: &[&str]| {
         let link = ["link", "put", "shop/basket", "example:shop/pricing", "pricing"];
@@ -233,7 +232,7 @@ async fn where_a_call_leaves_the_component_is_told_which_rule_is_missing() {
     put(&["--function", "price", "--calls-per-second", "2"]).await.ok();
     let listed = near.verb(["link", "ls"]).await.ok();
     assert!(listed.contains("functions price; 2 calls/s"), "{listed}");
-    // Each price is a call of its own, so these come faster than any verbs could.
+    // Each price is a separate call, so these arrive faster than CLI commands could.
     let eight = format!("[{}]", ["\"tea\""; 8].join(","));
     let error = near.call("shop/basket", "cheapest", &eight).await.unwrap_err();
     assert!(error.error.contains("rule: calls-per-second"), "{error:?}");
@@ -248,7 +247,7 @@ async fn where_a_call_leaves_the_component_is_told_which_rule_is_missing() {
     assert!(error.error.contains("rule: bytes-per-call"), "{error:?}");
     assert_eq!(far.metrics().await.counter("calls_denied_in"), 0);
 
-    // A store, by what its keys begin with, over HTTP.
+    // A store restricted by key prefix, used over HTTP.
     let link = "contract = \"wasi:keyvalue\"\nto";
     let counter = ManifestText::of_example("counter")
         .on("component.counter", "near")

@@ -1,6 +1,6 @@
-//! Components that are made to do harm, on a real node: each is contained and named, and the others
-//! are served meanwhile. An endless loop, a memory bomb, deep recursion and too many calls at once
-//! are in `tests/tests/limits.rs`.
+//! Malicious components on a real node: each is contained and reported, while others are still served. An
+//! endless loop, a memory bomb, deep recursion and too many concurrent calls are in
+//! `tests/tests/nodes/limits.rs`.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::{TestMesh, TestNode};
 
-/// No call of somebody who means no harm takes so long. What does harm has two seconds more, so
-/// that whoever had to wait for its end would be noticed.
+/// Upper bound of a harmless call's duration. Malicious calls get two seconds more, so that a call blocked by
+/// one is detected.
 const SERVED: Duration = Duration::from_secs(10);
 
 /// Writes a component and has it signed.
@@ -27,7 +27,7 @@ async fn echo(mesh: &TestMesh, node: &TestNode) {
     node.run(&manifest, "echo/echo", node).await;
 }
 
-/// The longest of some calls of somebody who means no harm.
+/// The longest duration among `calls` harmless calls.
 async fn longest(node: &TestNode, calls: usize) -> Duration {
     let mut longest = Duration::ZERO;
     for _ in 0..calls {
@@ -38,7 +38,7 @@ async fn longest(node: &TestNode, calls: usize) -> Duration {
     longest
 }
 
-/// One function, which takes a compiler a minute: it has more to do for each step the more there are.
+/// A function that takes a minute to compile, because compile time grows faster than its length.
 fn slow_to_compile() -> String {
     let mut body = String::new();
     for step in 0u32..100_000 {
@@ -72,7 +72,7 @@ async fn a_component_that_is_slow_to_compile_is_given_up_and_others_are_served_m
     assert!(said.contains("longer than 12s") && said.contains("`slow`"), "{said}");
     assert!(longest < SERVED, "{longest:?}");
     assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", begun.elapsed());
-    // Nobody pays for it twice.
+    // It is not compiled a second time.
     let said = node.apply(&manifest).await.refused();
     assert!(said.contains("longer than 12s"), "{said}");
 }
@@ -120,12 +120,12 @@ async fn a_huge_list_and_a_flood_of_lines_end_where_they_are_to_end() {
     let manifest = mesh.write("bad.toml", text);
     node.run(&manifest, "bad/hostile", &node).await;
 
-    // 32 MB there, and many times that here.
+    // 32 MB in the guest, and many times that in the host.
     let error = node.call("bad/hostile", "list", "").await.unwrap_err();
     assert_eq!(error.kind, "trapped", "{error:?}");
     assert!(error.error.contains("its limit for arguments and results"), "{error:?}");
 
-    // The last second may end before it is full, and the log is short: it is asked again then.
+    // The last second may end before the limit is reached, leaving the log short. Retry in that case.
     for attempt in 1.. {
         let flood = node.call("bad/hostile", "flood", "4000000000");
         let (flood, longest) = tokio::join!(flood, longest(&node, 5));

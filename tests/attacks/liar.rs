@@ -1,5 +1,4 @@
-//! A member of the mesh that lies: it has certificates, speaks the protocol, and says what it
-//! likes.
+//! A malicious member of the mesh: it has valid certificates and speaks the protocol, but sends arbitrary messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +19,12 @@ use wattle_mesh_net::{
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode};
 
-/// A node that is nothing but a peer.
+/// A bare mesh peer without a daemon.
 pub(crate) struct Liar {
     pub(crate) mesh: Mesh,
 }
 
-/// It answers nothing and keeps nothing.
+/// Serves nothing and stores nothing.
 struct Nothing;
 
 impl Service for Nothing {
@@ -55,7 +54,7 @@ impl RecordStore for Nothing {
 }
 
 impl Liar {
-    /// A member with valid certificates, which says that it is called `name`.
+    /// Joins as a member with valid certificates that calls itself `name`.
     pub(crate) async fn join(mesh: &TestMesh, name: &str, at: &TestNode) -> Self {
         let authority = std::fs::read_to_string(mesh.key()).unwrap();
         let authority = SigningKey::from_text(&authority).unwrap();
@@ -96,7 +95,7 @@ impl Liar {
         .await;
     }
 
-    /// Calls as whoever it likes.
+    /// Makes a call with an arbitrary source.
     pub(crate) async fn call(
         &self,
         to: &TestNode,

@@ -1,5 +1,5 @@
-//! Somebody who tries: processes and frames against real nodes. What happens, and where each attempt is tested:
-//! `docs/security.md`. Frames made by hand that need no whole node are in `mesh/net/tests/net/attacks.rs`.
+//! Attacks on real nodes with processes and frames. `README.md` beside this file lists each attack and its
+//! test. Handcrafted frames that need no whole node are in `mesh/net/tests/net/attacks.rs`.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 

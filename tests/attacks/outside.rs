@@ -1,5 +1,5 @@
-//! What links grant of what is outside of the mesh and of messages: hosts, methods, subjects and
-//! bytes, where a call leaves and where a member that lies brings one.
+//! Link grants for external hosts and messages: hosts, methods, subjects and bytes. They are checked at
+//! egress, and at ingress from a malicious member.
 
 use std::convert::Infallible;
 use std::ffi::OsStr;
@@ -25,13 +25,13 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, Up};
 
-/// What the courier says to whom it asks.
+/// The body that the courier sends.
 const COURTEOUS: &str = "please and thank you";
 
-/// Somebody outside of the mesh, who answers with what he was told.
+/// An external server that echoes requests.
 struct HostServices {
     address: SocketAddr,
-    /// Each request that came whole: its method and its body.
+    /// The method and body of each complete request.
     asked: Arc<Mutex<Vec<String>>>,
 }
 
@@ -48,7 +48,7 @@ impl HostServices {
                     let heard = Arc::clone(&heard);
                     async move {
                         let method = request.method().to_string();
-                        // What breaks off was not asked.
+                        // An aborted request does not count.
                         if let Ok(body) = request.into_body().collect().await {
                             let body = String::from_utf8(body.to_bytes().to_vec()).unwrap();
                             heard.lock().unwrap().push(format!("{method} {body}"));
@@ -63,7 +63,7 @@ impl HostServices {
     }
 }
 
-/// Asks the courier of the node whose gateway is `http` to ask `host`.
+/// Makes the courier behind the gateway `http` send a request to `host`.
 async fn courier(http: SocketAddr, method: &str, host: &str) -> (u16, String) {
     let (body, pieces) = Pieces::new();
     drop(body);
@@ -115,7 +115,7 @@ component = "courier"
     near.verb(["apply", manifest.to_str().unwrap(), "--wait", "0"]).await.ok();
     near.sees_running("post/courier", &[&near]).await;
 
-    // Where it leaves.
+    // At egress.
     let http = near.http().await;
     let elsewhere = format!("localhost:{}", outside.address.port());
     let good = courier(http, "POST", &host).await;
@@ -126,7 +126,7 @@ component = "courier"
     for part in ["`GET`", "rule: method", "`localhost:", "rule: host"] {
         assert!(log.contains(part), "no {part} in\n{log}");
     }
-    // It does not say how much there will be: it breaks off.
+    // A body of unknown length is aborted.
     let put = ["link", "put", "post/courier", "wasi:http/outgoing-handler", "web"];
     near.verb(put.into_iter().chain(["--bytes-per-call", "10"])).await.ok();
     assert_eq!(courier(http, "POST", &host).await.0, 502);
@@ -136,7 +136,7 @@ component = "courier"
     }
     assert_eq!(far.metrics().await.counter("calls_denied_in"), 0);
 
-    // Where it arrives.
+    // At ingress.
     let liar = Liar::join(&mesh, "liar", &far).await;
     liar.knows(&far, 1).await;
     eventually("the liar is where it belongs", PATIENCE, async || {
@@ -165,16 +165,16 @@ component = "courier"
         assert_eq!(metrics.counter(&format!("calls_denied_in{{rule=\"{name}\"}}")), 1, "{name}");
     }
 
-    // `*` is not the machine of the provider, by whatever name.
+    // `*` excludes the provider's own machine, under any name.
     near.verb(put).await.ok();
     let number = format!("127.1:{}", outside.address.port());
     for name in [&elsewhere, &number] {
         assert_eq!(courier(http, "GET", name).await.0, 502, "{name}");
     }
-    // The one is refused where it leaves, the other one where it is seen to what it leads.
+    // One is refused at egress, the other where its name is resolved.
     assert_eq!(near.metrics().await.counter("calls_denied_out{rule=\"host\"}"), 2);
     assert_eq!(far.metrics().await.counter("calls_denied_in{rule=\"host\"}"), 2);
-    // Nothing else has gone out.
+    // No other request was sent.
     let asked = outside.asked.lock().unwrap().clone();
     assert_eq!(asked, [format!("POST {COURTEOUS}"), "POST ".into()]);
 }
@@ -220,7 +220,7 @@ component = "courier"
         holds(fs::read(&certificate).unwrap() != before, "the old one")
     })
     .await;
-    // Nothing that it is started with says what it is.
+    // None of its flags describe it after this restart.
     far.restart_without_flags().await;
     let http = near.http().await;
     eventually("it serves what is outside", PATIENCE, async || {
@@ -269,7 +269,7 @@ bytes_per_call = "10B"
     }
     let metrics = node.metrics().await;
     assert_eq!(metrics.counter("calls_denied_out"), 3, "{metrics:#?}");
-    // What is narrowed further counts at once.
+    // A narrowed grant applies immediately.
     let put = ["link", "put", "news/announcer", "wattle:messaging", "all", "--subject", "notes.b"];
     node.verb(put).await.ok();
     assert_eq!(said("announce", "notes.b", "x").await, "ok");

@@ -1,4 +1,4 @@
-//! A member that calls in the name of people, in a mesh where people have keys.
+//! A member that impersonates operators, in a mesh where operators have keys.
 
 use crate::liar::{Liar, rule};
 use wattle_contracts::call::{Encoding, OperatorCall, OperatorCallProof, Source};
@@ -13,7 +13,7 @@ use wattle_tests::{Operator, TestMesh, TestNode, Up};
 
 const ECHO: &str = "app = \"echo\"\n\n[component.echo]\nwasm = \"echo.wasm\"\n";
 
-/// As the command line calls where it names no contract.
+/// The contract that the CLI uses if none is named.
 const ANY: &str = "wattle:any";
 
 /// Waits until `node` holds a record of `key`.
@@ -25,7 +25,7 @@ async fn has_heard(node: &TestNode, key: &str) {
     .await;
 }
 
-/// A call of `echo/echo` with `[1]` that `key` has signed, at will.
+/// A call of `echo/echo` with `[1]`, signed by `key`, whose fields a test can alter.
 struct Signed<'a> {
     mesh: MeshId,
     key: &'a SigningKey,
@@ -66,7 +66,7 @@ async fn a_member_alone_calls_as_nobody_where_people_have_keys() {
     let plain = async || {
         liar.call(&far, Source::Operator, echoes, Encoding::Wave, b"[1]".to_vec(), None).await
     };
-    // While people have no keys, a node vouches for whoever is behind it.
+    // Before there are operator keys, a node vouches for its users.
     assert_eq!(plain().await.unwrap(), "[1]");
 
     let admin = mesh.admin(&near).await;
@@ -92,11 +92,11 @@ async fn a_member_alone_calls_as_nobody_where_people_have_keys() {
     };
     let good =
         |nonce| Signed { mesh: mesh_id, key: &key, to: far.id(), function: "echo", at: now, nonce };
-    // What she has signed is taken, whoever brings it, and once.
+    // A call that she signed is accepted from any node, but only once.
     let payload = good(1).payload("[1]");
     assert_eq!(call(payload.clone()).await.unwrap(), "[1]");
     assert_eq!(rule(call(payload).await), "operator");
-    // It was for another node, another mesh, another function, other arguments, another time.
+    // The signature is for another node, mesh, function, arguments or time.
     let stranger = SigningKey::generate().unwrap();
     let old = UnixMillis(now.0 - 16 * 60_000);
     for other in [
@@ -113,13 +113,13 @@ async fn a_member_alone_calls_as_nobody_where_people_have_keys() {
     ] {
         assert_eq!(rule(call(other).await), "operator");
     }
-    // As a component nothing is called so.
+    // A component can't be the source of such a call.
     let as_component = Source::Component("echo/echo".parse().unwrap());
     let payload = good(11).payload("[1]");
     let refused = liar.call(&far, as_component, echoes, Encoding::Signed, payload, None).await;
     assert_eq!(rule(refused), "contract");
 
-    // People themselves call as ever, through any node, and are told whose key is missing.
+    // Operators can still call through any node, and the error names the missing key.
     let with = |who: &Operator| {
         let verb = ["call", "echo/echo", "echo", "[1]", "--operator-key"];
         verb.map(Into::into).into_iter().chain([who.file().into_os_string()])
@@ -135,7 +135,7 @@ async fn a_member_alone_calls_as_nobody_where_people_have_keys() {
     let error = near.call("echo/echo", "echo", "[1]").await.unwrap_err();
     assert_eq!(error.kind, "not-allowed", "{error:?}");
     assert!(error.error.contains("--operator-key"), "{error:?}");
-    // On the node itself, whoever can open its socket calls.
+    // On the node itself, anyone who can open its socket can call.
     assert_eq!(far.call("echo/echo", "echo", "[1]").await.unwrap(), "[1]");
     far.written("call-denied", |entry| entry.to_string().contains(vera.public())).await;
 }
@@ -164,7 +164,7 @@ async fn a_signed_call_that_came_before_a_restart_does_not_come_again_after_it()
     liar.knows(&far, 1).await;
     assert_eq!(call(&liar, &far).await.unwrap(), "[1]");
     far.restart().await;
-    // What the other knows of it may still be from before the restart.
+    // The other node's view of it may still be from before the restart.
     far.sees_running("echo/echo", &[&far]).await;
     let liar = Liar::join(&mesh, "liar", &far).await;
     liar.knows(&far, 1).await;

@@ -1,4 +1,4 @@
-//! A node in other hands, which answers people as it likes.
+//! A compromised node that sends arbitrary responses to the CLI.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -9,7 +9,7 @@ use tokio::net::{UnixListener, UnixStream};
 use wattle_tests::TestMesh;
 use wattle_tests::command::{Answer, wattle};
 
-/// What the node with this socket drafts for whoever wants a value to be put, as it says it.
+/// The raw response in which the node at `socket` drafts a record that sets `value`.
 async fn draft(socket: &Path, value: &str) -> Vec<u8> {
     let body = format!("{{\"values\":{{\"currency\":\"{value}\"}},\"ahead\":true}}");
     let head = "PATCH /v1/config/shop/basket HTTP/1.1\r\nhost: localhost\r\nwattle-draft: 1\r\n\
@@ -23,7 +23,7 @@ async fn draft(socket: &Path, value: &str) -> Vec<u8> {
     said
 }
 
-/// Answers everything with `answer`, and notes what it was asked.
+/// Responds to every request with `answer`, and records the requests.
 fn answer_all(socket: &Path, answer: Vec<u8>) -> Arc<Mutex<Vec<String>>> {
     let listener = UnixListener::bind(socket).unwrap();
     let asked = Arc::new(Mutex::new(Vec::new()));
@@ -36,7 +36,7 @@ fn answer_all(socket: &Path, answer: Vec<u8>) -> Arc<Mutex<Vec<String>>> {
             notes.lock().unwrap().push(text.lines().next().unwrap_or_default().to_owned());
             stream.write_all(&answer).await.unwrap();
             stream.shutdown().await.unwrap();
-            // What is not read when it is closed would end the connection before its answer is.
+            // Closing with unread data would reset the connection before the response arrives.
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
     });
@@ -58,16 +58,16 @@ async fn a_node_in_other_hands_gets_nothing_signed_but_what_was_asked_for() {
         wattle(args.iter().map(OsStr::new).chain(with).chain(key)).await
     };
 
-    // Who only looks signs nothing, whatever comes back.
+    // A read-only command signs nothing, whatever the response.
     let said = ask(&["nodes"]).await.refused();
     assert!(said.contains("do not trust it"), "{said}");
-    // Nor who wants something else.
+    // Nor does a command that asked for a different change.
     let said = ask(&["config", "put", "shop/basket", "currency=EUR", "--ahead"]).await.refused();
     assert!(said.contains("differs from your request"), "{said}");
     let heard = std::mem::take(&mut *asked.lock().unwrap());
     assert_eq!(heard, ["GET /v1/nodes HTTP/1.1", "PATCH /v1/config/shop/basket HTTP/1.1"]);
 
-    // The same words are signed by who did ask for that.
+    // The command that did ask for this change signs the same draft.
     ask(&["config", "put", "shop/basket", "currency=USD", "--ahead"]).await.ok();
     assert_eq!(asked.lock().unwrap().last().unwrap(), "POST /v1/records HTTP/1.1");
 }

@@ -1,6 +1,5 @@
-//! What a node really costs that has nothing to do, in a mesh of many: whole `wattle` processes on
-//! the loopback interface of a network namespace, everything included (gossip, pings, QUIC, records,
-//! the outbox, the API).
+//! Measures the real cost of an idle node in a large mesh: `wattle` processes on the loopback interface of a
+//! network namespace, with everything included (gossip, pings, QUIC, records, the outbox, the API).
 //!
 //! `cargo bench -p wattle-tests --bench idle_mesh NAME`, as root, with iproute2 and nftables; the
 //! node's binary is the one of the same profile. About two minutes for each of the three meshes, and
@@ -19,17 +18,17 @@ use tempfile::TempDir;
 
 /// The port of the first node; the others follow.
 const FIRST_PORT: usize = 20_000;
-/// How long what nodes do when they find each other may take, and then goes on to die down.
+/// Timeout for the nodes to discover each other, and the time for that traffic to subside.
 const FORMS: Duration = Duration::from_secs(240);
 const REST: Duration = Duration::from_secs(20);
-/// How long is measured.
+/// Duration of the measurement.
 const WATCH: Duration = Duration::from_secs(40);
-/// The cells of the large mesh that is computed from what two cells cost.
+/// Number of cells in the large mesh whose cost is extrapolated from two cells.
 const MANY_CELLS: usize = 20;
 
 fn main() -> Result<()> {
     let Some(only) = env::args().skip(1).find(|argument| !argument.starts_with("--")) else {
-        // Among all benches it would take most of the time, and root.
+        // It needs root, and would take most of the time of a run of all benchmarks.
         println!("idle_mesh: name a mesh to measure: one-50, one-100 or two-50");
         return Ok(());
     };
@@ -46,7 +45,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Starts a cell of each size, waits until nothing happens any more, and watches.
+/// Starts a cell of each size, waits until the mesh is idle, and measures it.
 fn measure(name: &str, sizes: &[usize]) -> Result<()> {
     let mesh = Mesh::start(sizes)?;
     let formed = mesh.wait_until_formed()?;
@@ -86,15 +85,15 @@ fn measure(name: &str, sizes: &[usize]) -> Result<()> {
     Ok(())
 }
 
-/// What one node has used, or uses in a second.
+/// The resource usage of one node, in total or per second.
 #[derive(Clone, Copy, Default)]
 struct Usage {
-    /// Sent, with the heads of IP and UDP.
+    /// Bytes sent, including IP and UDP headers.
     bytes: f64,
     packets: f64,
     /// Milliseconds of CPU.
     cpu: f64,
-    /// Resident, now.
+    /// Current resident memory.
     mebibytes: f64,
 }
 
@@ -109,7 +108,7 @@ impl Usage {
     }
 }
 
-/// What nodes of a kind use on average, and the one that uses most.
+/// The average and maximum usage of one kind of node.
 struct Kind {
     bytes: f64,
     most_bytes: f64,
@@ -170,14 +169,15 @@ impl Mesh {
         for (cell, size) in sizes.iter().enumerate() {
             for number in 0..*size {
                 mesh.start_node(cell, number == 0 && cell > 0, &key)?;
-                // All at once would be a measurement of something else.
+                // Starting all at once would distort the measurement.
                 std::thread::sleep(Duration::from_millis(100));
             }
         }
         Ok(mesh)
     }
 
-    /// Nodes of a cell find each other by its directory; its first joins the first cell.
+    /// Starts a node. Nodes of a cell discover each other through its directory; its first node joins the
+    /// first cell.
     fn start_node(&mut self, cell: usize, joins: bool, key: &Path) -> Result<()> {
         let number = self.nodes.len();
         let at = |name: String| self.folder.path().join(name);
@@ -197,7 +197,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// Until each node holds all to be alive.
+    /// Waits until each node considers all others alive.
     fn wait_until_formed(&self) -> Result<Duration> {
         let begun = Instant::now();
         let mut left: Vec<usize> = (0..self.nodes.len()).collect();
@@ -217,7 +217,7 @@ impl Mesh {
         Ok(begun.elapsed())
     }
 
-    /// How a node sees all.
+    /// One node's view of all nodes.
     fn seen_by(&self, number: usize) -> Result<Vec<Value>> {
         let node = self.nodes.get(number).context("no such node")?;
         let mut verb = Command::new(&self.wattle);
@@ -227,7 +227,7 @@ impl Mesh {
         Ok(nodes.context("no list of nodes")?.clone())
     }
 
-    /// The numbers of those that are connected to another cell.
+    /// The numbers of the nodes that are connected to another cell.
     fn bridges(&self) -> Result<Vec<usize>> {
         let mut found = Vec::new();
         for number in 0..self.nodes.len() {
@@ -243,7 +243,7 @@ impl Mesh {
         Ok(found)
     }
 
-    /// Counts what leaves from each node's port from now on.
+    /// Starts counting the bytes sent from each node's port.
     fn count_bytes(&self) -> Result<()> {
         let ports: Vec<String> =
             (0..self.nodes.len()).map(|number| (FIRST_PORT + number).to_string()).collect();
@@ -302,7 +302,7 @@ impl Drop for Mesh {
 }
 
 impl Node {
-    /// How long its threads have computed.
+    /// The CPU time of all its threads.
     fn cpu(&self) -> Result<Duration> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.process.id()))
             .context("a node is gone")?;
@@ -332,7 +332,7 @@ impl Namespace {
         Ok(made)
     }
 
-    /// A command that runs `program` there. Its process is the program's own.
+    /// A command that runs `program` in this namespace, without a wrapper process.
     fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.0]).arg(program);
@@ -352,7 +352,7 @@ fn text<'a>(node: &'a Value, key: &str) -> &'a str {
     node.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The node's binary: target/PROFILE/deps holds this program, target/PROFILE the node.
+/// The node's binary, in target/PROFILE. This benchmark is in target/PROFILE/deps.
 fn wattle() -> Result<PathBuf> {
     let own = env::current_exe().context("can't tell where this program is")?;
     let found = own.ancestors().skip(1).take(2).map(|folder| folder.join("wattle"));
@@ -360,7 +360,7 @@ fn wattle() -> Result<PathBuf> {
     found.context("the node's binary is not there: run `cargo build --release` first")
 }
 
-/// Runs a command, and gives back what it printed.
+/// Runs a command, and returns its output.
 fn run(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output()?;
     if !output.status.success() {

@@ -1,4 +1,4 @@
-//! Chromium without a screen, driven by its DevTools protocol over a pipe: no port is opened for it.
+//! Headless Chromium, driven by the DevTools protocol over a pipe, so that no port is opened.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use crate::paths;
 use crate::wait::{PATIENCE, eventually, holds, within};
 
-/// The program, as `requirement::programs` asks for it.
+/// The program's name, for `requirement::programs`.
 pub const PROGRAM: &str = "chromium";
 
-/// How long a browser that is closed may take to end.
+/// Timeout for a closed browser to exit.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A browser with one page.
@@ -24,7 +24,7 @@ pub struct Browser {
     process: Child,
     commands: ChildStdin,
     answers: BufReader<ChildStdout>,
-    /// The page, as the protocol calls it.
+    /// The DevTools session id of the page.
     session: String,
     asked: u64,
     requests: Vec<String>,
@@ -32,10 +32,10 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts one that knows nothing of any other.
+    /// Starts an isolated browser.
     pub async fn start() -> Self {
         let profile = tempfile::tempdir().expect("there is a folder for temporary files");
-        // It reads commands from its file 3, and writes answers to its file 4.
+        // It reads commands from file descriptor 3, and writes responses to 4.
         let mut command = Command::new("sh");
         command.args(["-c", "exec \"$@\" 3<&0 4>&1 </dev/null >/dev/null", "sh", PROGRAM]);
         command.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run"]);
@@ -76,7 +76,7 @@ impl Browser {
         assert!(opened["errorText"].is_null(), "{url}: {opened}");
     }
 
-    /// Gives the page this width, in pixels, and a system with `light` or `dark` colours.
+    /// Sets the viewport's width in pixels, and the `light` or `dark` colour scheme.
     pub async fn look(&mut self, width: u32, colours: &str) {
         let size =
             json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": width < 600 });
@@ -104,7 +104,7 @@ impl Browser {
         .await;
     }
 
-    /// Loads Wattle's page again, and has it show a mesh of 200 nodes that is made up.
+    /// Reloads the dashboard with a fake mesh of 200 nodes.
     pub async fn pretend_many_nodes(&mut self) {
         self.ask("Page.enable", json!({})).await;
         let script = json!({ "source": include_str!("browser/many_nodes.js") });
@@ -114,7 +114,7 @@ impl Browser {
         self.shows("document.querySelectorAll('.map .node').length", 200).await;
     }
 
-    /// Keeps what it shows as `target/pictures/NAME.png`, for people to look at.
+    /// Saves a screenshot as `target/pictures/NAME.png`, for manual review.
     pub async fn picture(&mut self, name: &str) {
         let taken = self.ask("Page.captureScreenshot", json!({})).await;
         let picture = BASE64_STANDARD.decode(taken["data"].as_str().expect("it is text"));
@@ -124,12 +124,12 @@ impl Browser {
         std::fs::write(path, picture.expect("it is Base64")).expect("the folder may be written to");
     }
 
-    /// Everything that its pages have asked for, as URLs.
+    /// The URLs of all requests that its pages have made.
     pub fn requests(&self) -> &[String] {
         &self.requests
     }
 
-    /// Ends it.
+    /// Closes the browser.
     pub async fn close(mut self) {
         self.ask("Browser.close", json!({})).await;
         within("the browser's end", CLOSE_TIMEOUT, self.process.wait()).await.expect("it ends");

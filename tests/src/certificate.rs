@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use rcgen::{CertificateParams, KeyPair};
 
-/// A certificate that signs itself, and its key.
+/// A self-signed certificate and its key.
 #[derive(Debug, Clone)]
 pub struct Certificate {
     /// The file of the certificate.
@@ -14,7 +14,7 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Makes one for `host`, in files of `folder`.
+    /// Generates a certificate for `host`, and writes its files into `folder`.
     pub fn write(folder: &Path, host: &str) -> Self {
         std::fs::create_dir_all(folder).expect("a folder can be made");
         let key = KeyPair::generate().expect("a key can be made");

@@ -1,4 +1,4 @@
-//! `wattle` as a person runs it: one verb, one answer.
+//! Runs `wattle` commands as a user does, and captures their output.
 
 use std::ffi::OsStr;
 use std::process::Stdio;
@@ -9,22 +9,22 @@ use tokio::process::Command;
 
 use crate::paths;
 
-/// No verb but `up` and `logs -f` may take longer.
+/// Timeout of every command except `up` and `logs -f`.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a verb answered.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Answer {
     command: String,
-    /// The exit code; `None` where a signal ended it.
+    /// The exit status, or `None` if a signal ended the process.
     pub code: Option<i32>,
-    /// What it wrote to standard output.
+    /// The standard output.
     pub stdout: String,
-    /// What it wrote to standard error.
+    /// The standard error.
     pub stderr: String,
 }
 
-/// Runs `wattle` with `args` to its end.
+/// Runs `wattle` with `args` to completion.
 pub async fn wattle<I>(args: I) -> Answer
 where
     I: IntoIterator<Item: AsRef<OsStr>>,
@@ -35,15 +35,15 @@ where
     run(command).await
 }
 
-/// Takes out what the person who runs the tests has set for verbs that speak to a node.
+/// Removes the user's environment settings for commands that contact a node.
 pub(crate) fn without_settings(command: &mut Command) {
     for name in ["WATTLE_OPERATOR_KEY", "WATTLE_NODE", "WATTLE_TOKEN"] {
         command.env_remove(name);
     }
 }
 
-/// Runs `wattle up` with `args`, which must end by itself: it is to fail. The log is off, so that
-/// all it writes is what a person is told.
+/// Runs `wattle up` with `args`, which is expected to fail. Logging is off, so the output has only the
+/// messages for the user.
 pub async fn failing_up<I>(args: I) -> Answer
 where
     I: IntoIterator<Item: AsRef<OsStr>>,
@@ -53,7 +53,7 @@ where
     run(command).await
 }
 
-/// Runs a prepared `wattle` to its end.
+/// Runs a prepared `wattle` command to completion.
 pub async fn run(mut command: Command) -> Answer {
     let line = format!("{:?}", command.as_std());
     command.stdin(Stdio::null()).kill_on_drop(true);
@@ -70,30 +70,30 @@ pub async fn run(mut command: Command) -> Answer {
 }
 
 impl Answer {
-    /// What it wrote, where it must have succeeded.
+    /// Asserts success, and returns the standard output.
     pub fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "{self:#?}");
         self.stdout
     }
 
-    /// The same, read as JSON.
+    /// Asserts success, and parses the standard output as JSON.
     pub fn json<T: DeserializeOwned>(self) -> T {
         let command = self.command.clone();
         let text = self.ok();
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{command}: {error}\n{text}"))
     }
 
-    /// What it said on standard error, where it must have failed as verbs fail.
+    /// Asserts an ordinary command failure, and returns the standard error.
     pub fn refused(self) -> String {
         assert_eq!(self.code, Some(1), "{self:#?}");
         assert!(self.stderr.starts_with("wattle: "), "{self:#?}");
         self.stderr
     }
 
-    /// The same, where that must be one line.
+    /// Like [`Self::refused`], and asserts that the error is one line.
     pub fn refused_in_one_line(self) -> String {
         let said = self.refused();
-        // On a busy machine, it tells meanwhile what is being compiled.
+        // On a busy machine, it also prints compilation progress.
         let is_progress = |line: &&str| line.starts_with("wattle: compiling ");
         let lines: Vec<&str> = said.lines().skip_while(is_progress).collect();
         assert_eq!(lines.len(), 1, "expected one line, got\n{said}");

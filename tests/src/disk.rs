@@ -1,5 +1,4 @@
-//! A disk that is small or can't be written to. What that needs of the machine,
-//! [`mounts`](crate::requirement::mounts) asks for.
+//! Small or read-only disks. [`mounts`](crate::requirement::mounts) checks the prerequisites.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -24,7 +23,7 @@ impl SmallDisk {
         Self { folder }
     }
 
-    /// Where it is.
+    /// The mount point.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
@@ -36,7 +35,7 @@ impl SmallDisk {
         while file.write_all(&zeros).is_ok() {}
     }
 
-    /// Fills it, and leaves so many KiB.
+    /// Fills the disk, leaving `kib` KiB free.
     pub fn fill_but(&self, kib: u64) {
         self.fill();
         let file = File::options().write(true).open(self.filler()).expect("the file is there");
@@ -44,14 +43,14 @@ impl SmallDisk {
         file.set_len(length.saturating_sub(kib * 1024)).expect("a file can be cut");
     }
 
-    /// Gives the space back.
+    /// Frees the space.
     pub fn empty(&self) {
-        // Cut first: a process that another test is just starting may have inherited the file.
+        // Truncate first: a process that another test is just starting may have inherited the file.
         File::create(self.filler()).expect("a file can be cut");
         std::fs::remove_file(self.filler()).expect("a file can be removed");
     }
 
-    /// Lets nobody write to it any more.
+    /// Makes the disk read-only.
     pub fn make_read_only(&self) {
         mount(&["-o", "remount,ro"], &self.folder);
     }

@@ -1,4 +1,4 @@
-//! An HTTP client that hides nothing: one connection, one request at a time.
+//! A low-level HTTP client: one connection, one request at a time.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use crate::wait::{self, eventually, holds, within};
 
-/// No request may take longer.
+/// Timeout of a request.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A connection to a node's HTTP server.
@@ -27,18 +27,18 @@ pub struct HttpConnection {
     sender: SendRequest<Pieces>,
 }
 
-/// A whole answer.
+/// A complete response.
 #[derive(Debug)]
 pub struct HttpAnswer {
     /// The status code.
     pub status: u16,
-    /// What kind of error of the mesh it is, by its header `wattle-error`.
+    /// The kind of mesh error, from the `wattle-error` header.
     pub error: Option<String>,
     /// The body.
     pub text: String,
 }
 
-/// A request's body, piece by piece as the test sends it.
+/// A request body that the test sends in chunks.
 #[derive(Debug)]
 pub struct Pieces(mpsc::Receiver<Bytes>);
 
@@ -58,7 +58,7 @@ impl HttpConnection {
         Self { sender }
     }
 
-    /// Asks for `path` at `host`.
+    /// Sends a GET request for `path` at `host`.
     pub async fn get(&mut self, host: &str, path: &str) -> HttpAnswer {
         self.request("GET", host, path).await
     }
@@ -76,7 +76,7 @@ impl HttpConnection {
         HttpAnswer { status, error, text: String::from_utf8_lossy(&body).into_owned() }
     }
 
-    /// Sends a request, and gives back the head of the answer with the body to come.
+    /// Sends a request, and returns the response with its body still streaming.
     pub async fn send(
         &mut self,
         method: &str,
@@ -92,12 +92,12 @@ impl HttpConnection {
     }
 }
 
-/// Asks for `path` at `host` on a connection of its own.
+/// Sends a GET request for `path` at `host` on a new connection.
 pub async fn get(address: SocketAddr, host: &str, path: &str) -> HttpAnswer {
     HttpConnection::open(address).await.get(host, path).await
 }
 
-/// The first answer to that with status 200, which must come within the patience of [`wait`].
+/// Repeats a GET request until it returns status 200, within the default timeout of [`wait`].
 pub async fn served(address: SocketAddr, host: &str, path: &str) -> HttpAnswer {
     eventually(&format!("{host}{path} is served"), wait::PATIENCE, async || {
         let answer = get(address, host, path).await;
@@ -107,7 +107,7 @@ pub async fn served(address: SocketAddr, host: &str, path: &str) -> HttpAnswer {
 }
 
 impl Pieces {
-    /// A body, and where its pieces are put in. It ends when that is dropped.
+    /// Creates a body and the sender of its chunks. Dropping the sender ends the body.
     pub fn new() -> (mpsc::Sender<Bytes>, Self) {
         let (sender, receiver) = mpsc::channel(1);
         (sender, Self(receiver))
@@ -131,7 +131,7 @@ impl Body for Pieces {
 }
 
 impl HttpAnswer {
-    /// The number that a counter answered with.
+    /// The number in a counter's response.
     pub fn number(&self) -> u64 {
         assert_eq!(self.status, 200, "{self:?}");
         self.text.trim().parse().unwrap_or_else(|error| panic!("{error}: {self:?}"))

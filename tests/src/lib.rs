@@ -1,8 +1,7 @@
-//! A harness for tests of whole nodes: real processes of the real binary, spoken to as people and
-//! programs speak to them, over networks that can be cut.
+//! A harness for end-to-end tests: real processes of the real binary, used through the CLI and the API, on
+//! networks that can be partitioned.
 //!
-//! Everything that is started here ends with the test that started it, and shows its log when
-//! that test failed.
+//! Every process ends with the test that started it, and prints its log if that test failed.
 
 #![allow(
     clippy::unwrap_used,

@@ -10,7 +10,7 @@ use crate::paths;
 pub struct ManifestText(String);
 
 impl ManifestText {
-    /// The manifest of an example, as people read it.
+    /// The unmodified manifest of an example.
     pub fn of_example(name: &str) -> Self {
         let path = paths::in_repository(&format!("examples/{name}/app.toml"));
         let text = std::fs::read_to_string(&path);
@@ -25,20 +25,20 @@ impl ManifestText {
         Self(text.into())
     }
 
-    /// With `to` in the place of `from`, which must be there.
+    /// Replaces `from`, which must be present, with `to`.
     #[must_use]
     pub fn with(self, from: &str, to: &str) -> Self {
         assert!(self.0.contains(from), "there is no `{from}` in\n{}", self.0);
         Self(self.0.replacen(from, to, 1))
     }
 
-    /// With `more` at its end.
+    /// Appends `more`.
     #[must_use]
     pub fn and(self, more: &str) -> Self {
         Self(self.0 + more)
     }
 
-    /// With the app called `name`.
+    /// Renames the app to `name`.
     #[must_use]
     pub fn named(self, name: &str) -> Self {
         let old = self.0.lines().find(|line| line.starts_with("app = "));
@@ -46,14 +46,14 @@ impl ManifestText {
         self.with(&old, &format!("app = \"{name}\""))
     }
 
-    /// With the component or provider under `heading` on nodes whose label `name` is `node`.
+    /// Places the component or provider under `heading` on nodes whose label `name` is `node`.
     #[must_use]
     pub fn on(self, heading: &str, node: &str) -> Self {
         let heading = format!("[{heading}]");
         self.with(&heading, &format!("{heading}\non = {{ name = \"{node}\" }}"))
     }
 
-    /// With its first HTTP route for one host alone.
+    /// Restricts the first HTTP route to `host`.
     #[must_use]
     pub fn at_host(self, host: &str) -> Self {
         self.with("[[http]]", &format!("[[http]]\nhost = \"{host}\""))

@@ -1,4 +1,4 @@
-//! A mesh of the test's own.
+//! A mesh for one test.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -21,13 +21,13 @@ pub struct TestMesh {
 /// An invitation.
 #[derive(Debug, Clone)]
 pub struct Invite {
-    /// By which it is revoked.
+    /// The id by which it is revoked.
     pub id: String,
-    /// What a new node is told.
+    /// The token for a new node.
     pub token: String,
 }
 
-/// What the nodes of a mesh share; it stays until the last of them is gone.
+/// The state shared by the nodes of a mesh. It lives until the last of them is dropped.
 #[derive(Debug)]
 pub struct Site {
     folder: TempDir,
@@ -81,7 +81,7 @@ impl TestMesh {
         Invite { id, token: answer.ok().trim().to_owned() }
     }
 
-    /// Makes a new key an admin through `node`. Gives back where the private half is.
+    /// Makes a new key an admin through `node`, and returns the path of the private key.
     pub async fn admin(&self, node: &TestNode) -> PathBuf {
         let key = self.folder().join("admin.key");
         let made = command::wattle([
@@ -114,7 +114,7 @@ impl TestMesh {
 }
 
 impl Site {
-    /// The folder of everything.
+    /// The root folder of the mesh's files.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }

@@ -1,5 +1,5 @@
-//! A network of the test's own: network namespaces, each with a cable into one bridge. What that
-//! needs of the machine, [`networks`](crate::requirement::networks) asks for.
+//! A network for one test: network namespaces connected to one bridge.
+//! [`networks`](crate::requirement::networks) checks the prerequisites.
 
 use std::ffi::c_int;
 use std::fs::File;
@@ -12,22 +12,22 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use tokio::net::TcpSocket;
 
-/// The port that nodes take where none is given.
+/// The default port of a node.
 const NODE_PORT: u16 = 4747;
 
-/// Tells the networks of this process apart.
+/// A counter that makes the networks of this process unique.
 static NETWORKS: AtomicU32 = AtomicU32::new(0);
 
 /// A bridge in a namespace of its own, and places that are wired to it.
 #[derive(Debug)]
 pub struct Network {
-    /// What the names of all its namespaces begin with.
+    /// The prefix of the names of all its namespaces.
     prefix: String,
     bridge: Arc<Namespace>,
     places: u8,
 }
 
-/// Where a node can run: a namespace with one interface, `eth0`.
+/// A host for a node: a namespace with one interface, `eth0`.
 #[derive(Debug, Clone)]
 pub struct Place {
     namespace: Arc<Namespace>,
@@ -37,13 +37,13 @@ pub struct Place {
     address: Ipv4Addr,
 }
 
-/// How the router of a place hides it. Both let in only what answers something (the filtering of
-/// RFC 4787 that depends on address and port).
+/// The NAT type of a place's router. Both types admit only replies (address and port-dependent filtering in
+/// RFC 4787).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Nat {
-    /// One port outside for each port inside, whoever it talks to: a port-restricted cone.
+    /// One external port per internal port, for any destination: a port-restricted cone.
     Cone,
-    /// Another port outside for each address that it talks to.
+    /// A different external port for each destination.
     Symmetric,
 }
 
@@ -64,14 +64,14 @@ impl Network {
         Self { prefix, bridge, places: 0 }
     }
 
-    /// One more place on the bridge.
+    /// Adds a place on the bridge.
     pub fn place(&mut self) -> Place {
         self.place_at("br0")
     }
 
     fn place_at(&mut self, switch: &str) -> Place {
         let (namespace, cable, address) = self.wire(switch);
-        // A way out that leads nowhere: a node that wants to phone somebody is to try.
+        // A default route to nowhere, so that a node's attempts to contact external hosts send packets.
         namespace.ip("route add default via 10.77.0.254");
         Place { namespace, cable, bridge: Arc::clone(&self.bridge), address }
     }
@@ -85,23 +85,22 @@ impl Network {
         self.bridge.ip("link set thin1 master br1 up");
     }
 
-    /// One more place on the second bridge.
+    /// Adds a place on the second bridge.
     pub fn place_behind_link(&mut self) -> Place {
         self.place_at("br1")
     }
 
-    /// Cuts the link between the bridges.
+    /// Disconnects the link between the bridges.
     pub fn unplug_link(&self) {
         self.bridge.ip("link set thin0 down");
     }
 
-    /// Joins them again.
+    /// Reconnects the link between the bridges.
     pub fn plug_link(&self) {
         self.bridge.ip("link set thin0 up");
     }
 
-    /// How many bytes have crossed the link between the bridges, in both directions, with the heads
-    /// of their Ethernet frames.
+    /// The bytes that have crossed the link between the bridges in both directions, including Ethernet headers.
     pub fn link_bytes(&self) -> u64 {
         let mut cat = Command::new("ip");
         cat.args(["netns", "exec", &self.bridge.0, "cat"]);
@@ -110,7 +109,7 @@ impl Network {
         run(cat).lines().filter_map(|line| line.parse::<u64>().ok()).sum()
     }
 
-    /// Drops what `place` sends over the link between the bridges, and what comes for it.
+    /// Drops all traffic from and to `place` on the link between the bridges.
     pub fn keep_from_link(&self, place: &Place) {
         self.nft("add table bridge cut");
         self.nft("add chain bridge cut forward { type filter hook forward priority 0; }");
@@ -121,8 +120,7 @@ impl Network {
         }
     }
 
-    /// One more place, behind a router of its own. All such places have the same address inside,
-    /// as they do in many homes.
+    /// Adds a place behind its own router. All such places have the same internal address, as in many homes.
     pub fn place_behind(&mut self, nat: Nat) -> Place {
         let (router, _, _) = self.wire("br0");
         let address = Ipv4Addr::new(192, 168, 1, 2);
@@ -170,8 +168,8 @@ impl Network {
         (namespace, cable, address)
     }
 
-    /// Makes of the link between the two one between two points, as tunnels are, on which each has an address and knows
-    /// that of the other end.
+    /// Makes the link between two places point-to-point, like a tunnel: each end has an address and knows the
+    /// other's.
     pub fn make_point_to_point(&self, one: &Place, other: &Place) {
         for (here, there) in [(one, other), (other, one)] {
             here.namespace.ip("address flush dev eth0 scope global");
@@ -180,9 +178,8 @@ impl Network {
         }
     }
 
-    /// Drops what `from` sends to `to`, and nothing else, from now on. The two go on finding each
-    /// other's hardware addresses (ARP, neighbour discovery): without an answer to that, `to` could
-    /// soon send nothing either, and the partition were one in both directions.
+    /// Drops only the packets from `from` to `to`. ARP and neighbour discovery still pass: otherwise `to`
+    /// could soon send nothing either, and the partition would be two-way.
     pub fn cut_one_way(&self, from: &Place, to: &Place) {
         self.nft("add table bridge cut");
         self.nft("add chain bridge cut forward { type filter hook forward priority 0; }");
@@ -191,13 +188,13 @@ impl Network {
         self.nft(&format!("add rule bridge cut forward {ports} {data} drop"));
     }
 
-    /// Drops what the two send each other.
+    /// Drops all packets between two places.
     pub fn cut_between(&self, one: &Place, other: &Place) {
         self.cut_one_way(one, other);
         self.cut_one_way(other, one);
     }
 
-    /// Gives the router of a place behind one another address outside, as a provider does.
+    /// Changes the external address of a place's router, as an ISP does.
     pub fn readdress(&mut self, place: &Place) {
         self.places += 1;
         let address = Ipv4Addr::new(10, 77, 0, self.places);
@@ -205,7 +202,7 @@ impl Network {
         place.bridge.ip(&format!("address add {address}/24 dev eth0"));
     }
 
-    /// Takes all cuts back.
+    /// Heals all partitions.
     pub fn heal(&self) {
         self.nft("delete table bridge cut");
     }
@@ -227,12 +224,12 @@ impl Place {
         self.address
     }
 
-    /// Where a node here is joined at.
+    /// The join address of a node in this place.
     pub fn join_address(&self) -> String {
         format!("{}:{NODE_PORT}", self.address)
     }
 
-    /// A command that runs `program` here. Its process is the program's own.
+    /// A command that runs `program` in this namespace, without a wrapper process.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.namespace.0]).arg(program);
@@ -265,14 +262,14 @@ impl Place {
         self.bridge.ip(&format!("link set {} up", self.cable));
     }
 
-    /// Drops all that would leave from here, while what others send still arrives.
+    /// Drops all outgoing packets. Incoming ones still arrive.
     pub fn mute(&self) {
         self.nft("add table inet mute");
         self.nft("add chain inet mute out { type filter hook output priority 0; policy drop; }");
         self.nft("add rule inet mute out oif lo accept");
     }
 
-    /// Drops what arrives here, unless it answers something that left from here.
+    /// Drops incoming packets except replies, like a stateful firewall.
     pub fn wall_in(&self) {
         self.nft("add table inet wall");
         self.nft("add chain inet wall in { type filter hook input priority 0; policy drop; }");
@@ -280,30 +277,30 @@ impl Place {
         self.nft("add rule inet wall in ct state { established, related } accept");
     }
 
-    /// Takes [`Place::mute`] back.
+    /// Undoes [`Place::mute`].
     pub fn unmute(&self) {
         self.nft("delete table inet mute");
     }
 
-    /// Counts from now on what leaves for anything but the mesh: for other addresses than those of
-    /// this network, or other ports than those of nodes and of multicast DNS.
+    /// Starts counting outgoing packets that are not mesh traffic: those to addresses outside this network, or
+    /// to ports other than those of nodes and multicast DNS.
     pub fn watch(&self) {
         self.nft("add table inet watch");
         self.nft("add counter inet watch strange");
         self.nft("add chain inet watch out { type filter hook output priority 0; }");
         let rule = |rule: &str| self.nft(&format!("add rule inet watch out {rule}"));
         rule("oif lo accept");
-        // The kernel's own: neighbours, multicast groups.
+        // The kernel's own traffic: neighbour discovery and multicast groups.
         rule("meta l4proto { icmp, icmpv6, igmp } accept");
         rule("ip daddr 224.0.0.251 udp dport 5353 accept");
         rule(&format!("ip daddr 10.77.0.0/24 udp dport {NODE_PORT} accept"));
-        // Over IPv6 nodes have addresses too, those of this link alone.
+        // Nodes also have link-local IPv6 addresses.
         rule(&format!("ip6 daddr fe80::/10 udp dport {NODE_PORT} accept"));
         rule("ip6 daddr ff02::fb udp dport 5353 accept");
         rule("counter name strange");
     }
 
-    /// How many such packets there were.
+    /// Number of packets counted since [`Place::watch`].
     pub fn strange_packets(&self) -> u64 {
         let said = self.nft("list counter inet watch strange");
         let mut words = said.split_whitespace();
@@ -350,7 +347,7 @@ fn remove(name: &str) {
     }
 }
 
-/// Removes what test processes that were killed have left behind.
+/// Removes the namespaces left behind by killed test processes.
 fn sweep() {
     let mut list = Command::new("ip");
     list.args(["netns", "list"]);

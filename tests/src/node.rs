@@ -1,4 +1,4 @@
-//! A node, from outside.
+//! A handle to a node's process.
 
 use std::ffi::{OsStr, OsString};
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::up::Up;
 use crate::view::{Apps, CallFailure, CallResult, Config, Links, Metrics, Nodes};
 use crate::wait::{PATIENCE, eventually, holds};
 
-/// A node as a process of its own. It ends with this value.
+/// A node process, which is killed on drop.
 #[derive(Debug)]
 pub struct TestNode {
     process: Process,
@@ -55,7 +55,7 @@ impl TestNode {
         self.up.data_folder()
     }
 
-    /// Waits until it answers. A node that ends instead fails the test.
+    /// Waits until the node responds. Fails the test if it exits instead.
     pub async fn ready(&mut self) {
         let name = self.name().to_owned();
         let nodes = eventually(&format!("{name} answers"), PATIENCE, async || {
@@ -69,7 +69,7 @@ impl TestNode {
         self.id = me.expect("a node knows itself").id.clone();
     }
 
-    /// Ends it without warning.
+    /// Kills the node.
     pub fn kill(&mut self) {
         self.process.kill();
     }
@@ -99,7 +99,7 @@ impl TestNode {
         self.ready().await;
     }
 
-    /// Lets its next start look for others as `flags` say.
+    /// Sets the discovery flags for the next start.
     pub fn discover<I>(&mut self, flags: I)
     where
         I: IntoIterator<Item: Into<OsString>>,
@@ -107,17 +107,17 @@ impl TestNode {
         self.up = self.up.clone().discovery(flags);
     }
 
-    /// Lets its next start be one of this `wattle`.
+    /// Sets the `wattle` binary for the next start.
     pub fn program(&mut self, program: &Path) {
         self.up = self.up.clone().program(program);
     }
 
-    /// Lets its next start trust `publisher` alone.
+    /// Trusts only `publisher` from the next start.
     pub fn trust(&mut self, publisher: &Publisher) {
         self.up = self.up.clone().trusting(publisher);
     }
 
-    /// Runs a verb that speaks to this node.
+    /// Runs a command against this node.
     pub async fn verb<I>(&self, args: I) -> Answer
     where
         I: IntoIterator<Item: AsRef<OsStr>>,
@@ -125,7 +125,7 @@ impl TestNode {
         command::run(self.command(args)).await
     }
 
-    /// Runs a verb that speaks to this node, from a machine with `clock`.
+    /// Runs a command against this node, from a machine with `clock`.
     pub async fn verb_on<I>(&self, clock: &Clock, args: I) -> Answer
     where
         I: IntoIterator<Item: AsRef<OsStr>>,
@@ -135,7 +135,7 @@ impl TestNode {
         command::run(command).await
     }
 
-    /// A verb that speaks to this node, to be run.
+    /// Prepares a command against this node.
     pub fn command<I>(&self, args: I) -> Command
     where
         I: IntoIterator<Item: AsRef<OsStr>>,
@@ -146,7 +146,7 @@ impl TestNode {
         command
     }
 
-    /// What its API answers to a GET for `path`, asked as a program does that knows no `wattle`.
+    /// Sends a GET request for `path` directly to the node's API, without the CLI.
     pub async fn api(&self, path: &str) -> Value {
         let mut socket = UnixStream::connect(self.data().join("api.sock")).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nhost: wattle\r\nconnection: close\r\n\r\n");
@@ -158,12 +158,12 @@ impl TestNode {
         serde_json::from_str(body).unwrap_or_else(|error| panic!("{path}: {error}: {body}"))
     }
 
-    /// What it knows of the mesh.
+    /// The node's view of the mesh.
     pub async fn nodes(&self) -> Nodes {
         self.json(["nodes"]).await
     }
 
-    /// The same, where the node need not be there.
+    /// Like [`Self::nodes`], but returns an error if the node is unreachable.
     pub async fn try_nodes(&self) -> Result<Nodes, String> {
         let answer = self.verb(["nodes", "--json"]).await;
         match answer.code {
@@ -198,8 +198,8 @@ impl TestNode {
         text.lines().map(|line| serde_json::from_str(line).expect("an entry is JSON")).collect()
     }
 
-    /// The first of them that is `like` that, once there is one: a node answers before it has
-    /// recorded what it did.
+    /// Waits for the first audit log entry called `what` that matches `like`. A node responds before it writes
+    /// the entry.
     pub async fn written(&self, what: &str, like: impl Fn(&Value) -> bool) -> Value {
         eventually(&format!("{} writes down {what}", self.name()), PATIENCE, async || {
             let entries = self.audit(what).await;
@@ -209,7 +209,7 @@ impl TestNode {
         .await
     }
 
-    /// Waits until `part` is in its log: it counts a thing before it logs it.
+    /// Waits until its log contains `part`. A node counts an event before it logs it.
     pub async fn has_logged(&self, part: &str) {
         eventually(&format!("{} logs `{part}`", self.name()), PATIENCE, async || {
             let log = self.process.log();
@@ -223,14 +223,13 @@ impl TestNode {
         self.verb([OsStr::new("apply"), manifest.as_os_str()]).await
     }
 
-    /// Declares the app of `manifest`, and waits until `component` runs on `on` in the eyes of
-    /// this node.
+    /// Declares the app of `manifest`, and waits until this node sees `component` running on `on`.
     pub async fn run(&self, manifest: &Path, component: &str, on: &TestNode) {
         self.apply(manifest).await.ok();
         self.sees_running(component, &[on]).await;
     }
 
-    /// Waits until, in the eyes of this node, `component` runs on exactly the nodes `on`.
+    /// Waits until this node sees `component` running on exactly the nodes `on`.
     pub async fn sees_running(&self, component: &str, on: &[&TestNode]) {
         let mut expected: Vec<&str> = on.iter().map(|node| node.id()).collect();
         expected.sort_unstable();
@@ -277,7 +276,7 @@ impl TestNode {
         .await;
     }
 
-    /// Where it serves HTTP.
+    /// The address of its HTTP gateway.
     pub async fn http(&self) -> SocketAddr {
         let nodes = self.nodes().await;
         let http = nodes.get(self.id()).and_then(|node| node.http.clone());

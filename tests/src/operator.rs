@@ -1,4 +1,4 @@
-//! Somebody with an operator's key.
+//! Operators and their keys.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// A new key of somebody called `name`, who may nothing yet.
+    /// Generates a key for `name`, without any rights.
     pub async fn new(mesh: &TestMesh, name: &str) -> Self {
         let folder = mesh.folder().to_owned();
         let out = folder.join(format!("{name}.key"));
@@ -27,7 +27,7 @@ impl Operator {
         Self { name: name.into(), folder, public: public.trim().into() }
     }
 
-    /// A new operator, made one through `node` with the key in `by`, and with these flags.
+    /// Adds an operator through `node`, signed with the key in `by`, and with these flags.
     pub async fn added(
         mesh: &TestMesh,
         (node, by): (&TestNode, &Path),
@@ -41,17 +41,17 @@ impl Operator {
         new
     }
 
-    /// The public half of the key.
+    /// The public key.
     pub fn public(&self) -> &str {
         &self.public
     }
 
-    /// Where the private half is.
+    /// The path of the private key.
     pub fn file(&self) -> PathBuf {
         self.folder.join(format!("{}.key", self.name))
     }
 
-    /// The private half.
+    /// The private key.
     pub fn key(&self) -> SigningKey {
         let text = std::fs::read_to_string(self.file()).expect("the key is where it was put");
         SigningKey::from_text(&text).expect("it is a key")
@@ -65,8 +65,8 @@ impl Operator {
         node.verb(args).await.ok().trim().into()
     }
 
-    /// Runs a verb that speaks to the API at `url` with `token`, and signs with this key, from a
-    /// machine where there is nothing else.
+    /// Runs a command against the API at `url` with `token`, signed with this key, as from a machine without a
+    /// node.
     pub async fn verb(&self, url: &str, token: &str, args: &[&str]) -> Answer {
         let nowhere = self.folder.join("elsewhere");
         let args = args.iter().map(OsString::from);

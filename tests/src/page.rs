@@ -1,13 +1,14 @@
-//! A page of the manual with what people type at several machines, and what they see then.
+//! Parses a page of the manual into commands for several machines and their expected output.
 
-/// What `console` blocks show, line by line.
+/// A command and its output in a `console` block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     /// The machine at which it is typed: `A`, from the prompt `A$`.
     pub machine: char,
-    /// What is typed.
+    /// The command.
     pub command: String,
-    /// What is to be seen. `…` stands for any text, and alone on a line for any lines; each number stands for any.
+    /// The expected output. `…` matches any text, or any lines if it is alone on a line. A number matches any
+    /// number.
     pub output: Vec<String>,
     /// Whether it is then ended with Ctrl-C, which terminals show as `^C`.
     pub interrupted: bool,
@@ -43,7 +44,7 @@ fn prompt(line: &str) -> Option<(char, &str)> {
     letters.next().is_none().then_some((letter, command))
 }
 
-/// Whether `said` is what a page shows; or begins with it, where more may come.
+/// Whether `said` matches the expected output, or begins with it if the command has not ended.
 pub fn is_shown(shown: &[String], said: &[&str], ended: bool) -> bool {
     match shown.split_first() {
         None => said.is_empty() || !ended,
@@ -66,7 +67,7 @@ fn is_like(shown: &str, said: &str) -> bool {
     }
 }
 
-/// With `0` in the place of each number.
+/// Replaces each number with `0`.
 fn without_numbers(line: &str) -> String {
     let mut text = String::new();
     for c in line.chars() {

@@ -1,4 +1,4 @@
-//! Where the things under test are.
+//! Paths of the binaries and files under test.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -48,8 +48,7 @@ fn guest_file(name: &str) -> PathBuf {
 }
 
 fn root() -> PathBuf {
-    // Cargo says at run time where the package is now; the compiled-in place is for an executable
-    // that is started by hand.
+    // Cargo provides the package's current path at run time. The compiled-in path is for a binary started by hand.
     let package = env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
     package.parent().expect("the tests are a folder of the repository").to_path_buf()

@@ -1,35 +1,34 @@
-//! Ports that nobody uses.
+//! Allocates unused ports.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// How many ports there are for each protocol.
+/// Number of ports for each protocol.
 const COUNT: u32 = 10_000;
 
 /// A UDP address on this machine for a node that is to be started.
 ///
-/// It is below the ephemeral range (from 32768, ip(7)): out of that the system gives a port to
-/// whoever asks for any, which may be before the node is there. And no other test is given it as
-/// long as this process lives.
+/// The port is below the ephemeral range (from 32768, ip(7)), from which the system could assign it to another
+/// socket before the node starts. No other test gets it while this process lives.
 pub fn udp() -> SocketAddr {
     free(10_000, TcpListener::bind, UdpSocket::bind)
 }
 
-/// A TCP address, in the same sense.
+/// A TCP address, with the same guarantees as [`udp`].
 pub fn tcp() -> SocketAddr {
     free(10_000 + COUNT, UdpSocket::bind, TcpListener::bind)
 }
 
-/// One of the ports from `first` on at which `bind` works. Its number is held in the other
-/// protocol, with `hold`, which others try first: so they never are in the way of the node.
+/// Finds a port from `first` on at which `bind` succeeds. `hold` reserves the same number in the other
+/// protocol, which other tests try first, so they never block the node's port.
 fn free<H, B>(
     first: u32,
     hold: impl Fn(SocketAddr) -> io::Result<H>,
     bind: impl Fn(SocketAddr) -> io::Result<B>,
 ) -> SocketAddr {
     static CALLS: AtomicU32 = AtomicU32::new(0);
-    // Processes begin at different places, so that they seldom meet.
+    // Each process starts at a different offset, to avoid collisions.
     let own = std::process::id().wrapping_mul(64);
     let found = (0..COUNT).find_map(|_| {
         let next = own.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed));
@@ -37,7 +36,7 @@ fn free<H, B>(
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let held = hold(address).ok()?;
         bind(address).ok()?;
-        // Until this process ends.
+        // Hold the port until this process ends.
         std::mem::forget(held);
         Some(address)
     });
@@ -62,7 +61,7 @@ mod tests {
         bound(|| TcpListener::bind(addresses[2]));
     }
 
-    /// Another test may be starting a process, which has all that is open here until it is another program.
+    /// Retries, because a process that another test is starting holds all open sockets until it calls `exec`.
     fn bound<T>(bind: impl Fn() -> io::Result<T>) {
         let begun = Instant::now();
         while let Err(error) = bind() {

@@ -1,4 +1,4 @@
-//! A process that ends with its owner, and tells what it said when the test fails.
+//! A process that is killed on drop, and prints its log if the test fails.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::wait;
 
-/// So much of a log is shown, in lines.
+/// Number of log lines shown.
 const SHOWN: usize = 60;
 
-/// A running process. It is killed by its own id, and by nothing else.
+/// A running process. It is only ever killed by its own id.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
@@ -20,7 +20,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts `command`. What it writes to standard error is added to the file `log`.
+    /// Starts `command`, and appends its standard error to the file `log`.
     pub fn start(mut command: Command, log: &Path) -> Self {
         let file = File::options().create(true).append(true).open(log);
         let file = file.unwrap_or_else(|error| panic!("{}: {error}", log.display()));
@@ -34,7 +34,7 @@ impl Process {
         self.child.id()
     }
 
-    /// How it ended, if it did.
+    /// The exit status, if it has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be waited for")
     }
@@ -49,7 +49,7 @@ impl Process {
         self.signal(Signal::INT);
     }
 
-    /// How it ends, which must be soon.
+    /// Waits up to `within` for the exit status.
     pub async fn end(&mut self, within: Duration) -> ExitStatus {
         wait::eventually("the process ends", within, async || {
             self.ended().ok_or_else(|| "it is still there".into())
@@ -71,7 +71,7 @@ impl Process {
 
     fn signal(&self, signal: Signal) {
         let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
-        // An error means that it has ended already; until it is waited for, its id is nobody else's.
+        // An error means that it has already exited. Its id is not reused until it is waited for.
         let _ = kill_process(id.expect("a child has an id"), signal);
     }
 }

@@ -1,4 +1,4 @@
-//! A project whose component is built in no time: its build puts a word into a component that is there.
+//! A project with an instant build, which patches a word into an existing component.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use crate::paths;
 use crate::process::Process;
 use crate::wait::{PATIENCE, eventually};
 
-/// What the guest answers as it was built.
+/// The unpatched guest's response.
 const WORD: &[u8] = b"hello\n";
 
 /// A folder with a manifest and the source of one component, which answers HTTP with a word.
@@ -42,7 +42,7 @@ impl TestProject {
         self.folder.path()
     }
 
-    /// Writes one of its files as editors do: a new one in the place of the old one.
+    /// Replaces one of its files with a new one, as editors do.
     pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         let (path, aside) = (self.folder().join(name), self.folder().join(format!("{name}~")));
         fs::write(&aside, content).unwrap();
@@ -65,7 +65,7 @@ impl TestProject {
 
     /// Starts `wattle dev` in it.
     pub fn dev(&self) -> Dev {
-        // What it says goes where its errors go.
+        // Redirect its standard output to standard error.
         let mut command = Command::new("sh");
         command.args(["-c", "exec \"$0\" dev >&2"]).arg(paths::wattle());
         command.current_dir(self.folder()).env("TMPDIR", self.temporary());
@@ -73,7 +73,7 @@ impl TestProject {
         Dev { process: Process::start(command, &self.folder().join("dev.log")) }
     }
 
-    /// Where `wattle dev` keeps what goes with it.
+    /// The temporary folder of `wattle dev`.
     pub fn temporary(&self) -> std::path::PathBuf {
         self.folder().join("tmp")
     }
@@ -87,7 +87,7 @@ pub struct Dev {
 }
 
 impl Dev {
-    /// Waits until `part` is in what it has said.
+    /// Waits until its output contains `part`.
     pub async fn says(&self, part: &str) -> String {
         eventually(&format!("`wattle dev` says `{part}`"), PATIENCE, async || {
             let said = self.process.log();
@@ -96,7 +96,7 @@ impl Dev {
         .await
     }
 
-    /// Where the app answers, once it does.
+    /// Waits until the app is served, and returns its address.
     pub async fn address(&self) -> SocketAddr {
         let said = self.says("answers at http://").await;
         let (_, url) = said.split_once("answers at http://").unwrap();

@@ -1,4 +1,4 @@
-//! Who signs components.
+//! Publishers, which sign components.
 
 use std::path::{Path, PathBuf};
 

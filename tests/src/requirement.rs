@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// The environment variable that names the file in which `cargo xtask test` collects skipped tests.
 const SKIP_LOG: &str = "WATTLE_TEST_SKIP_LOG";
 
-/// Whether networks of one's own can be made here: as root, with iproute2 and nftables, and not
-/// inside a container that forbids it. If not, it is said that `test` was left out, and why.
+/// Whether network namespaces can be created here: as root, with iproute2 and nftables, and not in a container
+/// that forbids it. If not, reports `test` as skipped, with the reason.
 pub fn networks(test: &str) -> bool {
-    // Tests run beside each other.
+    // Tests run concurrently.
     static PROBES: AtomicU32 = AtomicU32::new(0);
     let number = PROBES.fetch_add(1, Ordering::Relaxed);
     let name = format!("wattle-{}-probe-{number}", std::process::id());
@@ -24,7 +24,7 @@ pub fn networks(test: &str) -> bool {
     })
 }
 
-/// Whether file systems can be mounted here. If not, it is said that `test` was left out.
+/// Whether file systems can be mounted here. If not, reports `test` as skipped.
 pub fn mounts(test: &str) -> bool {
     let folder = tempfile::tempdir().expect("there is a folder for temporary files");
     let path = folder.path().as_os_str();
@@ -34,7 +34,7 @@ pub fn mounts(test: &str) -> bool {
     })
 }
 
-/// Whether these programs are there. If not, it is said that `test` was left out.
+/// Whether these programs are installed. If not, reports `test` as skipped.
 pub fn programs(test: &str, programs: &[&str]) -> bool {
     let missing: Vec<&str> = programs.iter().copied().filter(|name| !is_there(name)).collect();
     if !missing.is_empty() {
@@ -67,7 +67,7 @@ pub fn opted_in(test: &str, variable: &str) -> bool {
 
 /// Prints the skip, and appends it to the log that `tests/xtask/src/skipped.rs` reads.
 fn report(kind: &str, test: &str, why: &str) {
-    // Not by `eprintln!`, which the test runner keeps to itself when a test passes.
+    // Not `eprintln!`, whose output the test runner captures when a test passes.
     let _ = writeln!(std::io::stderr(), "\nLEFT OUT: {test}: {why}\n");
     if let Some(log) = env::var_os(SKIP_LOG) {
         // One write, since several test programs append at the same time.

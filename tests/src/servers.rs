@@ -1,4 +1,4 @@
-//! Other people's servers on this machine, each of which ends with its owner.
+//! Third-party servers on this machine, each stopped on drop.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, chown};
@@ -33,21 +33,21 @@ impl Postgres {
     /// The password of `wattle`.
     pub const PASSWORD: &'static str = "secret";
 
-    /// Where this machine has the server's programs, if it has any.
+    /// The folder of the server's programs, if they are installed.
     pub fn programs() -> Option<PathBuf> {
         let versions = fs::read_dir("/usr/lib/postgresql").ok()?;
         let programs = versions.filter_map(|version| Some(version.ok()?.path().join("bin")));
         programs.filter(|folder| folder.join("initdb").is_file()).max()
     }
 
-    /// Starts it with its data in `site`, a folder of the caller's alone. None if this machine has no PostgreSQL.
+    /// Starts the server with its data in the private folder `site`. Returns `None` if PostgreSQL is not installed.
     pub fn start(site: &Path) -> Option<Self> {
         let programs = Self::programs()?;
         let (folder, password) = (site.join("postgres"), site.join("login"));
         fs::create_dir(&folder).unwrap();
         fs::write(&password, Self::PASSWORD).unwrap();
         if getuid().is_root() {
-            // It must get through the folder of its owner.
+            // The server's user must be able to traverse the folder.
             fs::set_permissions(site, Permissions::from_mode(0o711)).unwrap();
             for path in [&folder, &password] {
                 chown(path, Some(NOBODY), Some(NOBODY)).unwrap();
@@ -68,7 +68,7 @@ impl Postgres {
         Some(Self { port, _process: process })
     }
 
-    /// Its database, without the password.
+    /// The database URL, without the password.
     pub fn url(&self) -> String {
         format!("postgres://wattle@127.0.0.1:{}/postgres", self.port)
     }

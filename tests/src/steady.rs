@@ -1,4 +1,4 @@
-//! Requests all the time, while something happens to the nodes that answer them.
+//! Sends continuous requests while the nodes that serve them are disturbed.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,23 +17,23 @@ pub struct Steady {
     seen: Arc<Mutex<Answers>>,
 }
 
-/// What the clients have seen.
+/// The results of the clients' requests.
 #[derive(Debug, Default)]
 pub struct Answers {
-    /// What was answered, each as a number.
+    /// The numbers in the successful responses.
     pub numbers: Vec<u64>,
-    /// What failed, in words.
+    /// Descriptions of the failures.
     pub failed: Vec<String>,
 }
 
 struct Gateway {
     address: SocketAddr,
-    /// Whether requests that fail there count.
+    /// Whether failures at this gateway count.
     open: AtomicBool,
 }
 
 impl Steady {
-    /// Asks each of these nodes for `/`, twenty times a second.
+    /// Requests `/` from each of these nodes, twenty times a second.
     pub async fn start(nodes: &[&TestNode]) -> Self {
         let mut gateways = Vec::new();
         for node in nodes {
@@ -54,8 +54,7 @@ impl Steady {
         Self { gateways, over, clients, seen }
     }
 
-    /// Says whether the gateway of this number is there. While it is not, it is not asked, and what
-    /// was on its way to it does not count.
+    /// Marks a gateway as up or down. While it is down, it gets no requests, and those in flight don't count.
     pub fn is_open(&self, at: usize, open: bool) {
         self.gateways[at].open.store(open, Ordering::Relaxed);
     }
@@ -75,7 +74,7 @@ async fn ask(gateway: &Gateway, seen: &Mutex<Answers>) {
         return;
     }
     let address = gateway.address;
-    // A connection that can't be opened is a panic.
+    // A failure to connect panics.
     let ask = async move { HttpConnection::open(address).await.get("any.example", "/").await };
     let answer = tokio::time::timeout(PATIENCE, tokio::spawn(ask)).await;
     let mut seen = seen.lock().unwrap();

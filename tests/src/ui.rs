@@ -9,7 +9,7 @@ use tokio::process::{Child, ChildStdout};
 use crate::TestNode;
 use crate::wait::{PATIENCE, within};
 
-/// The command that serves the page of a node.
+/// The process that serves a node's dashboard.
 #[derive(Debug)]
 pub struct Ui {
     process: Child,

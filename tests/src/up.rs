@@ -1,4 +1,4 @@
-//! How a node is started.
+//! A builder that starts nodes.
 
 use std::ffi::{OsStr, OsString};
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ pub struct Up {
     site: Arc<Site>,
     name: String,
     data: PathBuf,
-    /// What the first start needs and no later one.
+    /// The admission flags, which only the first start needs.
     admission: Vec<OsString>,
     listen: Vec<OsString>,
     discovery: Vec<OsString>,
@@ -51,7 +51,7 @@ impl Up {
             clock: None,
             program: paths::wattle(),
         };
-        // By its label a node is known to have spoken, not only to be connected.
+        // The label shows that a node's statements have arrived, not only that it is connected.
         up.trusting(&publisher).label("name", name)
     }
 
@@ -86,7 +86,7 @@ impl Up {
             .args([OsStr::new("--https-key"), certificate.key.as_os_str()])
     }
 
-    /// Runs this `wattle` in the place of the one that was built with the tests.
+    /// Runs this `wattle` binary instead of the one built with the tests.
     #[must_use]
     pub fn program(mut self, program: &Path) -> Self {
         self.program = program.into();
@@ -107,21 +107,21 @@ impl Up {
         self
     }
 
-    /// Shows this certificate instead of having the mesh's key.
+    /// Joins with this certificate instead of the mesh's key.
     #[must_use]
     pub fn certificate(mut self, certificate: PathBuf) -> Self {
         self.admission = vec!["--paper".into(), certificate.into()];
         self
     }
 
-    /// Comes by an invitation instead of having the mesh's key.
+    /// Joins with an invitation instead of the mesh's key.
     #[must_use]
     pub fn invited(mut self, token: &str) -> Self {
         self.admission = vec!["--invite".into(), token.into()];
         self
     }
 
-    /// Was admitted before: what it needs for that is in its data folder.
+    /// Starts as an already admitted node, with the credentials in its data folder.
     #[must_use]
     pub fn admitted(mut self) -> Self {
         self.admission.clear();
@@ -157,14 +157,14 @@ impl Up {
         self
     }
 
-    /// Listens behind `wire`, whose address the others are told.
+    /// Listens behind `wire`, and advertises the wire's address.
     #[must_use]
     pub fn behind(self, wire: &Wire) -> Self {
         let outside = wire.outside().to_string();
         self.listen(wire.inside()).args(["--advertise", &outside])
     }
 
-    /// Looks for others as `flags` say, in the place of [`Up`]'s own.
+    /// Replaces the default discovery flags of [`Up`] with `flags`.
     #[must_use]
     pub fn discovery<I>(mut self, flags: I) -> Self
     where
@@ -174,8 +174,8 @@ impl Up {
         self
     }
 
-    /// Runs in a place of a network of the test's own, which is a machine of its own: nothing is
-    /// said of where to listen and where to look.
+    /// Runs in a place of a test network, as on a separate machine, with the default listening address and
+    /// discovery.
     #[must_use]
     pub fn at(mut self, place: &Place) -> Self {
         self.place = Some(place.clone());
@@ -238,13 +238,13 @@ impl Up {
         if let Some(clock) = &self.clock {
             clock.apply_to(&mut command);
         }
-        // Where nodes on one machine find each other when nothing is said.
+        // The default directory through which nodes on one machine discover each other.
         let machine = match self.place {
             Some(_) => format!("run-{}", self.name),
             None => "run".into(),
         };
         command.env("XDG_RUNTIME_DIR", self.site.folder().join(machine));
-        // What the person who runs the tests has set is not to change them.
+        // The user's environment must not affect the tests.
         command.env_remove("WATTLE_LOG").env_remove("WATTLE_DATA");
         command
     }

@@ -1,4 +1,4 @@
-//! What nodes say with `--json`. A field that is missing or of another type fails the test.
+//! The `--json` output of commands. A missing or mistyped field fails the test.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,22 @@ use serde::Deserialize;
 pub struct Nodes {
     /// The mesh's id.
     pub mesh: String,
-    /// Every known node, the one that answers among them.
+    /// Every known node, including the queried one.
     pub nodes: Vec<Node>,
-    /// Where others see a node otherwise than the one that answers.
+    /// Disagreements between other nodes and the queried one.
     pub differs: Vec<Difference>,
 }
 
-/// Two nodes that don't see a third alike.
+/// Two nodes that disagree on the status of a third.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Difference {
-    /// Who sees it otherwise.
+    /// The node that disagrees.
     pub by: String,
-    /// Who is seen.
+    /// The observed node.
     pub of: String,
-    /// How the one that answers sees it.
+    /// Its status as seen by the queried node.
     pub here: String,
-    /// How the other does.
+    /// Its status as seen by the other node.
     pub there: String,
 }
 
@@ -33,12 +33,12 @@ pub struct Difference {
 pub struct Node {
     /// Its id.
     pub id: String,
-    /// Whether it is the one that answers.
+    /// Whether it is the queried node.
     #[serde(rename = "self")]
     pub is_self: bool,
     /// The cell that it is in.
     pub cell: String,
-    /// Whether it is told of by its cell's summary.
+    /// Whether it is known from its cell's summary.
     #[serde(rename = "told")]
     pub from_summary: bool,
     /// Whether it is a bridge of its cell.
@@ -49,23 +49,23 @@ pub struct Node {
     pub status: String,
     /// Whether there is a connection to it.
     pub connected: bool,
-    /// Through whom calls to it go.
+    /// The node that relays calls to it.
     pub via: Option<String>,
-    /// Whether it is heard and does not hear.
+    /// Whether its packets arrive here, but not the other way round.
     pub one_way: bool,
     /// Whether another node runs with the same key.
     pub duplicate_key: bool,
-    /// How it says that it sees the others.
+    /// Its reported view of the other nodes.
     pub sees: BTreeMap<String, String>,
-    /// How it was found first.
+    /// The way in which it was first discovered.
     pub found_by: String,
     /// Its labels, which only come by gossip.
     pub labels: BTreeMap<String, String>,
-    /// Where it is reached.
+    /// Its addresses.
     pub addresses: Vec<String>,
-    /// Where it serves HTTP.
+    /// The address of its HTTP gateway.
     pub http: Option<String>,
-    /// What it serves, as `app/name`.
+    /// The components and providers that it serves, as `app/name`.
     pub runs: Vec<String>,
     /// Calls under way.
     pub busy: u32,
@@ -77,14 +77,14 @@ impl Nodes {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// How the node `id` stands; `unknown` where nobody has heard of it.
+    /// The status of the node `id`, or `unknown`.
     pub fn status(&self, id: &str) -> &str {
         self.get(id).map_or("unknown", |node| &node.status)
     }
 }
 
 impl Node {
-    /// Whether it can be worked with: connected, alive, and heard what it says of itself.
+    /// Whether it is usable: connected, alive, and its statements have arrived.
     pub fn is_up(&self) -> bool {
         let heard = self.labels.contains_key("name");
         self.status == "alive" && heard && (self.connected || self.is_self)
@@ -114,28 +114,28 @@ pub struct App {
 pub struct Component {
     /// `app/name`.
     pub id: String,
-    /// Who signed it.
+    /// Its publisher.
     pub publisher: String,
-    /// Where it belongs.
+    /// The nodes on which it is placed.
     pub placed: Vec<String>,
-    /// Where it runs.
+    /// The nodes on which it runs.
     pub running: Vec<String>,
-    /// Where it belongs and can't start, and why.
+    /// The nodes on which it fails to start, each with the reason.
     pub failing: BTreeMap<String, String>,
-    /// How it does on the node that answers.
+    /// Its status on the queried node.
     pub here: Option<Status>,
-    /// How its calls went, by node.
+    /// Its call statistics, by node.
     pub calls: BTreeMap<String, Calls>,
 }
 
-/// How the calls of a component went on one node.
+/// The call statistics of a component on one node.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Calls {
-    /// All of them.
+    /// Number of calls.
     pub calls: u64,
-    /// Those that failed.
+    /// Number of failed calls.
     pub failures: u64,
-    /// The last of these.
+    /// The last failure.
     pub last_failure: Option<LastFailure>,
 }
 
@@ -144,11 +144,11 @@ pub struct Calls {
 pub struct LastFailure {
     /// Milliseconds since the Unix epoch.
     pub at: u64,
-    /// Why.
+    /// The error.
     pub why: String,
 }
 
-/// How a component does on the node where it belongs.
+/// The status of a component on a node where it is placed.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Status {
     /// `starting`, `running` or `failed`.
@@ -192,37 +192,37 @@ pub struct Links {
     pub links: Vec<Link>,
 }
 
-/// How calls along a link are made.
+/// The options of calls along a link.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct LinkOptions {
-    /// What may be called more than once.
+    /// The functions that may be called more than once.
     pub idempotent: Vec<String>,
-    /// After how long it is hedged.
+    /// The delay after which a call is hedged.
     pub hedge_millis: Option<u32>,
 }
 
 /// A link.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Link {
-    /// Who imports.
+    /// The importing component.
     pub from: String,
-    /// What.
+    /// The imported contract.
     pub contract: String,
     /// Its name.
     pub name: String,
-    /// Who serves it.
+    /// The target.
     pub to: String,
     /// `manifest` or `record`.
     pub origin: String,
     /// The node through which it was written.
     pub writer: String,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the write, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// Where the app's own link would go.
+    /// The target in the manifest, if this link overrides it.
     pub instead_of: Option<String>,
-    /// On which nodes.
+    /// The nodes that serve it.
     pub served_by: Vec<String>,
-    /// How calls along it are made.
+    /// The options of its calls.
     pub options: LinkOptions,
 }
 
@@ -236,31 +236,31 @@ pub struct Config {
 /// A configuration value.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Value {
-    /// Who reads it.
+    /// The component that reads it.
     pub component: String,
-    /// Under which name.
+    /// Its name.
     pub name: String,
-    /// What it is.
+    /// The value.
     pub value: String,
     /// `manifest` or `record`.
     pub origin: String,
     /// The node through which it was written.
     pub writer: String,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the write, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// What the app says in its place.
+    /// The value in the manifest, if this one overrides it.
     pub instead_of: Option<String>,
 }
 
 /// `wattle metrics`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Metrics {
-    /// What was counted since the node started.
+    /// The counters since the node started.
     pub counters: BTreeMap<String, u64>,
 }
 
 impl Metrics {
-    /// One of the counters, which must be there.
+    /// The value of a counter, which must exist.
     pub fn counter(&self, name: &str) -> u64 {
         let value = self.counters.get(name).copied();
         value.unwrap_or_else(|| panic!("there is no counter `{name}` in {self:#?}"))
@@ -274,13 +274,13 @@ pub struct LogLine {
     pub node: String,
     /// Milliseconds since the Unix epoch.
     pub at: u64,
-    /// Who logged it, as `app/name`.
+    /// The component that logged it, as `app/name`.
     pub component: String,
     /// `info` and the like.
     pub level: String,
-    /// What the component gave as such, or `stderr`.
+    /// The context that the component passed, or `stderr`.
     pub context: String,
-    /// What it said.
+    /// The message.
     pub message: String,
 }
 
@@ -294,7 +294,7 @@ pub struct CallResult {
 /// A failed `wattle call`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct CallFailure {
-    /// For people.
+    /// The human-readable message.
     pub error: String,
     /// `trapped` and the like.
     pub kind: String,
@@ -303,22 +303,22 @@ pub struct CallFailure {
 /// `wattle outbox`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Outbox {
-    /// Every group for which something waits or waited.
+    /// Every group that has or had waiting messages.
     pub groups: Vec<OutboxGroup>,
 }
 
-/// What waits for a group.
+/// The waiting messages of a group.
 #[derive(Debug, Clone, Deserialize)]
 pub struct OutboxGroup {
     /// `app/group`.
     pub group: String,
-    /// How many messages.
+    /// Number of waiting messages.
     pub waiting: u64,
-    /// What they take, in bytes.
+    /// Their size, in bytes.
     pub bytes: u64,
-    /// How old the oldest is.
+    /// The age of the oldest message.
     pub oldest_millis: Option<u64>,
-    /// How many are parked.
+    /// Number of parked messages.
     pub parked: u64,
 }
 
@@ -334,10 +334,10 @@ pub struct Parked {
 pub struct ParkedMessage {
     /// `app/group`.
     pub group: String,
-    /// Its sequence.
+    /// The message's sequence number.
     pub sequence: u64,
-    /// What it is about.
+    /// The subject.
     pub subject: String,
-    /// How its handler failed last.
+    /// The last error of its handler.
     pub why: String,
 }

@@ -1,16 +1,15 @@
-//! Waiting for what must become true.
+//! Waits for conditions.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
-/// How long what has no deadline of its own may take, on a machine that is busy with other tests.
+/// The default timeout, which allows for a machine that is busy with other tests.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Between two looks.
+/// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// Looks until `probe` gives a value, and fails the test with what was seen last when that takes
-/// longer than `within`.
+/// Polls `probe` until it returns a value. After `within`, fails the test with the last observation.
 pub async fn eventually<T>(
     what: &str,
     within: Duration,
@@ -29,7 +28,7 @@ pub async fn eventually<T>(
     }
 }
 
-/// What a probe of [`eventually`] says: that it holds, or what is seen instead.
+/// The result of a probe for [`eventually`]: success, or the observed state.
 pub fn holds(holds: bool, seen: impl Debug) -> Result<(), String> {
     if holds { Ok(()) } else { Err(format!("{seen:#?}")) }
 }

@@ -1,5 +1,5 @@
-//! A network that can be cut without root: a UDP forwarder in front of each node. Nodes only hear
-//! of each other's forwarders, so whatever passes between two nodes passes one of them.
+//! A network that can be partitioned without root: a UDP forwarder in front of each node. Nodes only know each
+//! other's forwarders, so all their traffic passes through one.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -18,12 +18,11 @@ const DATAGRAM: usize = 65_535;
 /// The forwarders of one test.
 #[derive(Debug, Clone, Default)]
 pub struct Wires {
-    /// The nodes' own addresses around which packets vanish. Nothing is reset, nobody is told.
+    /// The addresses of the partitioned nodes. Their packets are dropped silently, without a reset.
     cut_off: Arc<Mutex<BTreeSet<SocketAddr>>>,
-    /// Of a thousand packets so many get lost.
+    /// The packet loss, per thousand.
     lost: Arc<AtomicU32>,
-    /// What was drawn last: which packets get lost is the same in each run, as far as their order
-    /// is.
+    /// The state of the random generator. Runs lose the same packets if their order is the same.
     drawn: Arc<AtomicU64>,
 }
 
@@ -50,17 +49,17 @@ impl Wires {
         self.cut_off.lock().unwrap().insert(wire.inside);
     }
 
-    /// Takes [`Wires::cut_off`] back for this node.
+    /// Undoes [`Wires::cut_off`] for this node.
     pub fn reconnect(&self, wire: &Wire) {
         self.cut_off.lock().unwrap().remove(&wire.inside);
     }
 
-    /// Loses so many of a thousand packets, chosen at random, from now on.
+    /// Drops `of_a_thousand` in a thousand packets at random from now on.
     pub fn lose(&self, of_a_thousand: u32) {
         self.lost.store(of_a_thousand, Ordering::Relaxed);
     }
 
-    /// Lets everything pass again.
+    /// Heals all partitions.
     pub fn heal(&self) {
         self.cut_off.lock().unwrap().clear();
         self.lose(0);
@@ -83,12 +82,12 @@ impl Wires {
 }
 
 impl Wire {
-    /// Where the node listens.
+    /// The address on which the node listens.
     pub fn inside(&self) -> SocketAddr {
         self.inside
     }
 
-    /// Where the others reach it.
+    /// The address at which other nodes reach it.
     pub fn outside(&self) -> SocketAddr {
         self.outside
     }
@@ -100,9 +99,8 @@ impl Drop for Wire {
     }
 }
 
-/// Passes packets to `node`, and its answers back. Each peer gets a socket of its own towards the
-/// node, by which the answers are told apart; a peer is known by the address it sends from, which
-/// is the one it listens on.
+/// Forwards packets to `node`, and its replies back. Each peer gets its own socket towards the node, which
+/// tells the replies apart. A peer is identified by its source address, which is also its listening address.
 async fn forward(outside: Arc<UdpSocket>, node: SocketAddr, wires: Wires) {
     let mut flows: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut ways_back = JoinSet::new();

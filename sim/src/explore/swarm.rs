@@ -1,6 +1,5 @@
-//! Random faults. Each seed takes only some kinds of them, drawn again: a run with all kinds at
-//! once hides what shows only without one of them (Groce, Zhang, Eide, Chen, Regehr, "Swarm
-//! Testing", 2012).
+//! Random faults. Each seed draws its own subset of fault kinds, because a run with all kinds hides bugs that
+//! appear only without one of them (Groce, Zhang, Eide, Chen, Regehr, "Swarm Testing", 2012).
 
 use std::time::Duration;
 
@@ -12,15 +11,15 @@ use crate::scenario::{Fault, FaultKind, Scenario};
 use crate::simulated_mesh::fabric::Quality;
 use crate::simulated_mesh::nodes::NodeSet;
 
-/// The most faults on top of a scenario's own.
+/// Maximum number of faults on top of a scenario's own.
 const MAX_FAULTS: usize = 10;
-/// Faults begin so long after the start.
+/// Delay from the start of a run until faults may begin.
 const FIRST_FAULT_AFTER: Duration = Duration::from_secs(30);
 const KINDS: u8 = 9;
 
-/// The random faults of a seed: all over before what must hold in the end is looked at.
+/// Draws the random faults of a seed. All of them end before the final invariants are checked.
 pub fn swarm(scenario: &Scenario, seed: u64) -> Vec<Fault> {
-    // Another stream than that of the run itself.
+    // Use a different random stream from the run's own.
     let mut rng = Seeded::new(seed ^ 0x5EED_5EED_5EED_5EED);
     let expect = &scenario.expect;
     let quiet = expect.converge.max(expect.deliver).max(expect.place) + Duration::from_secs(10);
@@ -44,7 +43,7 @@ pub fn swarm(scenario: &Scenario, seed: u64) -> Vec<Fault> {
 }
 
 fn draw(scenario: &Scenario, kind: u8, room: Duration, rng: &mut Seeded) -> Fault {
-    // Short ones as often as long ones: from a second to a third of the time that there is.
+    // Short and long faults are equally likely, from a second to a third of the available time.
     let longest = (room.as_millis() as u64 / 3).max(1000);
     let doublings = (longest / 1000).ilog2();
     let step = 1000u64 << rng.random_range(0..=doublings);
@@ -95,7 +94,7 @@ fn draw(scenario: &Scenario, kind: u8, room: Duration, rng: &mut Seeded) -> Faul
     Fault { at, lasts: Some(lasts), on, what, text }
 }
 
-/// One node, a group, or about half of all.
+/// Draws one node, a group, or about half of all nodes.
 fn some_nodes(scenario: &Scenario, rng: &mut Seeded) -> (NodeSet, String) {
     let count = scenario.nodes.len();
     let name = |number: usize| scenario.nodes.get(number).map_or("", |plan| &plan.name);

@@ -27,7 +27,7 @@ pub(super) enum Request {
     Store(Arc<StoreCall>),
     /// An outgoing HTTP request.
     Http(Box<http::Request<Vec<u8>>>),
-    /// A made-up call of a capability. It names no key, host or subject, so any link grants it.
+    /// A stub call of a capability. It names no key, host or subject, so any link grants it.
     MadeUp,
 }
 

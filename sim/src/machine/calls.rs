@@ -24,26 +24,26 @@ use crate::mutant::Mutant;
 use crate::simulated_mesh::event::SimEvent;
 use crate::wasm::{Input, Output};
 
-/// A call that somebody wants made.
+/// A request to make a call.
 #[derive(Debug, Clone)]
 pub(crate) struct Calling {
     /// Its number in this run.
     pub(crate) call: u64,
-    /// The component that calls; nobody for an operator, and for the gateway, which has a request.
+    /// The calling component, or `None` for an operator and for the gateway, which has a request instead.
     pub(crate) from: Option<ComponentId>,
-    /// Whom, if no link says so.
+    /// The target, unless a link determines it.
     pub(crate) to: Option<ComponentId>,
     pub(crate) contract: ContractId,
     pub(crate) function: String,
     pub(crate) bytes: usize,
     pub(crate) time: Duration,
-    /// What it gives.
+    /// The call's input.
     pub(crate) input: Input,
-    /// The component that waits for its end, and as what.
+    /// The execution that awaits the result, and the number of its host call.
     pub(crate) asked_by: Option<(u64, u64)>,
 }
 
-/// The calls of one node that are under way.
+/// The calls in progress on one node.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     router: Router,
@@ -94,7 +94,7 @@ impl Outgoing {
 }
 
 impl Machine {
-    /// Somebody here makes a call.
+    /// Starts a call from this node.
     pub(crate) fn call(&mut self, calling: Calling, cx: &mut Cx<'_>) {
         let (call, time, deadline) = (calling.call, calling.time, cx.now.plus(calling.time));
         let (route, options) = match self.resolve(&calling, cx) {
@@ -249,7 +249,7 @@ impl Machine {
         self.request(Whose::Call(id), to, header, Body::Call { call, bytes, input }, cx);
     }
 
-    /// The attempt of a call on `to` has ended.
+    /// Handles the result of a call's attempt on `to`.
     pub(super) fn call_answered(
         &mut self,
         id: u64,

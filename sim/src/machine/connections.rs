@@ -1,4 +1,4 @@
-//! What happens to the connections of a node, handed to its state machine.
+//! Passes a node's connection events to its state machine.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::simulated_mesh::address;
 use crate::simulated_mesh::event::SimEvent;
 
 impl Machine {
-    /// A node is found by multicast.
+    /// Handles the discovery of a node by multicast.
     pub(crate) fn discovered(&mut self, node: NodeId, cx: &mut Cx<'_>) {
         if self.may_know(node) {
             self.node.add_hint(cx.now, Target::Node(node), [address(node)], Source::Mdns);
@@ -27,7 +27,7 @@ impl Machine {
         self.node.is_connected(node)
     }
 
-    /// A connection stands, to a node of this cell.
+    /// Handles a new connection to a node of this cell.
     pub(crate) fn connected(
         &mut self,
         (connection, peer, cell): (u64, NodeId, &CellName),
@@ -44,7 +44,7 @@ impl Machine {
         self.settle(cx);
     }
 
-    /// A connection is gone.
+    /// Handles a closed connection.
     pub(crate) fn disconnected(&mut self, connection: u64, cx: &mut Cx<'_>) {
         let Some(peer) = self.node.peer_of(connection) else { return };
         self.node.handle_disconnected(cx.now, connection, cx.rng, &self.streams);
@@ -55,28 +55,28 @@ impl Machine {
         self.settle(cx);
     }
 
-    /// An attempt came to nothing.
+    /// Handles a failed dial attempt.
     pub(crate) fn dial_failed(&mut self, target: &Target, cx: &mut Cx<'_>) {
         self.node.handle_dial_failed(cx.now, target, cx.rng);
         self.settle(cx);
     }
 
-    /// An attempt on this node came to nothing, because what it answers does not arrive.
+    /// Handles an inbound handshake that failed because this node's replies don't arrive.
     pub(crate) fn unfinished_handshake(&mut self, by: NodeId, cx: &mut Cx<'_>) {
         self.node.handle_unfinished_handshake(cx.now, by);
         self.settle(cx);
     }
 
-    /// A ping was answered.
+    /// Handles the response to a ping.
     pub(crate) fn pinged(&mut self, connection: u64, round_trip: Duration, cx: &mut Cx<'_>) {
         self.node.handle_pong(cx.now, connection, round_trip);
-        // Most of what happens is this, and changes nothing.
+        // This is the most frequent event, and usually changes nothing.
         if self.node.has_output() {
             self.settle(cx);
         }
     }
 
-    /// A ping was lost. A whole node waits for the next one.
+    /// Handles a lost ping. A correct node waits for the next one.
     pub(crate) fn unanswered(&mut self, connection: u64, cx: &mut Cx<'_>) {
         if !self.is_broken(Mutant::SilenceIsDeath) {
             return;
@@ -89,7 +89,7 @@ impl Machine {
         self.settle(cx);
     }
 
-    /// Puts a message on the way to a peer. What can't be sent is said again in time.
+    /// Sends a message to a peer. A message that can't be sent is repeated later.
     pub(super) fn tell(&self, peer: NodeId, message: Control, cx: &mut Cx<'_>) {
         if let Some(connection) = self.node.connection(peer) {
             cx.out.push(Effect::Send { connection, payload: Payload::Control(message) });

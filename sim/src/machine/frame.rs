@@ -1,4 +1,4 @@
-//! What travels on a call stream.
+//! The frames of a call stream.
 
 use std::sync::Arc;
 
@@ -23,10 +23,10 @@ pub(crate) enum Frame {
     Drain,
 }
 
-/// What is asked for.
+/// The body of a request.
 #[derive(Debug, Clone)]
 pub(crate) enum Body {
-    /// To execute this call, which has so many bytes of arguments.
+    /// A call to execute, with the size of its arguments in bytes.
     Call {
         call: u64,
         bytes: usize,
@@ -35,7 +35,7 @@ pub(crate) enum Body {
     Delivery(Arc<Delivery>),
 }
 
-/// What comes back.
+/// The response to a request.
 #[derive(Debug, Clone)]
 pub(crate) enum Answer {
     Done { bytes: usize, results: Output },
@@ -43,7 +43,7 @@ pub(crate) enum Answer {
 }
 
 impl Body {
-    /// What tells it apart in a trace.
+    /// The numbers that identify the frame in a trace.
     pub(crate) fn summary(&self) -> (u64, u64) {
         match self {
             Body::Call { call, bytes, .. } => (*call, *bytes as u64),
@@ -56,7 +56,7 @@ impl Body {
 }
 
 impl Answer {
-    /// The results of a call. The answer to a delivery has none.
+    /// The results of a call. The response to a delivery has none.
     pub(super) fn into_results(self) -> Output {
         match self {
             Answer::Done { results, .. } => results,
@@ -65,7 +65,7 @@ impl Answer {
     }
 }
 
-/// How large an answer is, in bytes.
+/// The size of a response, in bytes.
 pub(crate) fn answer_size(answer: &Answer) -> u64 {
     match answer {
         Answer::Done { bytes, .. } => *bytes as u64,
@@ -74,7 +74,7 @@ pub(crate) fn answer_size(answer: &Answer) -> u64 {
 }
 
 impl Frame {
-    /// How much is in it besides its head, in bytes.
+    /// The size without the header, in bytes.
     pub(crate) fn payload_size(&self) -> usize {
         match self {
             Frame::Request { body: Body::Call { bytes, .. }, .. } => *bytes,

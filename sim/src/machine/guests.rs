@@ -1,4 +1,4 @@
-//! Calls that real components execute here, and what these ask of the mesh.
+//! Executes calls of real components, and serves their calls to the mesh.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,14 +18,13 @@ use crate::wasm::{
     self, GuestOutput, Guests, Input, Job, Message, Output, Publication, TimerFiring,
 };
 
-/// A message may take its handler so long, unless the component's own limit is shorter. As in a
-/// real node.
+/// Timeout of a message handler, unless the component's own limit is shorter. As in a real node.
 const HANDLER: Duration = Duration::from_secs(300);
 
-/// What a component exports for timers.
+/// The interface that a component exports for timers.
 const TIMER_HANDLER: &str = "wattle:timers/handler";
 
-/// What has ended when a component has.
+/// The operation that completes when an execution ends.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Ends {
     /// An execution of a call.
@@ -34,12 +33,12 @@ pub(super) enum Ends {
     Handle(u64),
     /// A call by a timer.
     Timer(u64),
-    /// What a new version has to do before it serves.
+    /// The startup probe of a new version.
     Probe(u64),
 }
 
 impl Machine {
-    /// Lets a real component, or a store, execute a call. False where the callee is made up.
+    /// Executes a call on a real component or a store. Returns false if the callee is a stub.
     pub(super) fn begin_guest(
         &mut self,
         serve: u64,
@@ -65,7 +64,7 @@ impl Machine {
             }
             (Some(_), _) => return false,
             (None, Input::Http(_)) => {}
-            // Who calls it without a request wants an answer that is made up.
+            // A caller without an HTTP request expects a stub response.
             (None, _) if wasm::is_http(&route.contract) => return false,
             (None, _) => {}
         }
@@ -79,7 +78,7 @@ impl Machine {
         self.begin_job(Ends::Serve(serve), target, &job, cx)
     }
 
-    /// Lets a real component handle a message. False where it is made up.
+    /// Passes a message to a real component. Returns false if it is a stub.
     pub(super) fn begin_handling(
         &mut self,
         delivery: u64,
@@ -101,7 +100,7 @@ impl Machine {
         self.begin_job(Ends::Handle(delivery), target, &job, cx)
     }
 
-    /// Lets a real component handle a timer. False where it is made up.
+    /// Passes a timer to a real component. Returns false if it is a stub.
     pub(super) fn begin_timer(&mut self, id: u64, firing: &Firing, cx: &mut Cx<'_>) -> bool {
         let Ok(contract) = TIMER_HANDLER.parse() else { return false };
         let input = TimerFiring {
@@ -132,7 +131,7 @@ impl Machine {
         self.begin_version(ends, target, spec, job, cx)
     }
 
-    /// The same in this version of the component.
+    /// Begins an execution in the given version of the component.
     pub(super) fn begin_version(
         &mut self,
         ends: Ends,
@@ -193,7 +192,7 @@ impl Machine {
         }
     }
 
-    /// A call that a component has made has ended.
+    /// Delivers the result of a call that a component made.
     pub(super) fn guest_answered(
         &mut self,
         asked_by: (u64, u64),
@@ -224,7 +223,7 @@ impl Machine {
         Ok(())
     }
 
-    /// A message that a component publishes is on the disk, or is refused.
+    /// Tells a component that its message was persisted or refused.
     pub(super) fn guest_published(
         &mut self,
         asked_by: (u64, u64),

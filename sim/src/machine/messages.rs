@@ -1,5 +1,5 @@
-//! Messages that wait here until every group that subscribes has handled them. The publisher's
-//! side of `mesh::net::messages`.
+//! The outbox, which keeps messages until every subscribed group has handled them. The publisher's side of
+//! `mesh::net::messages`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) type Settling = (Group, u64, Settled);
 #[derive(Debug)]
 pub(super) struct Messages {
     outbox: Outbox,
-    /// The components that wait until a message is kept.
+    /// The components that wait for a message to be persisted.
     publishing: BTreeMap<u64, (u64, u64)>,
     wakes: Time,
     /// The settlements that the disk refused, for the next attempt.
@@ -42,7 +42,7 @@ impl Messages {
     }
 }
 
-/// Who can be reached, at one moment.
+/// A snapshot of the reachable nodes.
 struct ReachNow<'a>(&'a Machine);
 
 impl Reach for ReachNow<'_> {
@@ -70,8 +70,8 @@ impl Reach for ReachNow<'_> {
 }
 
 impl Machine {
-    /// Somebody publishes here: a message of this size, or with this body, for which the component
-    /// `asked_by` waits. False if it is not taken.
+    /// Publishes a message of this size, or with this body, for which the component `asked_by` waits. Returns
+    /// false if it is refused.
     pub(crate) fn publish(
         &mut self,
         subject: &Subject,
@@ -122,7 +122,7 @@ impl Machine {
         self.step_messages(cx);
     }
 
-    /// Does what is to be done now.
+    /// Executes the outbox's due actions.
     pub(super) fn step_messages(&mut self, cx: &mut Cx<'_>) {
         if self.messages.wakes <= cx.now {
             self.messages.wakes = Time::NEVER;
@@ -131,7 +131,7 @@ impl Machine {
             return;
         }
         let mut actions = Vec::new();
-        // Taken out, so that it can look at the rest of the machine.
+        // Taken out, so that it can borrow the rest of the machine.
         let empty = Outbox::new(self.settings.outbox.clone(), 0, [], []);
         let mut outbox = std::mem::replace(&mut self.messages.outbox, empty);
         outbox.step(cx.now, cx.age, &ReachNow(self), &mut actions);
@@ -192,7 +192,7 @@ impl Machine {
         self.step_messages(cx);
     }
 
-    /// Writes down what is settled, however long the disk refuses.
+    /// Persists the settlements, retrying for as long as the disk refuses.
     pub(super) fn settle_again(&mut self, cx: &mut Cx<'_>) {
         let settled = std::mem::take(&mut self.messages.unsettled);
         self.write_settled(settled, cx);
@@ -214,7 +214,7 @@ impl Machine {
         self.request(whose, to, header, frame::Body::Delivery(Arc::new(delivery)), cx);
     }
 
-    /// The end of a delivery to another node.
+    /// Handles the result of a delivery to another node.
     pub(super) fn delivered(
         &mut self,
         sending: Sending,
@@ -237,11 +237,11 @@ impl Machine {
         let mut actions = Vec::new();
         self.messages.outbox.outcome(cx.now, &sending, outcome, cx.rng, &mut actions);
         self.act_on_messages(actions, cx);
-        // In a turn of its own: what it does next may end at once, too.
+        // Continue in a separate turn, since the next step may also complete immediately.
         cx.wake(cx.now, Wake::Messages);
     }
 
-    /// How many messages wait here.
+    /// Number of messages waiting in the outbox.
     pub(crate) fn waiting_messages(&self) -> usize {
         let status = self.messages.outbox.status(OutboxTime(0));
         status.iter().map(|group| group.waiting).sum()

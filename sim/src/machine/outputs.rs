@@ -1,4 +1,4 @@
-//! What the state machine of a node wants done, done in the simulated world.
+//! Executes the outputs of a node's state machine in the simulation.
 
 use wattle_contracts::control::Control;
 use wattle_contracts::record::{RecordBody, RecordKey};
@@ -15,7 +15,7 @@ use crate::simulated_mesh::disk::Op;
 use crate::simulated_mesh::event::SimEvent;
 
 impl Machine {
-    /// Does what the state machine wants done since it was last handed anything.
+    /// Executes the state machine's outputs since its last input.
     pub(super) fn perform_outputs(&mut self, cx: &mut Cx<'_>) {
         self.streams.flush(cx);
         while let Some(output) = self.node.poll_output() {
@@ -25,7 +25,7 @@ impl Machine {
 
     fn perform_output(&mut self, output: Output<u64>, cx: &mut Cx<'_>) {
         match output {
-            // In a mesh where each knows only some, there is nothing to tell.
+            // Peer lists are not exchanged if each node is limited to some peers.
             Output::Send { message: Control::Peers(_), .. } if self.known_peers.is_some() => {}
             Output::Send { to, message } => self.tell(to, message, cx),
             Output::Dial(dial) => self.dial(dial, cx),
@@ -88,7 +88,7 @@ impl Machine {
         SignedStatement::sign(&self.key, topic, number, statement).ok()
     }
 
-    /// Says something of this node to all others.
+    /// Publishes a statement of this node to all others.
     fn publish_statement<T: serde::Serialize>(
         &mut self,
         topic: &str,
@@ -115,7 +115,7 @@ impl Machine {
         self.publish_statement(Topic::Load.name(), load, cx);
     }
 
-    /// How many nodes it knows, and holds to be alive, itself included.
+    /// Numbers of known nodes and of live nodes, including this one.
     pub(crate) fn member_counts(&self) -> (usize, usize) {
         use wattle_mesh_core::membership::NodeStatus;
         let nodes = || self.node.membership().nodes();

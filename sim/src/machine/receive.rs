@@ -1,5 +1,5 @@
-//! Messages that come here: each to its component, one after the other, and what was handled to
-//! disk before it is acknowledged. The subscriber's side of `mesh::net::messages`.
+//! Passes incoming messages to their components in order, and persists that they were handled before
+//! acknowledging them. The subscriber's side of `mesh::net::messages`.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ enum Whom {
         connection: u64,
         id: u64,
     },
-    /// Whoever waited has gone away.
+    /// The sender no longer waits for the result.
     Nobody,
 }
 
@@ -59,7 +59,7 @@ impl Receiving {
         self.deliveries.is_empty()
     }
 
-    /// Nobody waits any more for what came over this connection.
+    /// Stops responding to requests that arrived over this connection.
     pub(super) fn abandon(&mut self, connection: u64) {
         for one in self.deliveries.values_mut() {
             if matches!(one.answers, Whom::Peer { connection: of, .. } if of == connection) {
@@ -79,7 +79,7 @@ impl Machine {
         cx: &mut Cx<'_>,
     ) {
         let publisher = delivery.publisher;
-        // Who passes one on is honest here, and vouches for whom it had it from.
+        // Simulated relays are honest, and vouch for the origin of a message.
         let is_signed = || publisher == header.origin(from);
         if !is_from_publisher(delivery, from, header, is_signed) {
             cx.happens(SimEvent::Fault("messages in the name of another".into()));
@@ -156,14 +156,14 @@ impl Machine {
         self.settings.behaviours.get(component).copied().unwrap_or_default()
     }
 
-    /// A component that is made up is done with a message.
+    /// Completes a message for a stub component.
     pub(super) fn handle_next(&mut self, id: u64, cx: &mut Cx<'_>) {
         let Some(one) = self.receiving.deliveries.get(&id) else { return };
         let has_failed = draw(self.behaviour_of(&one.component).fails_ppm, cx.rng);
         self.handled_with(id, if has_failed { Err(ErrorKind::Trapped) } else { Ok(()) }, cx);
     }
 
-    /// A component is done with a message.
+    /// Handles a component's result for a message.
     pub(super) fn handled_with(&mut self, id: u64, result: Result<(), ErrorKind>, cx: &mut Cx<'_>) {
         let Receiving { inbox, deliveries, .. } = &mut self.receiving;
         let Some(one) = deliveries.get_mut(&id) else { return };

@@ -1,4 +1,4 @@
-//! Drives the replicator of `mesh::core` on the simulated disk, and tells the oracles what becomes of records.
+//! Drives the replicator of `mesh::core` on the simulated disk, and reports record changes to the oracles.
 
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::NodeId;
@@ -21,7 +21,7 @@ impl Machine {
         self.replicator.records()
     }
 
-    /// The hash of everything it holds.
+    /// The hash of all records of this node.
     pub(crate) fn records_root(&mut self) -> Option<[u8; 32]> {
         self.replicator.root()
     }
@@ -71,7 +71,7 @@ impl Machine {
         self.node.handle_summaries(records);
     }
 
-    /// Records are exchanged with others than before.
+    /// Handles a change in the set of replication peers.
     pub(super) fn record_peers_changed(&mut self, cx: &mut Cx<'_>) {
         self.replicator.handle_peers(self.node.record_peers().collect());
         self.advance_replicator(cx);
@@ -94,7 +94,7 @@ impl Machine {
         if is_comparison && self.is_broken(Mutant::NoReconciliation) {
             return;
         }
-        // Now and then: who always writes the older one again never comes to an end.
+        // Only occasionally: always rewriting the older record would never terminate.
         if self.is_broken(Mutant::OlderWins) && cx.wall.0.is_multiple_of(8) {
             self.renew_older(&mut message);
         }
@@ -102,7 +102,7 @@ impl Machine {
         self.advance_replicator(cx);
     }
 
-    /// What a broken rule does: takes what is older than what is held as if it had been written after it.
+    /// The injected bug: rewrites an older record as if it were newer than the current one.
     fn renew_older(&self, message: &mut RecordMessage) {
         let RecordMessage::Push { current, .. } = message else { return };
         for old in current {
@@ -135,7 +135,7 @@ impl Machine {
         self.advance_replicator(cx);
     }
 
-    /// Lets the replicator take what has come, and does what it asks for.
+    /// Passes pending input to the replicator, and executes its outputs.
     fn advance_replicator(&mut self, cx: &mut Cx<'_>) {
         self.perform_replicator_outputs(cx);
         loop {
@@ -199,7 +199,7 @@ impl Machine {
                     cx.happens(SimEvent::Current { key, version, is_tombstone });
                 }
                 SetOutput::Send { to, message } => {
-                    // What is lost is found by the next comparison.
+                    // The next comparison repairs any loss.
                     let message = self.for_reader(to, message);
                     self.tell(to, message, cx);
                 }
@@ -224,7 +224,7 @@ impl Machine {
     }
 }
 
-/// Why a change is refused, in as few words as a timeline has room for.
+/// The reason for refusing a change, short enough for a timeline.
 fn reason(why: PutError) -> String {
     match why {
         PutError::Refused(why) | PutError::Store(StoreError(why)) => why,

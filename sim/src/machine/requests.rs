@@ -1,5 +1,5 @@
-//! Requests over HTTP: from outside of the mesh to the gateway of a node, and from components to
-//! hosts that are outside. As in the node's daemon (`gateway`, `outside`) and its client.
+//! HTTP requests from external clients to a node's gateway, and from components to external hosts. Mirrors the
+//! daemon (`gateway`, `outside`) and its client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,33 +15,33 @@ use crate::simulated_mesh::fabric::draw;
 use crate::wasm::http::{destination, pack_response, unpack_request, unpack_response};
 use crate::wasm::{Input, Output};
 
-/// A request that somebody outside of the mesh makes.
+/// A request from an external client.
 #[derive(Debug, Clone)]
 pub(crate) struct Asking {
     /// Its number among the calls of this run.
     pub(crate) call: u64,
     pub(crate) host: String,
     pub(crate) path: String,
-    /// All of it, as it travels.
+    /// The encoded request.
     pub(crate) packed: Arc<[u8]>,
     pub(crate) time: Duration,
 }
 
-/// A host outside of the mesh, which is made up.
+/// A stub of a host outside the mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutsideHost {
     /// The status of each of its responses.
     pub status: u16,
     /// The body.
     pub body: String,
-    /// How long it takes to answer, with the way there and back.
+    /// Its response time, including the round trip.
     pub takes: Duration,
-    /// How often it can't be reached, in millionths.
+    /// The probability that it is unreachable, in millionths.
     pub fails_ppm: u32,
 }
 
 impl Machine {
-    /// A request comes to this node's gateway.
+    /// Handles a request at this node's gateway.
     pub(crate) fn request_from_outside(&mut self, asking: Asking, cx: &mut Cx<'_>) {
         let Asking { call, host, path, packed, time } = asking;
         let Ok(contract) = "wasi:http/incoming-handler".parse() else { return };
@@ -59,8 +59,7 @@ impl Machine {
         self.call(calling, cx);
     }
 
-    /// What the gateway answers, where real components run: what the component said, or what it
-    /// makes of an error.
+    /// Reports the gateway's response when real components run: the component's response, or the one for an error.
     pub(super) fn responded(
         &self,
         calling: &Calling,
@@ -80,7 +79,7 @@ impl Machine {
         cx.happens(SimEvent::Responded { call: calling.call, status, body });
     }
 
-    /// A component's request goes out of the mesh here, if the provider allows it.
+    /// Sends a component's request to an external host, if the provider allows it.
     pub(super) fn ask_outside(
         &mut self,
         serve: u64,
@@ -96,7 +95,7 @@ impl Machine {
         if hosts_allow(hosts, host, port, usual).is_err() {
             return self.executed_with(serve, Err(ErrorKind::NotAllowed), cx);
         }
-        // Nothing that is rehearsed reaches anybody who is not made up.
+        // A simulation only ever reaches stub hosts.
         let Some(there) = self.settings.outside.get(&host.to_ascii_lowercase()) else {
             return self.executed_with(serve, Err(ErrorKind::Unreachable), cx);
         };

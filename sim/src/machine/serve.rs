@@ -1,4 +1,4 @@
-//! Calls that come from others: executed here, or passed on.
+//! Executes or relays calls from other nodes.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::fabric::draw;
 use crate::wasm::{Input, Output};
 
-/// The calls of others that are under way here.
+/// The calls from other nodes that are in progress here.
 #[derive(Debug, Default)]
 pub(super) struct Serving {
     passing: RelayGuard,
@@ -63,7 +63,7 @@ pub(super) enum Whom {
 }
 
 impl Serving {
-    /// How many calls of `component` are executed.
+    /// Number of calls of `component` in progress.
     pub(super) fn under_way(&self, component: &ComponentId) -> u32 {
         u32::try_from(self.targets().filter(|target| *target == component).count())
             .unwrap_or(u32::MAX)
@@ -74,7 +74,7 @@ impl Serving {
         self.executing.values().map(|one| &one.target)
     }
 
-    /// Nobody waits any more for what came over this connection.
+    /// Stops responding to requests that arrived over this connection.
     pub(super) fn forget(&mut self, connection: u64) {
         let is_its =
             |whom: &Whom| matches!(whom, Whom::Peer { connection: of, .. } if *of == connection);
@@ -196,7 +196,7 @@ impl Machine {
         CallError::new(ErrorKind::Unreachable, reason.to_string())
     }
 
-    /// Passes a call on towards its target.
+    /// Relays a call towards its target.
     fn pass_on(
         &mut self,
         (from, connection, id): (NodeId, u64, u64),
@@ -246,7 +246,7 @@ impl Machine {
         }
     }
 
-    /// A component that is not really there takes its time, and fails as often as it is said to.
+    /// Simulates a stub component with its configured duration and failure rate.
     fn make_up(&mut self, id: u64, header: &CallHeader, cx: &mut Cx<'_>) {
         let behaviour = self.settings.behaviours.get(&header.route.target);
         let behaviour = behaviour.copied().unwrap_or_default();
@@ -265,7 +265,7 @@ impl Machine {
         }
     }
 
-    /// An execution has come to this end.
+    /// Completes an execution with this result.
     pub(super) fn executed_with(
         &mut self,
         id: u64,
@@ -276,13 +276,13 @@ impl Machine {
         self.executed(id, cx);
     }
 
-    /// An execution has come to its end.
+    /// Completes an execution.
     pub(super) fn executed(&mut self, id: u64, cx: &mut Cx<'_>) {
         let Some(Executing { answers, result, .. }) = self.serving.executing.remove(&id) else {
             return;
         };
         let result = result.map_err(|kind| CallError::new(kind, "")).map(|results| {
-            // Whoever is made up gives as much as others do.
+            // A stub's results get a typical size.
             let bytes = if results.is_empty() { 64 } else { results.len() };
             Answer::Done { bytes, results }
         });

@@ -1,4 +1,4 @@
-//! What all nodes of a run have in common.
+//! Settings shared by all nodes of a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,32 +11,32 @@ use super::OutsideHost;
 use crate::mutant::Mutant;
 use crate::wasm::Code;
 
-/// What all nodes of a run have in common.
+/// Settings shared by all nodes of a run.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// How often things happen: what ships, unless a scenario slows it down.
+    /// Intervals and timeouts: the shipped defaults, unless a scenario slows them down.
     pub timing: Timing,
-    /// Whether nodes gossip. Without it each knows only of those it has a connection to.
+    /// Whether nodes gossip. Without gossip, each knows only the peers that it is connected to.
     pub gossip: bool,
-    /// By whose code they do.
+    /// The gossip implementation.
     pub gossip_by: GossipBy,
-    /// What connections are.
+    /// The connection model.
     pub fidelity: Fidelity,
-    /// What a node keeps of records.
+    /// The limits of a node's records.
     pub records: records::Limits,
-    /// What a node keeps of messages.
+    /// The configuration of a node's outbox.
     pub outbox: outbox::Config,
-    /// How long a component takes to be fetched, compiled and started.
+    /// The time to fetch, compile and start a component.
     pub start: Duration,
-    /// How components behave.
+    /// The behaviour of stub components.
     pub behaviours: BTreeMap<ComponentId, Behaviour>,
     /// The nodes on which versions of components can't be started.
     pub refused: BTreeMap<Digest, BTreeSet<NodeId>>,
-    /// The hosts outside of the mesh that components may ask, by name.
+    /// The external hosts that components may call, by name.
     pub outside: BTreeMap<String, OutsideHost>,
-    /// The real components of the apps, where they are to be run.
+    /// The compiled components of the scenario's apps, if real ones are to run.
     pub code: Option<Code>,
-    /// The rule that is broken, if one is.
+    /// The injected bug, if any.
     pub broken: Option<Mutant>,
 }
 
@@ -59,16 +59,16 @@ impl Default for Settings {
     }
 }
 
-/// What carries the statements of nodes about themselves.
+/// The gossip implementation that carries the nodes' statements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GossipBy {
-    /// The code that ships.
+    /// The shipped implementation.
     Chitchat,
-    /// A stand-in that exchanges in the same way, for hundreds of nodes.
+    /// A faster substitute with the same exchange pattern, for hundreds of nodes.
     StandIn,
 }
 
-/// What the connections between nodes are.
+/// The model of connections between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Fidelity {
     /// Pipes with the timing of QUIC.
@@ -78,12 +78,12 @@ pub enum Fidelity {
     Quic,
 }
 
-/// How a component behaves.
+/// The behaviour of a stub component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Behaviour {
-    /// How long a call or a message takes it.
+    /// The time to handle a call or a message.
     pub takes: Duration,
-    /// How often it fails, in millionths.
+    /// The failure rate, in millionths.
     pub fails_ppm: u32,
 }
 

@@ -34,7 +34,7 @@ enum ShutdownStage {
 }
 
 impl Machine {
-    /// Begins to stop in good order.
+    /// Begins a graceful shutdown.
     pub(crate) fn leave(&mut self, cx: &mut Cx<'_>) {
         let (begun, stage) = (cx.now, ShutdownStage::LocalWork);
         match &mut self.shutdown {

@@ -1,4 +1,5 @@
-//! The call streams of a node's connections: the attempts that wait for an answer, and which streams are drained.
+//! The call streams of a node's connections: the attempts that await a response, and the drain state of each
+//! stream.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -150,7 +151,7 @@ impl Machine {
         id
     }
 
-    /// Sends a request to a node, by the way that leads there now.
+    /// Sends a request to a node over the current route.
     pub(super) fn request(
         &mut self,
         whose: Whose,
@@ -190,12 +191,12 @@ impl Machine {
         send(connection, Frame::Response { id, result }, cx);
     }
 
-    /// The time of an attempt is over.
+    /// Handles the timeout of an attempt.
     pub(super) fn attempt_late(&mut self, id: u64, cx: &mut Cx<'_>) {
         self.attempt_ended(id, Err(CallError::new(ErrorKind::Deadline, "")), cx);
     }
 
-    /// A connection is gone, and the answers that were to come over it.
+    /// Fails the attempts that awaited a response over a lost connection.
     pub(super) fn calls_lost(&mut self, connection: u64, cx: &mut Cx<'_>) {
         let lost = self.streams.attempts.iter().filter(|(_, a)| a.connection == Some(connection));
         let lost: Vec<u64> = lost.map(|(id, _)| *id).collect();

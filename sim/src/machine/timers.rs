@@ -18,11 +18,11 @@ use crate::simulated_mesh::fabric::draw;
 #[derive(Debug)]
 pub(super) struct TimerRunner {
     timers: Timers,
-    /// What is to be done in the next turn.
+    /// The outputs to execute in the next turn.
     pending: Vec<Output>,
     wakes: Time,
     next: u64,
-    /// What components are called for.
+    /// The firings that components are handling.
     calls: BTreeMap<u64, Firing>,
 }
 
@@ -44,12 +44,12 @@ impl TimerRunner {
 }
 
 impl Machine {
-    /// Takes over the timers that are declared.
+    /// Loads the declared timers.
     pub(super) fn declare_timers(&mut self) {
         self.timers.timers.handle_desired(&self.desired, &mut self.timers.pending);
     }
 
-    /// Nodes have written what they have run.
+    /// Reads the timer runs that nodes have recorded.
     pub(super) fn read_timer_runs(
         &mut self,
         keys: impl IntoIterator<Item = RecordKey>,
@@ -67,7 +67,7 @@ impl Machine {
         }
     }
 
-    /// Does what is due.
+    /// Executes the timers' due actions.
     pub(super) fn step_timers(&mut self, cx: &mut Cx<'_>) {
         if self.timers.wakes <= cx.now {
             self.timers.wakes = Time::NEVER;
@@ -121,14 +121,14 @@ impl Machine {
         }
     }
 
-    /// A component that is made up is done with a timer.
+    /// Completes a timer for a stub component.
     pub(super) fn timer_due(&mut self, id: u64, cx: &mut Cx<'_>) {
         let Some(firing) = self.timers.calls.get(&id) else { return };
         let has_failed = draw(self.behaviour_of(&firing.component).fails_ppm, cx.rng);
         self.timer_ended(id, if has_failed { Err(ErrorKind::Trapped) } else { Ok(()) }, cx);
     }
 
-    /// A component is done with a timer.
+    /// Handles a component's result for a timer.
     pub(super) fn timer_ended(&mut self, id: u64, result: Result<(), ErrorKind>, cx: &mut Cx<'_>) {
         let TimerRunner { timers, pending, calls, .. } = &mut self.timers;
         let Some(firing) = calls.remove(&id) else { return };

@@ -24,7 +24,7 @@ impl Updates {
 }
 
 impl Machine {
-    /// Declares an app here. One that runs already is updated, if every node can read that.
+    /// Declares an app here. A running app is updated, if every node can read the update's record.
     pub(crate) fn declare(&mut self, app: &App, policy: &UpdatePolicy, cx: &mut Cx<'_>) {
         let key = RecordKey::App(app.name.clone());
         let record = self.records().and_then(|set| set.get(&key)).filter(|_| self.mixed.is_none());
@@ -34,7 +34,7 @@ impl Machine {
         self.edit(key, RecordBody::of_app(app), cx);
     }
 
-    /// What of an app is in force here, if it has two versions.
+    /// The version of an app that is in force here, if it has two.
     pub(super) fn in_force(&self, app: &App) -> Option<InForce> {
         let in_force = self.updates.rollouts.in_force(app)?;
         if self.is_broken(Mutant::NeverGoBack) && self.runs_new(app) {
@@ -64,7 +64,7 @@ impl Machine {
         })
     }
 
-    /// Nodes have written what they found of new versions.
+    /// Reads the nodes' verdicts on new versions.
     pub(super) fn read_verdicts(&mut self, keys: &[RecordKey], cx: &Cx<'_>) {
         let mut is_news = false;
         for key in keys {
@@ -80,7 +80,7 @@ impl Machine {
         }
     }
 
-    /// Does what is due.
+    /// Executes the rollouts' due actions.
     pub(super) fn step_updates(&mut self, cx: &mut Cx<'_>) {
         if self.updates.wakes <= cx.now {
             self.updates.wakes = Time::NEVER;
@@ -94,7 +94,7 @@ impl Machine {
             replicas: &self.scheduler.replicas,
             replica_count: &|id, spec| self.scheduler.reconciler.scaling().replicas(id, spec),
             call_counts: &|id| {
-                // The calls of a made-up component are not counted.
+                // The calls of a stub component are not counted.
                 let real = self.guests.as_ref().zip(self.desired.digest(id));
                 let stats = real.map(|(guests, version)| guests.stats(id, version));
                 stats.map_or((0, 0), |stats| (stats.calls, stats.failures))

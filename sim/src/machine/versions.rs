@@ -1,7 +1,6 @@
-//! What the nodes of a mesh with several versions read. As in `mesh::net::member_registry`: what that
-//! means, [`Versions`] says.
+//! Tracks wire versions in a mixed-version mesh. As in `mesh::net::member_registry`, [`Versions`] interprets them.
 //!
-//! Where all are of one version, nothing depends on it, and nothing is said of it.
+//! If all nodes have the same version, none is tracked or announced.
 
 use wattle_contracts::control::{Control, RecordMessage};
 use wattle_contracts::id::{Labels, NodeId};
@@ -14,7 +13,7 @@ use wattle_mesh_core::versions::Versions;
 use super::{Cx, Effect, Machine, Then};
 use crate::simulated_mesh::disk::{Kept, Op};
 
-/// What a node of such a mesh reads, and what it has heard of the others.
+/// A node's own wire version, and those that its peers have announced.
 #[derive(Debug)]
 pub(super) struct Mixed {
     reads: u16,
@@ -28,17 +27,17 @@ impl Mixed {
 }
 
 impl Machine {
-    /// The newest version of the wire that it reads.
+    /// The newest wire version that the node reads.
     pub(crate) fn reads(&self) -> u16 {
         self.mixed.as_ref().map_or(wire::NEWEST, |mixed| mixed.reads)
     }
 
-    /// The version that one has to read for what it holds.
+    /// The wire version required to read the node's records.
     pub(crate) fn needs(&self) -> u16 {
         self.replicator.needs()
     }
 
-    /// Its labels as it tells them to others. Version 0.1 says nothing of what it reads.
+    /// The labels that the node announces. Version 0.1 announces no wire version.
     pub(super) fn labels_to_say(&self, own: &Labels) -> Labels {
         let mut labels = own.clone();
         if self.mixed.as_ref().is_some_and(|mixed| mixed.reads > wire::VERSION) {
@@ -47,7 +46,7 @@ impl Machine {
         labels
     }
 
-    /// A node has said what it is.
+    /// Records the wire version that a node has announced.
     pub(super) fn hear_version(&mut self, node: NodeId, cx: &mut Cx<'_>) {
         let Some(mixed) = &mut self.mixed else { return };
         let said = self.node.statements(node).map(|said| said.about.about.labels.clone());
@@ -60,7 +59,7 @@ impl Machine {
         }
     }
 
-    /// What of a message about records `to` can read.
+    /// Reduces a record message to the part that `to` can read.
     pub(super) fn for_reader(&self, to: NodeId, message: RecordMessage) -> Control {
         let message = Control::Records(message);
         match &self.mixed {
@@ -70,7 +69,7 @@ impl Machine {
     }
 }
 
-/// What a node knows of what the others read.
+/// A node's view of its peers' wire versions.
 pub(super) struct Readers<'a> {
     pub(super) mixed: Option<&'a Mixed>,
     pub(super) node: &'a Node<u64>,
@@ -81,7 +80,7 @@ impl Host for Readers<'_> {
         let Some(mixed) = self.mixed else { return Vec::new() };
         let mut versions = mixed.versions.clone();
         versions.hear(self.node.id(), mixed.reads);
-        // Of another cell, its summary tells.
+        // For other cells, the summary has the version.
         for node in self.node.everybody() {
             if let Some(reads) = self
                 .node

@@ -1,5 +1,4 @@
-//! Both sides of a partition accept changes, and show what they hold: whoever is up and has a disk
-//! that works.
+//! On both sides of a partition, every running node with a working disk accepts changes and serves its records.
 
 use super::{Findings, Oracle, Scene};
 use crate::scenario::Scenario;

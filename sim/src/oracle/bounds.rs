@@ -1,4 +1,4 @@
-//! No node sends or keeps more than it may.
+//! No node exceeds the limits on traffic and stored records.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use wattle_mesh_core::time::Time;
 use super::{Findings, Oracle, Scene};
 use crate::scenario::Scenario;
 
-/// What is sent is averaged over so long.
+/// The window over which traffic is averaged.
 const WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Bounds {
     findings: Findings,
-    /// When the window began, and what each node had sent by then.
+    /// The start of the window, and the bytes that each node had sent by then.
     window: Option<(Time, Vec<u64>)>,
 }
 

@@ -1,4 +1,4 @@
-//! No call is executed twice, unless its link says that it may be.
+//! No call is executed twice, unless its link allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

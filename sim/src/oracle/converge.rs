@@ -12,17 +12,17 @@ use crate::scenario::Scenario;
 use crate::simulated_mesh::clock::BEGINNING;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
-/// An acknowledged change: which, when, and at which node.
+/// An acknowledged change: its version, time and node.
 type Change = (Version, Time, usize);
 
 #[derive(Default)]
 pub(super) struct Converge {
     findings: Findings,
-    /// Those that may still be on their way, of each key.
+    /// The changes that may still be propagating, by key.
     young: BTreeMap<RecordKey, VecDeque<Change>>,
-    /// The latest that must be everywhere by now.
+    /// The latest change of each key that must be on all nodes by now.
     due: BTreeMap<RecordKey, Change>,
-    /// When these were last found everywhere, and since when it was calm then.
+    /// The version last found on all nodes, and the start of the fault-free period at that time.
     found: BTreeMap<RecordKey, (Version, Time)>,
 }
 
@@ -104,11 +104,11 @@ impl Oracle for Converge {
 }
 
 impl Converge {
-    /// Of what may have been on its way, some must have come by now.
+    /// Marks the changes whose propagation time has passed as due.
     fn grow_up(&mut self, now: Time, calm: Time, within: Duration) {
         for (key, young) in &mut self.young {
             while let Some((version, at, by)) = young.front().copied() {
-                // A record from the future is held back until clocks are there.
+                // A record with a future timestamp is held back until the clocks reach it.
                 let ahead = Duration::from_millis(version.at.millis.saturating_sub(BEGINNING.0));
                 let taken = Time::since_start(ahead.saturating_sub(MAX_AHEAD));
                 if now < calm.max(at).max(taken).plus(within) {

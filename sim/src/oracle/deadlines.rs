@@ -1,4 +1,4 @@
-//! Every call ends by its deadline, one way or the other.
+//! Every call succeeds or fails by its deadline.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::{Findings, Oracle, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
-/// A call may end so much later, and a hundredth of its time: its node's clock is not the right one.
+/// Tolerance after a deadline, in addition to 1 % of the timeout, because the node's clock may drift.
 const SLACK: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl Oracle for Deadlines {
                     self.late(*call, event.at, node, scene);
                 }
             }
-            // Who is down waits for nothing.
+            // A stopped node has no open calls.
             SimEvent::Stopped { .. } => self.open.retain(|_, (_, node)| *node != event.node),
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! What was deleted does not come back, unless an operator declares it again.
+//! A deleted record does not reappear, unless an operator declares it again.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub(super) struct DeletesStay {
     findings: Findings,
     /// The latest tombstone that each node has held.
     held: BTreeMap<(usize, RecordKey), Version>,
-    /// The latest that was acknowledged to somebody.
+    /// The latest acknowledged delete of each key.
     deleted: BTreeMap<RecordKey, Version>,
 }
 

@@ -1,5 +1,4 @@
-//! No durable message is lost that was acknowledged to its publisher, and in a calm mesh each is
-//! handled in time.
+//! No acknowledged durable message is lost, and without faults each is handled in time.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 #[derive(Default)]
 pub(super) struct MessagesKept {
     findings: Findings,
-    /// Those that nobody has handled: since when, and on which node they wait.
+    /// The unhandled messages, each with the time since which it waits, and its node.
     open: BTreeMap<(Group, MessageId), (Time, usize)>,
 }
 

@@ -1,4 +1,4 @@
-//! A node never gives a message to its component again that it has handled.
+//! A node never redelivers a handled message to its component.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,9 @@ use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 #[derive(Default)]
 pub(super) struct MessagesOnce {
     findings: Findings,
-    /// Handled since the node started.
+    /// The messages handled since each node started.
     handled: BTreeMap<usize, BTreeSet<(Group, MessageId)>>,
-    /// Handled, and on its disk.
+    /// The messages that each node has persisted as handled.
     kept: BTreeMap<usize, BTreeSet<(Group, MessageId)>>,
 }
 

@@ -1,5 +1,4 @@
-//! Nobody is taken for dead who is up and can be talked to, as long as not more is lost than a
-//! stated share.
+//! No running, reachable node is considered dead while packet loss stays within a stated limit.
 
 use std::time::Duration;
 
@@ -9,8 +8,8 @@ use super::{Findings, Oracle, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
-/// So long after a fault nodes may still find out about it, and a node that has just started may
-/// not be known for alive.
+/// Time after a fault in which nodes may still detect it, and after a start in which a node may not be known
+/// to be alive.
 const GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -34,7 +33,7 @@ impl Oracle for NoFalseDeath {
         let Some(other) = scene.mesh.number_of(*of).filter(|other| *other != event.node) else {
             return;
         };
-        // Of other cells a node knows whether the cell is reached, and not how each node is.
+        // For other cells, a node only knows whether the cell is reachable, not the status of each node.
         if scene.mesh.cell_of(event.node) != scene.mesh.cell_of(other) {
             return;
         }

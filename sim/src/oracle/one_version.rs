@@ -1,4 +1,4 @@
-//! However an update has ended, all nodes have come to the same end.
+//! After an update, all nodes run the same version, whatever its outcome.
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ fn is_last_update(apps: &[Declared], at: usize) -> bool {
     has_before && is_last
 }
 
-/// When the update to a version is over, whatever happens: a node that was down gives it the whole time once more.
+/// The latest time at which an update ends. A node that was down restarts the update's full timeout.
 fn end_of(declared: &Declared) -> Duration {
     declared.at + declared.update.time() * 2 + LATE_AFTER
 }

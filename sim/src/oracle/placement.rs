@@ -1,4 +1,4 @@
-//! In a calm mesh, what is declared runs as often as it should, where it may.
+//! Without faults, each declared component runs with the right number of replicas on eligible nodes.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ impl Oracle for Placement {
 
     fn look(&mut self, scene: &mut Scene<'_>) {
         let within = scene.scenario.expect.place;
-        // With `known-peers`, nobody knows all nodes, and each part places by what it knows.
+        // With `known-peers`, no node knows all others, and each places components by its partial view.
         if !scene.is_calm_for(within) || !scene.scenario.gossip {
             return;
         }
@@ -52,7 +52,7 @@ impl Oracle for Placement {
                 let may = up.iter().filter(carry).count();
                 let is_behind = |number: &&usize| scene.mesh.is_left_behind(**number, &id);
                 let can = may - up.iter().filter(carry).filter(is_behind).count();
-                // Where the number follows the load, it is one of these.
+                // With autoscaling, the number of replicas lies in this range.
                 let (least, most) =
                     (can.min(spec.replicas as usize), may.min(spec.max_replicas() as usize));
                 let on = running.get(&id).map(Vec::as_slice).unwrap_or_default();

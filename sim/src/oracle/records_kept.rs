@@ -1,4 +1,4 @@
-//! No acknowledged record is lost: not by a crash, and not against a change that nobody made.
+//! No acknowledged record is lost in a crash, or superseded by a change that nobody made.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 pub(super) struct RecordsKept {
     findings: Findings,
     written: BTreeSet<(RecordKey, Version)>,
-    /// What each node has acknowledged, the latest of each key.
+    /// The latest version of each key that each node has acknowledged.
     by_node: BTreeMap<usize, BTreeMap<RecordKey, Version>>,
 }
 
@@ -41,7 +41,7 @@ impl Oracle for RecordsKept {
                 }
             }
             SimEvent::Started => self.check(node, scene),
-            // Another disk has other records, and what only this node had is gone with its own.
+            // Records that only this node had are lost with its old disk.
             SimEvent::DiskReplaced => {
                 self.by_node.remove(&node);
             }
@@ -64,7 +64,7 @@ impl Oracle for RecordsKept {
 }
 
 impl RecordsKept {
-    /// A node holds what it once said that it has.
+    /// Checks that a node still holds the records that it acknowledged.
     fn check(&mut self, node: usize, scene: &mut Scene<'_>) {
         let Some(acknowledged) = self.by_node.get(&node) else { return };
         for (key, version) in acknowledged {

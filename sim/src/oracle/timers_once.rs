@@ -1,4 +1,4 @@
-//! A timer runs once for each time, unless its app lets each side of a partition run it.
+//! A timer runs once per scheduled time, unless its app lets each side of a partition run it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use super::{Findings, Oracle, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
-/// So long after a fault, all nodes know what others have run.
+/// Time after a fault by which all nodes know of each other's timer runs.
 const KNOWN_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct TimersOnce {
     findings: Findings,
-    /// Where and when each was run last.
+    /// The node and time of the last run of each firing.
     ran: BTreeMap<(TimerId, UnixMillis), (usize, Time)>,
 }
 

@@ -1,4 +1,4 @@
-//! What happened over time: curves over one axis, with the faults shaded.
+//! Time series charts on a shared axis, with the faults shaded.
 
 use std::fmt::Write as _;
 
@@ -9,12 +9,12 @@ const WIDTH: f64 = 760.0;
 const LEFT: f64 = 62.0;
 const RIGHT: f64 = 10.0;
 const HEIGHT: f64 = 130.0;
-/// Above the curves.
+/// The margin above the curves.
 const TOP: f64 = 12.0;
-/// At most so many points of a curve.
+/// Maximum number of points per curve.
 const POINTS: usize = 1200;
 
-/// The axis of time, of which all figures have the same.
+/// The time axis that all charts share.
 #[derive(Clone, Copy)]
 pub(super) struct Axis {
     seconds: f64,
@@ -29,7 +29,7 @@ impl Axis {
         LEFT + (micros as f64 / 1e6 / self.seconds).min(1.0) * (WIDTH - LEFT - RIGHT)
     }
 
-    /// Ticks at whole and even times, with their names, below `y`.
+    /// Renders labelled ticks at round times below `y`.
     pub(super) fn ticks(self, y: f64) -> String {
         let steps =
             [5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 10_800, 21_600, 43_200, 86_400];
@@ -60,7 +60,7 @@ fn named(seconds: u64, step: u64) -> String {
     }
 }
 
-/// What a curve shows of a sample, which may depend on the one before.
+/// Computes a curve's value from a sample and the previous one.
 type Value<'a> = Box<dyn Fn(&Sample, Option<&Sample>) -> f64 + 'a>;
 
 /// One curve, with its name in the legend.
@@ -107,7 +107,7 @@ pub(super) fn all(outcome: &Outcome) -> String {
     page
 }
 
-/// The faults, one line each, over the axis of time.
+/// Renders the faults on the time axis, one per line.
 fn faults(outcome: &Outcome) -> String {
     let axis = Axis::of(outcome);
     let spans = spans(outcome);
@@ -119,7 +119,7 @@ fn faults(outcome: &Outcome) -> String {
     let mut y = 4.0;
     for (from, to, what) in shown {
         let (x, end) = (axis.x(*from), axis.x(*to));
-        // The name stands where there is room for it.
+        // Put the label on the side that has room.
         let (at, class) = if x < WIDTH / 2.0 { (x + 4.0, "") } else { (end - 4.0, "end") };
         let _ = write!(
             rows,
@@ -146,7 +146,7 @@ fn faults(outcome: &Outcome) -> String {
     )
 }
 
-/// From when to when, in microseconds, and what.
+/// The start and end of each fault in microseconds, and its description.
 fn spans(outcome: &Outcome) -> Vec<(u64, u64, String)> {
     let end = outcome.virtual_seconds * 1_000_000;
     let mut spans: Vec<(u64, u64, String)> = Vec::new();
@@ -228,13 +228,13 @@ fn series(samples: &[&Sample], value: &dyn Fn(&Sample, Option<&Sample>) -> f64) 
     samples.iter().zip(before).map(|(now, before)| value(now, before)).collect()
 }
 
-/// At most so many of them, evenly.
+/// Downsamples evenly to the maximum number of points.
 fn thin(samples: &[Sample]) -> Vec<&Sample> {
     let step = samples.len().div_ceil(POINTS).max(1);
     samples.iter().step_by(step).chain(samples.last()).collect()
 }
 
-/// The next of 1, 2, 4, 5 or 10 times a power of ten.
+/// Rounds up to 1, 2, 4, 5 or 10 times a power of ten.
 fn round_up(value: f64) -> f64 {
     let mut power = 0.001;
     while power * 10.0 < value {

@@ -1,4 +1,4 @@
-//! The page around what is in it.
+//! The HTML skeleton and style sheet of the report.
 
 use super::text;
 

@@ -1,4 +1,4 @@
-//! Who thought what of whom: for each node, how many of the others did not hold it for alive.
+//! The status timeline: for each node, the number of peers that did not consider it alive.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,9 +7,9 @@ use super::curve::Axis;
 use super::{moment, text};
 use crate::run::Outcome;
 
-/// Of a larger mesh only so many nodes are drawn.
+/// Maximum number of nodes drawn.
 const MAX_DRAWN_NODES: usize = 40;
-/// So many changes of mind are listed.
+/// Maximum number of status changes listed.
 const MAX_LISTED_CHANGES: usize = 200;
 
 pub(super) fn svg(outcome: &Outcome) -> String {
@@ -57,7 +57,7 @@ pub(super) fn svg(outcome: &Outcome) -> String {
     )
 }
 
-/// From when to when how many others did not hold a node for alive.
+/// The intervals in which peers did not consider a node alive, each with the number of such peers.
 fn doubts(outcome: &Outcome, node: usize, end: u64) -> Vec<(u64, u64, usize)> {
     let mut thinks: BTreeMap<usize, bool> = BTreeMap::new();
     let (mut spans, mut since, mut count) = (Vec::new(), 0, 0);

@@ -1,4 +1,4 @@
-//! The groups of nodes, and what is said of the links between them.
+//! The topology diagram: groups of nodes and the links between them.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use super::text;
 use crate::scenario::Scenario;
 use crate::simulated_mesh::fabric::Quality;
 
-/// Of a larger group only so many nodes are drawn.
+/// Maximum number of nodes drawn per group.
 const MAX_DRAWN_NODES: usize = 40;
 
 pub(super) fn svg(scenario: &Scenario) -> String {

@@ -1,4 +1,4 @@
-//! The faults that are there, and since when there are none.
+//! Tracks the active faults, and the time since the last one ended.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use crate::simulated_mesh::fabric::Link;
 
 #[derive(Debug)]
 pub(super) struct ActiveFaults {
-    /// What is to be undone of each fault that is there.
+    /// The ids of the link changes to undo for each active fault.
     active: BTreeMap<usize, Vec<u64>>,
-    /// For each fault, whether it delays anything, and whether nodes may be taken for dead.
+    /// For each fault, whether it causes delays, and whether it can make live nodes appear dead.
     kinds: Vec<(bool, bool)>,
     pub(super) calm: Option<Time>,
     pub(super) whole: Option<Time>,
@@ -33,7 +33,7 @@ impl ActiveFaults {
             FaultKind::Cut { .. } => close(mesh, fault),
             FaultKind::Degrade { others, quality } => {
                 let (one, other) = (fault.on.clone(), others.clone());
-                // Links among the nodes themselves are as they were, unless nobody else is there.
+                // Links among the affected nodes stay unchanged, unless there are no other nodes.
                 let other = if other.is_empty() { one.clone() } else { other };
                 vec![mesh.set_links(Link { one, other, quality: *quality })]
             }
@@ -55,7 +55,7 @@ impl ActiveFaults {
         self.look(mesh.now());
     }
 
-    /// A partition that comes and goes does so.
+    /// Toggles a flapping partition.
     pub(super) fn flaps(
         &mut self,
         mesh: &mut SimulatedMesh,
@@ -71,7 +71,7 @@ impl ActiveFaults {
         }
     }
 
-    /// A node goes down by a fault.
+    /// Takes a node down for a fault.
     pub(super) fn takes_down(&self, mesh: &mut SimulatedMesh, fault: &Fault, number: usize) {
         match fault.what {
             FaultKind::Crash { wipe, .. } => {

@@ -1,4 +1,4 @@
-//! What is kept of a run, for the report and for whoever looks for a cause.
+//! Records a run for the report and for debugging.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,57 +12,57 @@ use super::Counts;
 use crate::simulated_mesh::SimulatedMesh;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
-/// So much is remembered for the case that something is found broken.
+/// Number of recent events kept in case a violation is found.
 const MAX_REMEMBERED_EVENTS: usize = 4000;
-/// So many lines are told of it.
+/// Maximum number of those events that are reported.
 const MAX_REPORTED_LINES: usize = 60;
-/// So many changes of mind are kept.
+/// Maximum number of status changes kept.
 const MAX_STATUS_CHANGES: usize = 20_000;
 
-/// A line of what happened.
+/// An entry of the timeline.
 #[derive(Debug, Clone, Serialize)]
 pub struct Line {
-    /// When, in virtual microseconds since the run began.
+    /// The time, in virtual microseconds since the run began.
     pub at_micros: u64,
-    /// On which node.
+    /// The node on which it happened.
     pub node: usize,
-    /// What.
+    /// The description.
     pub text: String,
-    /// Whether it begins, where it is something that lasts.
+    /// For a fault, whether this is its start or its end.
     pub begins: Option<bool>,
 }
 
-/// How the mesh was at one moment.
+/// A snapshot of the mesh's state.
 #[derive(Debug, Clone, Serialize)]
 pub struct Sample {
-    /// When, in virtual seconds since the run began.
+    /// The time, in virtual seconds since the run began.
     pub at_seconds: u64,
-    /// How many nodes are up.
+    /// Number of nodes that are up.
     pub up: usize,
-    /// How many of these hold the very same records as most do.
+    /// Size of the largest set of running nodes with identical records.
     pub agree: usize,
-    /// How many messages were published so far, counted for each group.
+    /// Number of messages published so far, counted for each group.
     pub published: u64,
-    /// How many of them were handled.
+    /// Number of those messages that were handled.
     pub handled: u64,
-    /// How many calls were made so far.
+    /// Number of calls made so far.
     pub calls: u64,
-    /// How many of them were answered.
+    /// Number of those calls that got a response.
     pub answered: u64,
-    /// What all nodes had sent so far, in bytes.
+    /// The bytes sent by all nodes so far.
     pub bytes: u64,
 }
 
-/// A node changed its mind about another.
+/// A change in one node's view of another's status.
 #[derive(Debug, Clone, Serialize)]
 pub struct StatusChange {
-    /// When, in virtual microseconds since the run began.
+    /// The time, in virtual microseconds since the run began.
     pub at_micros: u64,
-    /// Who.
+    /// The observing node.
     pub by: usize,
-    /// About whom.
+    /// The observed node.
     pub of: usize,
-    /// What it thinks since then.
+    /// The new status.
     pub stands: &'static str,
 }
 
@@ -87,7 +87,7 @@ pub(super) struct Recorder {
     pub(super) placements: BTreeMap<Duration, Vec<Vec<ComponentId>>>,
     /// By timer and node.
     pub(super) timers: BTreeMap<String, BTreeMap<String, u64>>,
-    /// By app, in the eyes of the node that was the last to see it.
+    /// By app, as seen by the last node to observe it.
     pub(super) failed_updates: BTreeMap<String, String>,
     wanted: u64,
     pub(super) samples: Vec<Sample>,
@@ -171,7 +171,7 @@ impl Recorder {
         }
         let traffic = mesh.traffic();
         let at_seconds = mesh.now().elapsed().as_secs();
-        // The last look and the end may fall together.
+        // The last periodic sample may coincide with the end.
         self.samples.pop_if(|last| last.at_seconds == at_seconds);
         self.samples.push(Sample {
             at_seconds,
@@ -185,7 +185,7 @@ impl Recorder {
         });
     }
 
-    /// Keeps the last of what happened on these nodes, and what they hold now.
+    /// Saves the latest events on these nodes, and their current state.
     pub(super) fn keep_around(
         &mut self,
         node: usize,
@@ -212,13 +212,13 @@ impl Recorder {
     }
 }
 
-/// The same with the names of the scenario for its nodes.
+/// Replaces node ids in `text` with the scenario's node names.
 fn with_names(text: &str, mesh: &SimulatedMesh) -> String {
     let ids = (0..mesh.len()).filter_map(|number| Some((number, mesh.id_of(number)?.short())));
     ids.fold(text.to_owned(), |text, (number, id)| text.replace(&id, mesh.name_of(number)))
 }
 
-/// What a node holds and thinks, in words.
+/// Describes a node's records and its view of the mesh.
 fn view(mesh: &mut SimulatedMesh, number: usize) -> String {
     let name = mesh.name_of(number).to_string();
     let id = mesh.id_of(number).map(|id| id.short()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What is done when, from outside of the mesh.
+//! The timeline of external actions on the mesh.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::rng::Seeded;
 use crate::scenario::{Fault, FaultKind, Load, LoadKind, Scenario};
 use crate::simulated_mesh::SimulatedMesh;
 
-/// The oracles look at the mesh so often, and in a long run at least so many times.
+/// The interval between the oracles' inspections. A long run stretches it to fit `MIN_CHECKS` of them.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_CHECKS: u32 = 2000;
 
-/// Something to do.
+/// A scheduled action.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Act {
     Start(usize),
@@ -107,13 +107,13 @@ impl Timeline {
     }
 }
 
-/// When a load is due next: between half and one and a half of what is usual.
+/// The time of a load's next action: after 0.5 to 1.5 times its average interval.
 pub(super) fn next_load(now: Time, every: Duration, rng: &mut Seeded) -> Time {
     let micros = u64::try_from(every.as_micros()).unwrap_or(u64::MAX / 4).max(2);
     now.plus(Duration::from_micros(rng.random_range(micros / 2..=micros + micros / 2)))
 }
 
-/// Does one thing of a load, on one of its nodes that is up.
+/// Performs one action of a load, on one of its running nodes.
 pub(super) fn do_load(mesh: &mut SimulatedMesh, load: &Load) {
     let fits = |mesh: &SimulatedMesh, number: &usize| match &load.what {
         LoadKind::Call(plan) => match &plan.from {

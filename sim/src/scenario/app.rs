@@ -1,5 +1,5 @@
-//! From a manifest to the app that is declared: what a real node does with the components' files
-//! and the choice of homes, without files.
+//! Converts a manifest into a declared app and chooses the homes of its stores, as a real node does, but
+//! without reading component files.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[Plan]) -> Result<App, AppErr
     let mut components = BTreeMap::new();
     for (name, component) in manifest.components {
         let path = component.wasm.display().to_string();
-        // What real nodes have for it stays there: its name stands for it, unless the scenario says what else.
+        // Real node values are not available, so the name is used as the value unless the scenario sets one.
         let mut config = component.config;
         let of_node = component.from_node.config.iter();
         config.extend(of_node.map(|(name, of)| (name.to_string(), of.to_string())));
@@ -51,7 +51,8 @@ pub(super) fn declared(manifest: Manifest, nodes: &[Plan]) -> Result<App, AppErr
             limits: component.limits,
             adapters: Vec::new(),
             from_node: component.from_node,
-            // Only calls wake a component here, and a scenario's load needs its caller to run: so it runs once in any case.
+            // Only calls wake a component here, and a scenario's load needs its caller to run, so keep at
+            // least one replica.
             range: component.range.map(|range| ReplicaRange { min: range.fixed(), ..range }),
             spread: component.spread,
         };
@@ -60,7 +61,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[Plan]) -> Result<App, AppErr
     let mut providers = BTreeMap::new();
     for (name, provider) in manifest.providers {
         let id = ComponentId::new(manifest.app.clone(), name.clone());
-        // What is outside of the mesh is not rehearsed: such a store is one of a node's own.
+        // External backends are not simulated: use an embedded store instead.
         let kind = match provider.kind {
             kind if kind.is_key_value() => ProviderKind::KeyValue,
             kind if kind.is_blob_store() => ProviderKind::embedded(kind.contract()).unwrap_or(kind),
@@ -88,7 +89,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[Plan]) -> Result<App, AppErr
     })
 }
 
-/// Gives the app's components what they read of their node as `name`.
+/// Sets the node value `name` for the app's components that read it.
 pub(super) fn set_node_value(
     app: &mut App,
     name: &NodeValueName,

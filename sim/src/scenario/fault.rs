@@ -1,4 +1,4 @@
-//! What goes wrong, when and for how long.
+//! Faults, with their start times and durations.
 
 use std::time::Duration;
 
@@ -15,72 +15,72 @@ use crate::simulated_mesh::nodes::NodeSet;
 /// One fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// When it begins.
+    /// The start time.
     pub at: Duration,
-    /// How long it lasts; forever, if nothing is said.
+    /// The duration, or `None` for a permanent fault.
     pub lasts: Option<Duration>,
-    /// Whom it meets.
+    /// The affected nodes.
     pub on: NodeSet,
-    /// What it is.
+    /// The kind of fault.
     pub what: FaultKind,
-    /// The same in words.
+    /// The description.
     pub text: String,
 }
 
-/// What can go wrong.
+/// The kinds of faults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultKind {
-    /// Nothing passes between the nodes and the others.
+    /// A partition between the affected nodes and others.
     Cut {
         /// The other side.
         others: NodeSet,
-        /// Whether what the nodes send is held up.
+        /// Whether outgoing packets are blocked.
         out: bool,
-        /// Whether what is sent to them is.
+        /// Whether incoming packets are blocked.
         inward: bool,
-        /// A partition that comes and goes: how long it is closed, and then open.
+        /// For a flapping partition, the durations of the blocked phase and of the open phase.
         flap: Option<(Duration, Duration)>,
     },
-    /// Links are worse.
+    /// Links are degraded.
     Degrade {
         /// The other side.
         others: NodeSet,
-        /// How they are.
+        /// The degraded quality.
         quality: Quality,
     },
-    /// The nodes are killed, and start again when it is over.
+    /// The nodes are killed, and restart when the fault ends.
     Crash {
-        /// One after the other, so far apart.
+        /// The interval between one node and the next.
         each: Duration,
         /// Whether their disks are lost.
         wipe: bool,
     },
-    /// The nodes leave in good order, and start again when it is over.
+    /// The nodes shut down gracefully, and restart when the fault ends.
     Leave {
-        /// One after the other, so far apart.
+        /// The interval between one node and the next.
         each: Duration,
-        /// Whether they come back with the newest version.
+        /// Whether they restart with the newest version.
         upgrade: bool,
     },
-    /// Everything reaches the nodes later.
+    /// All input to the nodes is delayed.
     Slow(Duration),
-    /// Each write takes so long.
+    /// Each disk write takes this long.
     SlowDisk(Duration),
     /// Nothing new can be written.
     FullDisk,
     /// Clocks are wrong.
     Clock {
-        /// How far the wall clock is ahead, in milliseconds.
+        /// The offset of the wall clock, in milliseconds.
         offset_millis: i64,
-        /// By how many millionths it runs too fast.
+        /// The drift, in parts per million.
         drift_ppm: i64,
     },
-    /// The nodes send what no honest node sends.
+    /// The nodes send messages that no honest node sends.
     Hostile,
 }
 
 impl FaultKind {
-    /// Whether nodes that are up and can talk may be taken for dead because of it.
+    /// Whether the fault can make running, reachable nodes appear dead.
     pub fn is_hard(&self, loss_ppm: u32) -> bool {
         match self {
             FaultKind::Degrade { quality, .. } => quality.loss_ppm > loss_ppm,
@@ -90,14 +90,14 @@ impl FaultKind {
         }
     }
 
-    /// Whether what was promised may take longer because of it.
+    /// Whether the fault can delay the expected outcomes.
     pub fn delays(&self) -> bool {
         !matches!(self, FaultKind::Hostile)
     }
 }
 
 impl Fault {
-    /// When it is over, with all its steps.
+    /// The end time, including all steps.
     pub fn ends(&self) -> Option<Duration> {
         let steps = u32::try_from(self.on.len().saturating_sub(1)).unwrap_or(u32::MAX);
         let all = match self.what {
@@ -174,7 +174,7 @@ pub(super) fn read(
     Ok(Fault { at: time(at, &raw.at)?, lasts, on, what, text })
 }
 
-/// A setting that its kind does not have is a mistake, and not to be passed over.
+/// Rejects settings that don't apply to the fault's kind.
 fn check_settings(at: Text<'_>, raw: &RawFault, kind: &str) -> Result<(), ScenarioError> {
     let settings = [
         ("from", &raw.from, "cut degrade"),
@@ -247,7 +247,7 @@ impl RawFault {
     }
 }
 
-/// How links are, where what is not said is as `usual`.
+/// Parses a link quality, with defaults from `usual`.
 pub(super) fn quality(
     at: Text<'_>,
     raw: &RawQuality,
@@ -259,7 +259,7 @@ pub(super) fn quality(
     let bandwidth =
         raw.bandwidth.as_ref().map(|text| super::quantity::rate(at, text)).transpose()?;
     let latency = time_or(at, &raw.latency, usual.latency)?;
-    // Who says how long it takes, and not how much that varies, means that it varies little.
+    // A latency without a jitter implies a small jitter.
     let jitter = if raw.latency.is_some() { latency / 10 } else { usual.jitter };
     Ok(Quality {
         latency,

@@ -14,7 +14,7 @@ use super::raw::RawNodes;
 use crate::simulated_mesh::Plan;
 use crate::simulated_mesh::nodes::NodeSet;
 
-/// The most nodes of one scenario.
+/// Maximum number of nodes in a scenario.
 const MAX_NODES: usize = 20_000;
 
 /// The nodes of a scenario.
@@ -81,9 +81,9 @@ impl Nodes {
         Ok(())
     }
 
-    /// Whose addresses each node is given. In a small mesh those of the first node of each group; where
-    /// there are cells, only the first nodes of groups are given those of other cells. With
-    /// `known-peers`, those are all that it may know.
+    /// Chooses each node's join addresses: the first node of each group in a small mesh. With cells, only the
+    /// first node of a group gets addresses in other cells. With `known-peers`, these are the only nodes that
+    /// it may know.
     fn choose_first_peers(&mut self, known_peers: Option<u32>) {
         let all = self.plans.len();
         let width = known_peers.map_or(all, |width| width as usize).max(1);
@@ -100,8 +100,8 @@ impl Nodes {
         }
     }
 
-    /// Nodes in a ring: each knows its neighbours to both sides, and a few at growing distances,
-    /// so that news cross the whole in few steps (Stoica et al., "Chord", 2001).
+    /// Arranges the nodes in a ring. Each knows both neighbours and a few nodes at growing distances, so that
+    /// changes cross the mesh in few hops (Stoica et al., "Chord", 2001).
     fn draw_known_peers(&mut self, width: usize) {
         let all = self.plans.len();
         let mut known = vec![std::collections::BTreeSet::new(); all];
@@ -117,13 +117,13 @@ impl Nodes {
             }
         }
         for ((number, plan), set) in self.plans.iter_mut().enumerate().zip(known) {
-            // One of each pair is enough to begin with.
+            // It is enough for one node of each pair to dial.
             plan.join = set.iter().copied().filter(|other| *other > number).collect();
             plan.known_peers = Some(set.into_iter().collect());
         }
     }
 
-    /// The nodes that a text names: `all`, a group, `group/2`, or `label=value`.
+    /// Resolves a node selector: `all`, a group, `group/2`, or `label=value`.
     pub(super) fn named(
         &self,
         at: Text<'_>,
@@ -154,7 +154,7 @@ impl Nodes {
         Ok(set)
     }
 
-    /// The same, or everybody.
+    /// Resolves an optional node selector, which defaults to all nodes.
     pub(super) fn named_or_all(
         &self,
         at: Text<'_>,
@@ -167,7 +167,7 @@ impl Nodes {
     }
 }
 
-/// What a version of Wattle reads, where that is not what this one does.
+/// The wire version of a Wattle release, if it differs from this build's.
 fn version(at: Text<'_>, text: &Spanned<String>) -> Result<Option<u16>, ScenarioError> {
     const OWN: &str =
         concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
@@ -181,9 +181,9 @@ fn version(at: Text<'_>, text: &Spanned<String>) -> Result<Option<u16>, Scenario
     }
 }
 
-/// So many distances on a ring, each about as many times the one before, up to half of it.
+/// Returns `count` roughly geometric distances on a ring, up to half its size.
 fn distances(all: usize, count: usize) -> Vec<usize> {
-    // In tenths, so that no machine rounds otherwise.
+    // Computed in tenths, so that rounding is the same on every machine.
     let grown = |ratio: usize| {
         let mut tenths = 10;
         let mut steps: Vec<usize> = Vec::new();

@@ -1,4 +1,4 @@
-//! From text to a checked scenario.
+//! Parses and validates a scenario.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,12 +24,12 @@ use crate::simulated_mesh::nodes::NodeSet;
 
 type Written = Spanned<String>;
 
-/// An app is declared so long after the start, if nothing else is said: nodes know each other then.
+/// The default time of an app's declaration. The nodes know each other by then.
 const DECLARED_AT: Duration = Duration::from_secs(10);
-/// Above so many nodes, a stand-in gossips in chitchat's place if nothing else is said: what
-/// chitchat sends and reckons grows with the square of the nodes.
+/// Number of nodes above which the stand-in replaces chitchat by default: chitchat's traffic and CPU time grow
+/// with the square of the nodes.
 const CHITCHAT_NODES: usize = 100;
-/// Load begins so long after the start.
+/// The default start time of a load.
 const LOAD_FROM: Duration = Duration::from_secs(20);
 
 pub(super) fn scenario(file: &str, text: &str, read: &Read<'_>) -> Result<Scenario, ScenarioError> {
@@ -172,7 +172,7 @@ fn expect(at: Text<'_>, raw: &RawExpect) -> Result<Expect, ScenarioError> {
     })
 }
 
-/// What the load of a scenario may refer to.
+/// The names that a scenario's load may refer to.
 struct Names<'a> {
     at: Text<'a>,
     nodes: &'a Nodes,

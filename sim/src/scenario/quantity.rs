@@ -14,18 +14,18 @@ type Written = Spanned<String>;
 const MAX_TIME: Duration = Duration::from_secs(366 * 24 * 3600);
 const MAX_SIZE_BYTES: u64 = 20_000_000_000_000;
 
-/// A time such as `"500ms"` or `"2h"`.
+/// Parses a duration such as `"500ms"` or `"2h"`.
 pub(super) fn time(at: Text<'_>, text: &Written) -> Result<Duration, ScenarioError> {
     let time = quantity::duration(text.get_ref());
     let time = time.map_err(|why| at.error(text.span(), why.to_string()))?;
     if time > MAX_TIME {
         return Err(at.error(text.span(), "expected a time of at most 366d"));
     }
-    // Virtual time has microseconds.
+    // Virtual time has a resolution of one microsecond.
     Ok(Duration::new(time.as_secs(), time.subsec_micros() * 1000))
 }
 
-/// A time, or what is usual.
+/// Parses an optional duration, with a default.
 pub(super) fn time_or(
     at: Text<'_>,
     text: &Option<Written>,
@@ -34,7 +34,7 @@ pub(super) fn time_or(
     text.as_ref().map_or(Ok(usual), |text| time(at, text))
 }
 
-/// A time that may lie behind, such as `"-1h"`, in milliseconds.
+/// Parses a signed offset such as `"-1h"`, in milliseconds.
 pub(super) fn offset(at: Text<'_>, text: &Written) -> Result<i64, ScenarioError> {
     let (sign, amount) = match text.get_ref().strip_prefix('-') {
         Some(rest) => (-1, rest),
@@ -47,13 +47,13 @@ pub(super) fn offset(at: Text<'_>, text: &Written) -> Result<i64, ScenarioError>
     })
 }
 
-/// A size such as `"200B"` or `"64KiB"`.
+/// Parses a size such as `"200B"` or `"64KiB"`.
 pub(super) fn size(at: Text<'_>, text: &Written) -> Result<u64, ScenarioError> {
     bytes(text.get_ref())
         .ok_or_else(|| at.error(text.span(), "expected a size such as \"200B\" or \"64KiB\""))
 }
 
-/// A size in each second, such as `"1MB/s"`.
+/// Parses a rate such as `"1MB/s"`.
 pub(super) fn rate(at: Text<'_>, text: &Written) -> Result<u64, ScenarioError> {
     let amount = text.get_ref().strip_suffix("/s");
     amount
@@ -62,12 +62,12 @@ pub(super) fn rate(at: Text<'_>, text: &Written) -> Result<u64, ScenarioError> {
         .ok_or_else(|| at.error(text.span(), "expected a rate such as \"30kB/s\" or \"1MB/s\""))
 }
 
-/// A share such as `"0.5%"`, in millionths.
+/// Parses a percentage such as `"0.5%"`, in millionths.
 pub(super) fn share(at: Text<'_>, text: &Written) -> Result<u32, ScenarioError> {
     quantity::share(text.get_ref()).map_err(|why| at.error(text.span(), why.to_string()))
 }
 
-/// How fast a clock runs wrong, such as `"200ppm"` or `"-50ppm"`.
+/// Parses a clock drift such as `"200ppm"` or `"-50ppm"`.
 pub(super) fn drift(at: Text<'_>, text: &Written) -> Result<i64, ScenarioError> {
     let amount = text.get_ref().strip_suffix("ppm").and_then(|text| text.trim().parse().ok());
     amount.filter(|ppm: &i64| ppm.unsigned_abs() <= 100_000).ok_or_else(|| {
@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(rate(AT, &written("1.5MB/s")).ok(), Some(1_500_000));
         assert_eq!(offset(AT, &written("-1h")).ok(), Some(-3_600_000));
         assert_eq!(drift(AT, &written("-50ppm")).ok(), Some(-50));
-        // The least number has no counterpart above zero.
+        // `i64::MIN` has no positive counterpart.
         for wrong in ["-100001ppm", "100001ppm", "-9223372036854775808ppm"] {
             assert!(drift(AT, &written(wrong)).is_err(), "{wrong}");
         }

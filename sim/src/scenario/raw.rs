@@ -1,4 +1,4 @@
-//! The scenario's text as serde reads it: shapes only, with the place of every value.
+//! The unvalidated serde form of a scenario, with the source span of every value.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ pub(super) struct RawMesh {
     pub(super) links: RawQuality,
 }
 
-/// By what nodes gossip, if they do.
+/// The gossip setting: on, off, or an implementation.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum RawGossip {
@@ -114,7 +114,7 @@ pub(super) struct RawApp {
 pub(super) struct RawComponent {
     pub(super) takes: Option<Text>,
     pub(super) fails: Option<Text>,
-    /// Also where real components run.
+    /// Use a stub even when real components run.
     #[serde(default)]
     pub(super) made_up: bool,
 }
@@ -202,17 +202,17 @@ pub(super) struct RawFault {
     pub(super) full_disk: Option<Text>,
     pub(super) clock: Option<Text>,
     pub(super) hostile: Option<Text>,
-    /// The other side, where it is not everybody else.
+    /// The other side. Defaults to all other nodes.
     pub(super) from: Option<Text>,
     pub(super) one_way: Option<Text>,
-    /// A partition that comes and goes: so long is one time of both.
+    /// The period of a flapping partition.
     pub(super) flap: Option<Text>,
-    /// Of that, this share is open.
+    /// The share of that period in which the link is open.
     pub(super) open: Option<Text>,
-    /// One after the other, so far apart.
+    /// The interval between one node and the next.
     pub(super) each: Option<Text>,
     pub(super) wipe: Option<bool>,
-    /// They come back with the newest version.
+    /// Whether they restart with the newest version.
     pub(super) upgrade: Option<Spanned<bool>>,
     pub(super) by: Option<Text>,
     pub(super) offset: Option<Text>,

@@ -1,4 +1,4 @@
-//! Requests from outside of the mesh, and the hosts outside that its components ask.
+//! Parses external requests, and the external hosts that components call.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,12 +19,12 @@ use crate::wasm::http::BODY;
 
 type Written = Spanned<String>;
 
-/// A request has so long, if nothing else is said: as at the gateway of a node.
+/// The default timeout of a request, as at a node's gateway.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
-/// A host outside takes so long, if nothing else is said.
+/// The default response time of an external host.
 const DEFAULT_RESPONSE_TIME: Duration = Duration::from_millis(50);
 
-/// A request, for which one of the apps must have a route. Errors without a place of their own point at `timing`.
+/// Parses a request, for which one of the apps must have a route. Errors without their own span point at `timing`.
 pub(super) fn plan<'a>(
     at: Text<'_>,
     raw: &RawRequest,
@@ -105,7 +105,7 @@ fn no_route<'a>(
     at.error(place, format!("no route is for `{path}` at `{host}`: {has}"))
 }
 
-/// The hosts outside, by name.
+/// Parses the external hosts, by name.
 pub(super) fn outside(
     at: Text<'_>,
     raw: &BTreeMap<Written, RawOutside>,

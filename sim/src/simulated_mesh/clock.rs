@@ -1,4 +1,4 @@
-//! Clocks that are wrong: how one node measures time, and what it takes the date for.
+//! Simulated monotonic and wall clocks, with offset and drift.
 
 use std::time::Duration;
 
@@ -6,46 +6,46 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::outbox::OutboxTime;
 use wattle_mesh_core::time::Time;
 
-/// What a right wall clock shows when a run begins.
+/// The correct wall clock time at the start of a run.
 pub const BEGINNING: UnixMillis = UnixMillis(1_800_000_000_000);
 
 const MILLION: i128 = 1_000_000;
 
-/// The clocks of one node. Both run too fast by the same share; only the wall clock is set wrong.
+/// The clocks of one node. Both have the same drift; only the wall clock has an offset.
 #[derive(Debug, Clone, Copy)]
 pub struct Clocks {
-    /// How far the wall clock is ahead, in milliseconds.
+    /// The offset of the wall clock, in milliseconds.
     offset_millis: i64,
-    /// By how many millionths both clocks run too fast.
+    /// The drift of both clocks, in parts per million.
     drift_ppm: i64,
-    /// When the node was last started, or the drift last changed.
+    /// The time of the node's last start, or of the last change of drift.
     since: Time,
-    /// What the monotonic clock showed then.
+    /// The monotonic clock's reading at that time.
     local: Time,
-    /// By how many microseconds the wall clock had drifted then.
+    /// The wall clock's accumulated drift at that time, in microseconds.
     drifted: i128,
 }
 
 impl Clocks {
-    /// Clocks that are right.
+    /// Clocks without offset or drift.
     pub fn right() -> Self {
         let (since, local) = (Time::ZERO, Time::ZERO);
         Self { offset_millis: 0, drift_ppm: 0, since, local, drifted: 0 }
     }
 
-    /// Sets the wall clock, and how fast both run, from `now` on.
+    /// Sets the offset and the drift from `now` on.
     pub fn set(&mut self, now: Time, offset_millis: i64, drift_ppm: i64) {
         (self.local, self.drifted) = (self.local(now), self.drifted(now));
         (self.offset_millis, self.drift_ppm, self.since) = (offset_millis, drift_ppm, now);
     }
 
-    /// The node starts: its monotonic clock begins at zero.
+    /// Resets the monotonic clock to zero when the node starts.
     pub fn restart(&mut self, now: Time) {
         self.drifted = self.drifted(now);
         (self.since, self.local) = (now, Time::ZERO);
     }
 
-    /// What the node's monotonic clock shows.
+    /// Reads the node's monotonic clock.
     pub fn local(&self, now: Time) -> Time {
         if self.drift_ppm == 0 {
             return self.local.plus(now.since(self.since));
@@ -55,7 +55,7 @@ impl Clocks {
         self.local.plus(duration(gone))
     }
 
-    /// When the node's monotonic clock shows `local`: not before `now`.
+    /// The time at which the node's monotonic clock reads `local`, but not before `now`.
     pub fn when(&self, now: Time, local: Time) -> Time {
         if local == Time::NEVER {
             return Time::NEVER;
@@ -69,7 +69,7 @@ impl Clocks {
         self.since.plus(duration(wait)).max(now)
     }
 
-    /// What the node's wall clock shows.
+    /// Reads the node's wall clock.
     pub fn wall(&self, now: Time) -> UnixMillis {
         if self.is_right() {
             return BEGINNING.plus(now.elapsed());
@@ -79,8 +79,8 @@ impl Clocks {
         UnixMillis(u64::try_from(shown).unwrap_or(0))
     }
 
-    /// For how long the machine has been on, restarts of its node included: what the outbox goes by.
-    /// Machines are never off here.
+    /// The machine's uptime across node restarts, which the outbox uses as its clock. Simulated machines never
+    /// power off.
     pub fn age(&self, now: Time) -> OutboxTime {
         if self.is_right() {
             return OutboxTime(u64::try_from(now.elapsed().as_millis()).unwrap_or(u64::MAX));
@@ -89,7 +89,7 @@ impl Clocks {
         OutboxTime(u64::try_from(millis).unwrap_or(0))
     }
 
-    /// As nearly all are, nearly always: what is asked for at every step is quick then.
+    /// Whether the clocks are correct. This is the common case, and has a fast path.
     fn is_right(&self) -> bool {
         (self.offset_millis, self.drift_ppm, self.drifted) == (0, 0, 0)
     }

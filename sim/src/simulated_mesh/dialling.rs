@@ -1,4 +1,4 @@
-//! How connections between nodes come up, or don't.
+//! Simulates dialling and handshakes.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use wattle_mesh_core::time::Time;
 use super::pipes::{Pipe, micros};
 use super::{Event, ForNode, SimulatedMesh, address};
 
-/// A handshake that gets no answer is given up after so long.
+/// Timeout of a handshake that gets no response.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// What each side sends for a handshake, about: QUIC's two flights, the certificates, and their
-/// confirmation; one that gets no answer sends its first packet as often until it is given up.
+/// Approximate number of packets per side in a handshake: QUIC's two flights, the certificates, and their
+/// confirmation. An unanswered dialler sends its first packet as often before it times out.
 const HANDSHAKE_PACKETS: u64 = 4;
 
 impl SimulatedMesh {
@@ -61,7 +61,7 @@ impl SimulatedMesh {
         self.dial(from, Target::Node(node), &[address(node)]);
     }
 
-    /// Whether the NAT in front of `to` admits what comes from `from`.
+    /// Whether the NAT in front of `to` admits packets from `from`.
     fn was_contacted_by(&self, from: usize, to: usize) -> bool {
         let lately = |at: &Time| self.now.since(*at) < HANDSHAKE_TIMEOUT;
         let both = [(from, to), (to, from)];

@@ -1,9 +1,7 @@
-//! What survives when a node is killed: a disk that takes its time, loses what was not yet
-//! written, and may be full.
+//! A simulated disk that survives a crash. It has latency, loses unflushed writes, and can be full.
 //!
-//! Writes become durable in the order in which they were asked for, each as a whole: that is what
-//! the embedded database of a real node gives, which finds a write that was torn by its checksum
-//! and takes it back.
+//! Writes become durable atomically and in order. A real node's embedded database gives the same guarantee: it
+//! detects a torn write by its checksum and rolls it back.
 
 mod records;
 
@@ -21,52 +19,52 @@ use wattle_mesh_core::versions::Versions;
 use self::records::RecordDisk;
 use crate::wasm::DiskStores;
 
-/// One change of what is on the disk.
+/// A change of the disk's contents.
 #[derive(Debug, Clone)]
 pub enum Op {
-    /// Of the records.
+    /// A change of the records.
     Record(Write),
     /// A durable message.
     Keep {
-        /// Its sequence.
+        /// The message's sequence number.
         sequence: u64,
-        /// What it is about.
+        /// The subject.
         subject: Subject,
         /// The size of its body, in bytes.
         size: usize,
-        /// When it was taken, by the outbox's clock.
+        /// The time at which it was accepted, by the outbox's clock.
         taken: OutboxTime,
-        /// For whom it is.
+        /// The subscribed groups.
         groups: BTreeSet<Group>,
     },
-    /// A message has ended for a group.
+    /// A message is settled for a group.
     Settle(Group, u64, Settled),
-    /// To which node a group's messages go.
+    /// The node that receives a group's messages.
     Assign(Group, NodeId),
     /// A component here has handled a message.
     Handled {
-        /// Of whom it is.
+        /// The subscriber's group.
         group: Group,
-        /// Whose message it is.
+        /// The publisher's node.
         publisher: NodeId,
-        /// Which.
+        /// The message's sequence number.
         sequence: u64,
-        /// Everything below is settled.
+        /// All lower sequence numbers are settled.
         floor: u64,
     },
-    /// Where others were reached.
+    /// The last known addresses of peers.
     Remember(Vec<(NodeId, Vec<String>)>),
-    /// How far the numbers of what it says of itself may go.
+    /// The upper bound of the sequence numbers of this node's statements.
     Said(u64),
-    /// What others have said that they read.
+    /// The wire versions that peers have announced.
     Versions(Versions),
-    /// The body of a durable message that is kept with it, where somebody reads it.
+    /// The body of a durable message, stored only if a component reads it.
     Body(u64, Arc<[u8]>),
     /// A write of a store, which applies it when the flush has ended.
     Store,
 }
 
-/// What is on the disk of one node.
+/// The durable contents of a node's disk.
 #[derive(Debug, Default)]
 pub struct Kept {
     records: RecordDisk,
@@ -98,9 +96,9 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Begins a write; [`Disk::done`] ends it. `None` if there is no room.
+    /// Begins a write; [`Disk::done`] completes it. Returns `None` if the disk is full.
     pub fn write(&mut self, ops: Vec<Op>) -> Option<u64> {
-        // What is remembered of others replaces what was: there is always room for that.
+        // Data about peers replaces the previous data, so it always fits.
         let takes_room = ops.iter().any(|op| {
             !matches!(op, Op::Remember(_) | Op::Said(_) | Op::Versions(_) | Op::Settle(..))
         });
@@ -112,7 +110,7 @@ impl Disk {
         Some(self.next)
     }
 
-    /// A write has reached the disk, and every earlier one with it.
+    /// Makes a write durable, along with all earlier ones.
     pub fn done(&mut self, id: u64) {
         while self.pending.front().is_some_and(|batch| batch.id <= id) {
             if let Some(batch) = self.pending.pop_front() {
@@ -121,8 +119,7 @@ impl Disk {
         }
     }
 
-    /// The power goes: of the writes under way, some of the first may have reached the disk. The
-    /// one that was being written is there in part, and is taken back.
+    /// Simulates a power failure. A prefix of the pending writes may survive; the torn write is rolled back.
     pub fn crash(&mut self, rng: &mut impl Rng) {
         let reached = rng.random_range(0..=self.pending.len());
         let batches: Vec<Batch> = self.pending.drain(..).take(reached).collect();
@@ -131,7 +128,7 @@ impl Disk {
         }
     }
 
-    /// The node stops in good order: what it wrote is there.
+    /// Flushes all pending writes, as in a graceful shutdown.
     pub fn sync(&mut self) {
         self.done(self.next);
     }
@@ -141,12 +138,12 @@ impl Disk {
         self.is_full = is_full;
     }
 
-    /// Another disk in the place of this one.
+    /// Replaces the disk with an empty one.
     pub fn wipe(&mut self) {
         *self = Self { next: self.next, ..Self::default() };
     }
 
-    /// What is on it.
+    /// The durable contents.
     pub fn kept(&self) -> &Kept {
         &self.kept
     }
@@ -168,28 +165,28 @@ impl Kept {
         self.records.regressions
     }
 
-    /// The messages that wait, the groups that are known, and above which sequence all is unused.
+    /// The highest sequence number that may be in use, the waiting messages, and the known groups.
     pub fn messages(&self) -> (u64, Vec<StoredMessage>, Vec<(Group, StoredGroup)>) {
         let groups = self.groups.iter().map(|(group, known)| (group.clone(), known.clone()));
         (self.next, self.messages.values().cloned().collect(), groups.collect())
     }
 
-    /// What components have handled.
+    /// The messages that components have handled.
     pub fn handled(&self) -> impl Iterator<Item = (&(Group, NodeId), &(u64, BTreeSet<u64>))> {
         self.handled.iter()
     }
 
-    /// Where others were reached.
+    /// The last known addresses of peers.
     pub fn remembered(&self) -> &[(NodeId, Vec<String>)] {
         &self.remembered
     }
 
-    /// How far the numbers of what it says of itself may have gone.
+    /// The upper bound of the sequence numbers of this node's statements.
     pub fn said(&self) -> u64 {
         self.said
     }
 
-    /// What others have said that they read.
+    /// The wire versions that peers have announced.
     pub fn versions(&self) -> &Versions {
         &self.versions
     }

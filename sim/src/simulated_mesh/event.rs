@@ -1,4 +1,4 @@
-//! What is to be seen of a run: by the oracles, the report and whoever looks for a cause.
+//! The observable events of a run, for the oracles, the report and debugging.
 
 use std::fmt;
 
@@ -12,126 +12,126 @@ use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::TimerId;
 
-/// Something that happened, where and when.
+/// An event with its time and node.
 #[derive(Debug, Clone)]
 pub struct TimedEvent {
-    /// The right time since the run began.
+    /// The true time since the run began.
     pub at: Time,
-    /// On which node; for what is nobody's own, the first one that is meant.
+    /// The node, or the first affected one if the event belongs to no single node.
     pub node: usize,
-    /// What.
+    /// The event.
     pub what: SimEvent,
 }
 
-/// What can happen.
+/// The kinds of observable events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SimEvent {
     /// A node starts.
     Started,
-    /// A node is down: killed, or stopped in good order.
+    /// A node was killed or shut down gracefully.
     Stopped {
         /// Whether it was killed.
         killed: bool,
     },
-    /// A node has a connection that it had not.
+    /// A node has connected to a new peer.
     Linked(NodeId),
-    /// The last connection is gone.
+    /// The last connection to a peer has closed.
     Unlinked(NodeId),
-    /// A node thinks otherwise of another.
+    /// A node's view of another's status has changed.
     Stands {
-        /// Of whom.
+        /// The observed node.
         of: NodeId,
-        /// How it stands.
+        /// The new status.
         to: NodeStatus,
     },
-    /// A node signs a change; that it is done nobody was told yet.
+    /// A node has signed a change, but not yet acknowledged it.
     Wrote {
-        /// What about.
+        /// The record's key.
         key: RecordKey,
-        /// Which.
+        /// The record's version.
         version: Version,
     },
-    /// Whoever asked for a change was told that it is done.
+    /// A change was acknowledged to its author.
     Acknowledged {
-        /// What about.
+        /// The record's key.
         key: RecordKey,
-        /// Which.
+        /// The record's version.
         version: Version,
         /// Whether it is a delete.
         is_tombstone: bool,
     },
-    /// A change was not taken.
+    /// A change was refused.
     EditRefused {
-        /// Why.
+        /// The reason.
         why: String,
-        /// Whether that is the disk's fault.
+        /// Whether the disk caused the refusal.
         by_disk: bool,
     },
-    /// The current record of a key is another one.
+    /// The current record of a key has changed.
     Current {
-        /// Of what.
+        /// The record's key.
         key: RecordKey,
-        /// Which; `None` where there is none any more.
+        /// The new version, or `None` if the key has no record any more.
         version: Option<Version>,
         /// Whether it is a tombstone.
         is_tombstone: bool,
     },
-    /// Whoever published a message was told that it is kept.
+    /// A message was acknowledged to its publisher as durable.
     Published {
-        /// Which.
+        /// The message's id.
         id: MessageId,
-        /// For whom.
+        /// The subscribed groups.
         groups: Vec<Group>,
     },
-    /// A message was not taken.
+    /// A message was refused.
     PublishRefused,
-    /// A component was given a message, and is done with it.
+    /// A component has handled a message.
     Handled {
-        /// For whom.
+        /// The subscriber's group.
         group: Group,
-        /// Which.
+        /// The message's id.
         id: MessageId,
     },
-    /// That it was is on the disk.
+    /// A message was persisted as handled.
     HandledKept {
-        /// For whom.
+        /// The subscriber's group.
         group: Group,
-        /// Which.
+        /// The message's id.
         id: MessageId,
     },
-    /// The publisher's node is done with a message.
+    /// The publisher's node has settled a message.
     Settled {
-        /// For whom.
+        /// The subscriber's group.
         group: Group,
-        /// Which.
+        /// The message's id.
         id: MessageId,
-        /// How: handled, expired or parked.
+        /// The outcome: handled, expired or parked.
         how: &'static str,
     },
-    /// Somebody makes a call.
+    /// A call begins.
     CallBegan {
-        /// Which.
+        /// The call's number.
         call: u64,
-        /// Whether it may be made twice.
+        /// Whether the call may be repeated.
         may_repeat: bool,
-        /// How long it may take.
+        /// The call's timeout.
         time: std::time::Duration,
     },
     /// A component begins to execute a call.
     Executed {
-        /// Which.
+        /// The call's number.
         call: u64,
     },
-    /// A call has ended for who made it.
+    /// A call has ended for its caller.
     CallEnded {
-        /// Which.
+        /// The call's number.
         call: u64,
-        /// How.
+        /// The outcome.
         outcome: Result<(), ErrorKind>,
     },
-    /// A request from outside of the mesh is answered, where real components run.
+    /// An external request got a response. Reported only when real components run.
     Responded {
-        /// As which call it was passed on.
+        /// The number of the call that carried the request.
         call: u64,
         /// The status.
         status: u16,
@@ -140,56 +140,56 @@ pub enum SimEvent {
     },
     /// A real component has executed a call.
     Ran {
-        /// Which.
+        /// The component.
         component: ComponentId,
-        /// What was called.
+        /// The called function.
         function: String,
-        /// How much it computed.
+        /// The fuel consumed.
         fuel: u64,
-        /// The hash of what it returned.
+        /// The hash of the result.
         outcome: Result<Digest, ErrorKind>,
     },
     /// A real component has logged something, or ended with this error.
     Said {
-        /// Which.
+        /// The component.
         component: ComponentId,
-        /// What.
+        /// The log line or error.
         text: String,
     },
-    /// A component runs here from now on, or no longer does.
+    /// A component has started or stopped on this node.
     Runs {
-        /// Which.
+        /// The component.
         component: ComponentId,
-        /// Whether it does.
+        /// Whether it now runs.
         is_on: bool,
     },
     /// A component is called because a timer is due.
     TimerBegan {
-        /// Which.
+        /// The timer.
         timer: TimerId,
-        /// For which time.
+        /// The scheduled time.
         planned: UnixMillis,
     },
     /// A node reports that another one has run a timer for the same times.
     TimerRanTwice {
-        /// Which.
+        /// The timer.
         timer: TimerId,
         /// The other node.
         on: NodeId,
     },
-    /// A node does not run a timer, as it does not see most members.
+    /// A node skips a timer because it does not see a majority of the members.
     TimerHeldBack {
-        /// Which.
+        /// The timer.
         timer: TimerId,
     },
     /// A node has seen the end of an update.
     UpdateEnded {
-        /// Of which app.
+        /// The app.
         app: AppName,
-        /// How.
+        /// The outcome.
         outcome: Outcome,
     },
-    /// Something was refused that no honest node sends.
+    /// Input that no honest node sends was refused.
     Fault(String),
     /// A fault of the scenario begins.
     Begins(String),

@@ -1,8 +1,8 @@
-//! The network between the nodes: how long a packet takes, whether it arrives, who is cut off.
+//! The simulated network: latency, packet loss and partitions.
 //!
-//! Connections are QUIC's: what is lost is sent again, in order, until the connection is given up.
-//! So a loss shows as time. All arithmetic on times is in whole microseconds, and a random number
-//! is a whole one: a run is the same on every machine.
+//! Connections behave like QUIC: lost packets are retransmitted in order until the connection times out, so
+//! loss appears as delay. Times are whole microseconds and random numbers are integers, so a run is the same
+//! on every machine.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use wattle_mesh_core::time::Time;
 
 use super::nodes::NodeSet;
 
-/// How a link is. Shares are in millionths.
+/// The quality of a link. Shares are in millionths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quality {
-    /// The shortest time that a packet takes.
+    /// The minimum delay of a packet.
     pub latency: Duration,
-    /// What most packets take longer, at most. One in a hundred takes up to five times as much.
+    /// The maximum extra delay of most packets. One in a hundred gets up to five times as much.
     pub jitter: Duration,
     /// The share of packets that are lost.
     pub loss_ppm: u32,
     /// The share of control messages that arrive twice.
     pub duplicate_ppm: u32,
-    /// The share of control messages that others overtake.
+    /// The share of control messages that are reordered.
     pub reorder_ppm: u32,
     /// Bytes per second that all messages over this link share, in each direction.
     pub bandwidth: Option<u64>,
@@ -46,9 +46,9 @@ impl Default for Quality {
 pub struct Link {
     /// One side.
     pub one: NodeSet,
-    /// The other.
+    /// The other side.
     pub other: NodeSet,
-    /// How it is.
+    /// The quality of the links.
     pub quality: Quality,
 }
 
@@ -56,7 +56,7 @@ pub struct Link {
 struct Rule {
     id: u64,
     link: Link,
-    /// Until when what was sent before keeps it busy, in each direction.
+    /// The time until which earlier traffic occupies the link, in each direction.
     busy: [Time; 2],
 }
 
@@ -67,14 +67,14 @@ struct Block {
     to: NodeSet,
 }
 
-/// What became of a message that was put on its way.
+/// The delivery of a sent message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transit {
-    /// How long it takes.
+    /// The delay.
     pub takes: Duration,
-    /// Whether later ones wait for it.
+    /// Whether later messages wait for it.
     pub in_order: bool,
-    /// When it comes a second time, if it does.
+    /// The delay of its duplicate, if any.
     pub again: Option<Duration>,
 }
 
@@ -82,41 +82,41 @@ pub struct Transit {
 #[derive(Debug)]
 pub struct Fabric {
     usual: Quality,
-    /// The last one that fits counts.
+    /// The last matching rule applies.
     rules: Vec<Rule>,
     blocks: Vec<Block>,
-    /// Nodes that only nodes of the same set can begin a connection to.
+    /// Sets of nodes behind a NAT, which only nodes of the same set can dial.
     nats: Vec<NodeSet>,
     next: u64,
 }
 
-/// More than so many times in a row nothing is lost: the connection breaks first.
+/// Maximum number of consecutive losses. A connection would time out before more.
 const MAX_LOSSES_IN_A_ROW: u32 = 12;
 
-/// Before a narrow link, datagrams wait so long at most; then they are dropped.
+/// Maximum queueing time at a link with limited bandwidth, after which datagrams are dropped.
 const MAX_QUEUEING_TIME: Duration = Duration::from_millis(500);
 
 impl Fabric {
-    /// A network in which all links are so.
+    /// Creates a network in which all links have the quality `usual`.
     pub fn new(usual: Quality) -> Self {
         Self { usual, rules: Vec::new(), blocks: Vec::new(), nats: Vec::new(), next: 0 }
     }
 
-    /// Makes the links between two sets of nodes so, whatever they were, until it is undone.
+    /// Overrides the quality of the links between two sets of nodes, until undone.
     pub fn set(&mut self, link: Link) -> u64 {
         self.next += 1;
         self.rules.push(Rule { id: self.next, link, busy: [Time::ZERO; 2] });
         self.next
     }
 
-    /// Lets nothing pass in one direction, until it is undone.
+    /// Blocks all packets in one direction, until undone.
     pub fn block(&mut self, from: NodeSet, to: NodeSet) -> u64 {
         self.next += 1;
         self.blocks.push(Block { id: self.next, from, to });
         self.next
     }
 
-    /// Puts a translator of addresses in front of these nodes.
+    /// Puts these nodes behind a NAT.
     pub fn hide(&mut self, inside: NodeSet) {
         self.nats.push(inside);
     }
@@ -132,26 +132,25 @@ impl Fabric {
         !self.blocks.iter().any(|block| block.from.has(from) && block.to.has(to))
     }
 
-    /// Whether `from` can begin a connection to `to`, cuts aside.
+    /// Whether `from` can dial `to`, ignoring partitions.
     pub fn may_dial(&self, from: usize, to: usize) -> bool {
         self.nats.iter().all(|inside| !inside.has(to) || inside.has(from))
     }
 
-    /// How the link between two nodes is.
+    /// The quality of the link between two nodes.
     pub fn quality(&self, from: usize, to: usize) -> Quality {
         let rule = self.rules.iter().rev().find(|rule| rule.direction(from, to).is_some());
         rule.map_or(self.usual, |rule| rule.link.quality)
     }
 
-    /// How long one packet takes, if it is not lost.
+    /// The delay of one packet, or `None` if it is lost.
     pub fn packet(&self, from: usize, to: usize, rng: &mut impl Rng) -> Option<Duration> {
         let quality = self.quality(from, to);
         let lost = !self.passes(from, to) || draw(quality.loss_ppm, rng);
         (!lost).then(|| quality.delay(rng))
     }
 
-    /// What becomes of a datagram of `bytes`; nothing if it is lost, or if too much waits before a
-    /// narrow link.
+    /// The delivery of a datagram of `bytes`, or `None` if it is lost or the link's queue is full.
     pub fn datagram(
         &mut self,
         now: Time,
@@ -181,7 +180,7 @@ impl Fabric {
         (!is_lost).then_some(Transit { takes, in_order, again })
     }
 
-    /// How long a message of `bytes` takes, with what is lost of it sent again. Cuts aside.
+    /// The delivery of a message of `bytes`, including retransmissions. Ignores partitions.
     pub fn transit(
         &mut self,
         now: Time,
@@ -198,7 +197,7 @@ impl Fabric {
             None => (self.usual, self.usual.serialize(bytes)),
         };
         let mut takes = quality.delay(rng).saturating_add(queued);
-        // A probe time-out is about three times the way (RFC 9002, section 6.2), and doubles.
+        // A probe timeout is about three times the latency (RFC 9002, section 6.2), and doubles.
         let mut again = (quality.latency * 3).max(Duration::from_millis(30));
         for _ in 0..MAX_LOSSES_IN_A_ROW {
             if !draw(quality.loss_ppm, rng) {
@@ -214,7 +213,7 @@ impl Fabric {
 }
 
 impl Rule {
-    /// How long something would wait before it is sent.
+    /// The current queueing delay.
     fn waits(&self, now: Time, direction: usize) -> Duration {
         self.busy.get(direction).map_or(Duration::ZERO, |busy| busy.since(now))
     }
@@ -228,7 +227,7 @@ impl Rule {
         }
     }
 
-    /// Waits in line behind what was sent before.
+    /// Queues `bytes` behind earlier traffic.
     fn queue(&mut self, now: Time, direction: usize, bytes: usize) -> Duration {
         let takes = self.link.quality.serialize(bytes);
         let Some(busy) = self.busy.get_mut(direction).filter(|_| !takes.is_zero()) else {
@@ -245,7 +244,7 @@ impl Quality {
         if jitter == 0 {
             return self.latency;
         }
-        // The product of two: most are short.
+        // The product of two random numbers favours short delays.
         let (one, two) = (rng.random_range(0..=jitter), rng.random_range(0..=1024u64));
         let longer = if draw(10_000, rng) { 5 } else { 1 };
         self.latency.saturating_add(Duration::from_micros(one * two / 1024 * longer))
@@ -261,7 +260,7 @@ impl Quality {
     }
 }
 
-/// True in so many of a million cases.
+/// Returns true with a probability of `ppm` in a million.
 pub(crate) fn draw(ppm: u32, rng: &mut impl Rng) -> bool {
     ppm > 0 && rng.random_range(0..1_000_000u32) < ppm
 }

@@ -1,4 +1,4 @@
-//! What goes wrong, and what is put right again.
+//! Injects and undoes faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::{ForNode, SimulatedMesh};
 use crate::machine::{Cx, Machine};
 
 impl SimulatedMesh {
-    /// Starts a node with what is on its disk, if it is down. One that is stopping starts when it has stopped.
+    /// Starts a node from its disk, if it is down. A node that is stopping starts once it has stopped.
     pub fn start(&mut self, number: usize) {
         self.with(number, |machine, _| machine.restart_after_stop());
-        // All that it has written, it checks again.
+        // A starting node verifies all its records again.
         self.remembering(|mesh| mesh.start_now(number));
     }
 
@@ -43,13 +43,13 @@ impl SimulatedMesh {
         }
     }
 
-    /// Lets a node hear by multicast where another is.
+    /// Lets a node discover another by multicast.
     pub fn discover(&mut self, number: usize, other: usize) {
         let Some(other) = self.id_of(other) else { return };
         self.with(number, |machine, cx| machine.discovered(other, cx));
     }
 
-    /// Kills a node: what is not on its disk is lost.
+    /// Kills a node. Everything that is not on its disk is lost.
     pub fn kill(&mut self, number: usize) {
         let Self { nodes, rng, .. } = self;
         let Some(node) = nodes.get_mut(number).filter(|node| node.machine.is_some()) else {
@@ -67,7 +67,7 @@ impl SimulatedMesh {
         self.with(number, Machine::leave);
     }
 
-    /// Puts the newest version in the place of a node's own, for its next start.
+    /// Upgrades a node to the newest version at its next start.
     pub fn upgrade(&mut self, number: usize) {
         if let Some(node) = self.nodes.get_mut(number) {
             node.reads = wire::NEWEST;
@@ -89,19 +89,19 @@ impl SimulatedMesh {
         self.note(number, SimEvent::Stopped { killed: false });
     }
 
-    /// Takes a node that is down its disk away.
+    /// Replaces the disk of a stopped node with an empty one.
     pub fn wipe(&mut self, number: usize) {
         if let Some(node) = self.nodes.get_mut(number).filter(|node| node.machine.is_none()) {
             node.disk.wipe();
         }
     }
 
-    /// Lets nothing pass from some nodes to others.
+    /// Blocks all packets from some nodes to others.
     pub fn block(&mut self, from: NodeSet, to: NodeSet) -> u64 {
         self.fabric.block(from, to)
     }
 
-    /// Makes links so, until that is undone.
+    /// Overrides the quality of links, until undone.
     pub fn set_links(&mut self, link: Link) -> u64 {
         self.fabric.set(link)
     }
@@ -112,12 +112,12 @@ impl SimulatedMesh {
         self.links_changed();
     }
 
-    /// Puts a translator of addresses in front of these nodes.
+    /// Puts these nodes behind a NAT.
     pub fn hide(&mut self, inside: NodeSet) {
         self.fabric.hide(inside);
     }
 
-    /// Sets a node's clocks wrong: the wall clock, and how fast both run.
+    /// Sets the offset and drift of a node's clocks.
     pub fn set_clock(&mut self, number: usize, offset_millis: i64, drift_ppm: i64) {
         let now = self.now;
         if let Some(node) = self.nodes.get_mut(number) {
@@ -125,14 +125,14 @@ impl SimulatedMesh {
         }
     }
 
-    /// Makes everything reach a node so much later.
+    /// Delays all input to a node by `by`.
     pub fn set_slow(&mut self, number: usize, by: Duration) {
         if let Some(node) = self.nodes.get_mut(number) {
             node.slow = by;
         }
     }
 
-    /// Makes each write of a node take so long.
+    /// Sets the duration of a node's disk writes.
     pub fn set_disk_time(&mut self, number: usize, takes: Duration) {
         if let Some(node) = self.nodes.get_mut(number) {
             node.disk_takes = takes;
@@ -146,7 +146,7 @@ impl SimulatedMesh {
         }
     }
 
-    /// Makes a node, which is a member, send what no honest one sends.
+    /// Makes a member send messages that no honest node sends.
     pub fn set_hostile(&mut self, number: usize, is_hostile: bool) {
         let Some(node) = self.nodes.get_mut(number) else { return };
         let begins = is_hostile && !node.is_hostile && node.machine.is_some();

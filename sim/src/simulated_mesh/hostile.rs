@@ -1,4 +1,4 @@
-//! A neighbour that was admitted, and sends what no honest node sends.
+//! An admitted member that sends messages that no honest node sends.
 
 use std::time::Duration;
 
@@ -12,12 +12,11 @@ use wattle_mesh_core::membership::LEFT;
 use super::{ForNode, SimulatedMesh};
 use crate::machine::Payload;
 
-/// How often it does.
+/// The interval between its attacks.
 const EVERY: Duration = Duration::from_secs(1);
 
 impl SimulatedMesh {
-    /// Sends to each peer: a record with another's name on it, a goodbye in the name of another,
-    /// and answers to questions that nobody asked.
+    /// Sends each peer a forged record, a forged goodbye, and unsolicited responses.
     pub(super) fn be_hostile(&mut self, number: usize) {
         let Some(node) = self.nodes.get(number).filter(|node| node.is_hostile) else { return };
         let Some(machine) = node.machine.as_ref() else { return };

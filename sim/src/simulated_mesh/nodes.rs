@@ -12,7 +12,7 @@ impl NodeSet {
         set
     }
 
-    /// Puts a node in.
+    /// Adds a node.
     pub fn insert(&mut self, number: usize) {
         if self.0.len() <= number {
             self.0.resize(number + 1, false);
@@ -22,7 +22,7 @@ impl NodeSet {
         }
     }
 
-    /// Whether a node is in it.
+    /// Whether the set contains a node.
     pub fn has(&self, number: usize) -> bool {
         self.0.get(number).copied().unwrap_or(false)
     }
@@ -32,12 +32,12 @@ impl NodeSet {
         self.0.iter().enumerate().filter(|(_, is_in)| **is_in).map(|(number, _)| number)
     }
 
-    /// How many nodes are in it.
+    /// Number of nodes in the set.
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// Whether nobody is in it.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         !self.0.contains(&true)
     }

@@ -1,5 +1,5 @@
-//! The connections between nodes: what they carry, and how each side finds out that one is gone.
-//! QUIC's behaviour with the timing of a real node, packet by packet only where that shows.
+//! Pipes: a model of connections, their messages, and how each side detects their loss. It follows QUIC with a
+//! real node's timing, and simulates single packets only where they matter.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use wattle_mesh_core::time::Time;
 use super::{Event, SimulatedMesh};
 use crate::machine::{Frame, Payload};
 
-/// More messages than this do not wait for a connection that is stuck.
+/// Maximum number of messages queued on a stalled connection.
 const MAX_STALLED_MESSAGES: usize = 4096;
-/// A sender that heard nothing tries again at least so often.
+/// Maximum interval between retransmissions without a response.
 const PROBE: Duration = Duration::from_secs(1);
-/// So many packets go each way between two pings.
+/// Number of packets in each direction between two pings.
 const PACKETS: usize = 3;
 
-/// One of the two ends of a connection: the one that dialled it, or the other.
+/// An end of a connection: the dialler or the dialled node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Side {
     Dialler,
@@ -46,13 +46,13 @@ pub(super) struct Pipe {
 struct End {
     node: usize,
     is_open: bool,
-    /// When a packet last came.
+    /// The time of the last received packet.
     heard: Time,
-    /// When the last message from this end arrives.
+    /// The arrival time of the last message from this end.
     last: Time,
-    /// What this end has sent, and a partition holds up.
+    /// The messages from this end that a partition holds up.
     stalled: VecDeque<Payload>,
-    /// Whether it is about to be sent again.
+    /// Whether a retransmission is scheduled.
     resumes: bool,
 }
 
@@ -64,7 +64,7 @@ impl End {
 }
 
 impl Pipe {
-    /// One between these two nodes.
+    /// Creates a connection between these two nodes.
     pub(super) fn new(dialler: usize, dialled: usize, now: Time) -> Self {
         Self { dialler: End::new(dialler, now), dialled: End::new(dialled, now) }
     }
@@ -91,14 +91,14 @@ impl Pipe {
         }
     }
 
-    /// From whom to whom messages of this end go.
+    /// The sender and receiver of this end's messages.
     fn way(&self, side: Side) -> (usize, usize) {
         (self.end(side).node, self.end(side.other()).node)
     }
 }
 
 impl SimulatedMesh {
-    /// Puts a message on its way.
+    /// Sends a message.
     pub(super) fn send(&mut self, number: usize, id: u64, payload: Payload) {
         if self.quic.is_some() {
             return self.quic_send(number, id, payload);
@@ -121,8 +121,8 @@ impl SimulatedMesh {
         let transit = fabric.transit(*now, (from, to), bytes, rng);
         let slow = nodes.get(to).map_or(Duration::ZERO, |node| node.slow);
         let mut at = now.plus(transit.takes + slow);
-        // Calls are never doubled or overtaken: QUIC sees to that. Of control messages, both are
-        // more than it lets happen, and the state machines must bear it.
+        // QUIC never duplicates or reorders calls. Control messages suffer both here, which is harsher than
+        // QUIC, and the state machines must tolerate it.
         let is_control = !matches!(payload, Payload::Call(_));
         if transit.in_order || !is_control {
             at = at.max(end.last);
@@ -135,14 +135,14 @@ impl SimulatedMesh {
         queue.put(at, Event::Arrive { pipe: id, side, payload });
     }
 
-    /// A message of that side arrives.
+    /// Delivers a message from `side`.
     pub(super) fn arrive(&mut self, id: u64, side: Side, payload: Payload) {
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
         let (from, to) = pipe.way(side);
         if !pipe.end(side.other()).is_open {
             return;
         }
-        // What a partition catches under way is sent again when it is over.
+        // A message caught in flight by a partition is retransmitted when it ends.
         if !self.fabric.passes(from, to) {
             let end = pipe.end_mut(side);
             if end.is_open && end.stalled.len() < MAX_STALLED_MESSAGES {
@@ -155,7 +155,7 @@ impl SimulatedMesh {
         self.with(to, |machine, cx| machine.receive(id, payload, cx));
     }
 
-    /// A partition may be over: whoever waits tries again.
+    /// Retries stalled connections, since a partition may have ended.
     pub(super) fn links_changed(&mut self) {
         let Self { pipes, fabric, rng, now, queue, .. } = self;
         for (id, pipe) in pipes.iter_mut() {
@@ -171,7 +171,7 @@ impl SimulatedMesh {
         }
     }
 
-    /// What was held up is sent again, in its order.
+    /// Retransmits the stalled messages in order.
     pub(super) fn resume(&mut self, id: u64, side: Side) {
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
         let (from, to) = pipe.way(side);
@@ -186,7 +186,7 @@ impl SimulatedMesh {
         }
     }
 
-    /// Between two pings: whether packets still pass, in each direction.
+    /// Checks in each direction whether packets still pass, once per ping interval.
     pub(super) fn beat(&mut self, id: u64) {
         let idle = self.settings.timing.idle_timeout;
         let Some(pipe) = self.pipes.get(&id) else { return };
@@ -213,7 +213,7 @@ impl SimulatedMesh {
             self.pipes.remove(&id);
             return;
         }
-        // Both ask; who hears that, answers.
+        // Both ends ping, and respond to the pings that they receive.
         let asked = [pipe.dialler.is_open, pipe.dialled.is_open].map(u64::from);
         let answered = passed.map(|packet| u64::from(packet.is_some()));
         self.traffic.pings += asked.iter().sum::<u64>() + answered.iter().sum::<u64>();
@@ -236,7 +236,7 @@ impl SimulatedMesh {
         self.queue.put(self.now.plus(ping), Event::Beat { pipe: id });
     }
 
-    /// Nothing came for so long that the connection is given up, unless something passes by now.
+    /// Closes a connection after its idle timeout, unless packets pass again.
     pub(super) fn idle(&mut self, id: u64, side: Side) {
         let idle = self.settings.timing.idle_timeout;
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
@@ -253,7 +253,7 @@ impl SimulatedMesh {
         self.close_side(id, side);
     }
 
-    /// A node closes a connection, and says so to the other side.
+    /// Closes a connection, and notifies the other side.
     pub(super) fn close(&mut self, number: usize, id: u64) {
         if self.quic.is_some() {
             return self.quic_close(number, id);
@@ -261,7 +261,7 @@ impl SimulatedMesh {
         let Some(pipe) = self.pipes.get(&id) else { return };
         let Some(side) = pipe.side_of(number) else { return };
         let (from, to) = pipe.way(side);
-        // After what was sent before.
+        // The close arrives after earlier messages.
         let last = pipe.end(side).last.max(self.now);
         if let Some(takes) = self.fabric.packet(from, to, &mut self.rng) {
             let at = last.max(self.now.plus(takes));
@@ -290,7 +290,7 @@ impl SimulatedMesh {
         self.pipes.iter().filter(|(_, pipe)| of(pipe)).map(|(id, _)| id).collect()
     }
 
-    /// A node is gone from one moment to the next: nobody is told.
+    /// Drops the connections of a crashed node without notifying its peers.
     pub(super) fn drop_pipes(&mut self, number: usize) {
         for (_, pipe) in self.pipes.iter_mut() {
             if let Some(side) = pipe.side_of(number) {
@@ -301,7 +301,7 @@ impl SimulatedMesh {
         }
     }
 
-    /// Counts and traces what is sent.
+    /// Counts and traces a sent payload.
     pub(super) fn account(&mut self, number: usize, pipe: u64, payload: &Payload) -> usize {
         use wattle_contracts::control::Control;
         let encoded = payload.bytes();
@@ -326,7 +326,7 @@ impl SimulatedMesh {
 }
 
 impl Payload {
-    /// How it travels. Of calls without what is in them, which is made up.
+    /// The encoded payload. Calls are encoded without their simulated contents.
     fn bytes(&self) -> Vec<u8> {
         let bytes = match self {
             Payload::Control(control) => wire::encode(control),

@@ -1,22 +1,22 @@
-//! What somebody plans: the nodes of a mesh, and the calls in it.
+//! Plans of the nodes in a mesh, and of calls.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use wattle_contracts::id::{CellName, ComponentId, ContractId, Labels};
 
-/// A node as it is set up.
+/// The configuration of a node.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
-    /// What people call it.
+    /// The display name.
     pub name: String,
     /// Its labels.
     pub labels: Labels,
     /// The nodes whose addresses it is given.
     pub join: Vec<usize>,
-    /// The only nodes that it may know; everybody where there is no limit.
+    /// The only nodes that it may know, or `None` for all.
     pub known_peers: Option<Vec<usize>>,
-    /// The version of the wire that it is held to, where that is not the newest.
+    /// The wire version that it is limited to, if not the newest.
     pub reads: Option<u16>,
 }
 
@@ -28,12 +28,12 @@ impl Plan {
     }
 }
 
-/// A call as somebody plans it.
+/// A planned call.
 #[derive(Debug, Clone)]
 pub struct CallPlan {
-    /// The component that calls; nobody for an operator.
+    /// The calling component, or `None` for an operator.
     pub from: Option<ComponentId>,
-    /// Whom an operator calls.
+    /// The target of an operator's call.
     pub to: Option<ComponentId>,
     /// The contract.
     pub contract: ContractId,
@@ -41,8 +41,8 @@ pub struct CallPlan {
     pub function: String,
     /// The size of its arguments, in bytes.
     pub bytes: usize,
-    /// Its arguments as a person writes them (WAVE), where a real component reads them.
+    /// Its arguments in WAVE text, if a real component reads them.
     pub arguments: Option<Arc<str>>,
-    /// How long it may take.
+    /// The call's timeout.
     pub time: Duration,
 }

@@ -1,9 +1,9 @@
-//! Connections that are real: quinn's own state machines (`quinn-proto`), in virtual time, over
-//! the datagrams of the made-up network. Handshakes, retransmission, congestion, idle time-outs
-//! and closes are QUIC's; what is lost, late, doubled or cut off is the [`fabric`](super::fabric)'s.
+//! Real QUIC connections: quinn's state machines (`quinn-proto`) in virtual time, over simulated datagrams.
+//! QUIC handles handshakes, retransmission, congestion, idle timeouts and closes; the
+//! [`fabric`](super::fabric) adds loss, delay, duplication and partitions.
 //!
-//! Each node has an endpoint for as long as it is up, and its own clock. The datagrams are told to
-//! the trace with their sizes and times, not with their bytes: these depend on keys that TLS draws.
+//! Each running node has an endpoint and its own clock. The trace records the sizes and times of datagrams but
+//! not their bytes, which depend on random TLS keys.
 
 mod credentials;
 mod end;
@@ -31,28 +31,28 @@ use crate::machine::Payload;
 
 /// The port of every node.
 const PORT: u16 = 4433;
-/// A translator of addresses remembers so long to whom somebody has sent.
+/// The lifetime of a NAT mapping.
 const NAT_REMEMBERS: Duration = Duration::from_secs(120);
-/// What no end has asked for after so many idle time-outs, none will.
+/// Number of idle timeouts after which an unclaimed payload is dropped.
 const KEPT_ASIDE: u32 = 24;
 
-/// The real part of the network.
+/// The QUIC layer of the network.
 pub(super) struct Net {
-    /// What virtual time zero is to quinn.
+    /// The instant that represents virtual time zero in quinn.
     base: Instant,
     /// Without certificates, a node has no connections.
     certificates: Vec<Option<QuicCredentials>>,
     hosts: Vec<Option<Host>>,
-    /// When the last datagram that keeps the order arrives, from whom at whom.
+    /// The arrival time of the last in-order datagram, by sender and receiver.
     last: BTreeMap<(usize, usize), Time>,
-    /// When somebody last sent to somebody.
+    /// The time of the last datagram sent, by sender and receiver.
     sent: BTreeMap<(usize, usize), Time>,
-    /// What is on its way and has no bytes of its own, since when.
+    /// Payloads in flight that have no encoding, each with its send time.
     aside: BTreeMap<u64, (Time, Payload)>,
     next: u64,
 }
 
-/// What is to happen to connections.
+/// A scheduled connection event.
 #[derive(Debug)]
 pub(super) enum Due {
     Datagram { from: usize, to: usize, bytes: Vec<u8> },
@@ -83,20 +83,20 @@ impl Net {
     }
 }
 
-/// Where a node is reached.
+/// The address of a node.
 fn address_of(number: usize) -> SocketAddr {
     let number = u128::try_from(number).unwrap_or(u128::MAX);
     SocketAddr::new(Ipv6Addr::from_bits((0xfd << 120) | number).into(), PORT)
 }
 
 impl SimulatedMesh {
-    /// What a node's clock shows, as quinn is told it.
+    /// A node's clock as an instant for quinn.
     fn instant(&self, number: usize) -> Option<Instant> {
         let local = self.nodes.get(number)?.clocks.local(self.now);
         self.quic.as_ref()?.base.checked_add(local.elapsed())
     }
 
-    /// The end of the network at a node that is up.
+    /// The QUIC host of a running node.
     fn host(&mut self, number: usize) -> Option<&mut Host> {
         let node = self.nodes.get(number).filter(|node| node.machine.is_some())?;
         let net = self.quic.as_mut()?;
@@ -137,7 +137,7 @@ impl SimulatedMesh {
         self.pump(from, id);
     }
 
-    /// A handshake, and then the admission, may each take so long.
+    /// Schedules the timeout of a handshake, or of the admission after it.
     fn be_patient(&mut self, node: usize, end: u64) {
         let at = self.now.plus(self.settings.timing.admission);
         let life = self.life_of(node);
@@ -161,7 +161,7 @@ impl SimulatedMesh {
         }
     }
 
-    /// Keeps what has no bytes of its own until it arrives.
+    /// Stores a payload that has no encoding until it arrives.
     fn put_aside(&mut self, payload: Payload) -> Option<u64> {
         let forgets = self.settings.timing.idle_timeout * KEPT_ASIDE;
         let net = self.quic.as_mut()?;
@@ -240,7 +240,7 @@ impl SimulatedMesh {
         }
     }
 
-    /// A datagram arrives.
+    /// Delivers a datagram.
     fn datagram(&mut self, from: usize, to: usize, bytes: &[u8]) {
         if !self.is_up(to) || !self.is_admitted(from, to) {
             return;
@@ -261,14 +261,14 @@ impl SimulatedMesh {
         }
     }
 
-    /// Whether translators of addresses admit it: who is inside must have sent something out.
+    /// Whether the NATs admit a datagram: the node inside must have sent one out first.
     fn is_admitted(&self, from: usize, to: usize) -> bool {
         let sent = self.quic.as_ref().and_then(|net| net.sent.get(&(to, from)));
         let lately = sent.is_some_and(|at| self.now.since(*at) < NAT_REMEMBERS);
         lately || self.fabric.may_dial(from, to)
     }
 
-    /// Puts a datagram on its way.
+    /// Sends a datagram.
     fn emit(&mut self, from: usize, to: usize, bytes: Vec<u8>) {
         let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         self.trace.note_message(self.now, length, from, &[]);
@@ -290,7 +290,7 @@ impl SimulatedMesh {
         queue.put(at, Event::Quic(Due::Datagram { from, to, bytes }));
     }
 
-    /// Lets an end do what it can, and does what follows.
+    /// Drives one end of a connection, and handles its output.
     fn pump(&mut self, number: usize, id: u64) {
         let Some(now) = self.instant(number) else { return };
         let Some(host) = self.host(number) else { return };
@@ -315,7 +315,7 @@ impl SimulatedMesh {
         }
     }
 
-    /// Has an end woken when its next timer is due, by the node's own clock.
+    /// Schedules a wake-up for an end's next timer, by the node's own clock.
     fn arm(&mut self, number: usize, id: u64) {
         let Some(base) = self.quic.as_ref().map(|net| net.base) else { return };
         let wakes = self.host(number).and_then(|host| host.end(id)?.wakes());
@@ -346,7 +346,7 @@ impl SimulatedMesh {
         self.queue.put(at, Event::Quic(Due::Ping { node, life, end }));
     }
 
-    /// Asks the other end, unless an answer is still to come.
+    /// Pings the other end, unless a ping is still unanswered.
     fn ping(&mut self, number: usize, id: u64) {
         let Some(local) = self.nodes.get(number).map(|node| node.clocks.local(self.now)) else {
             return;
@@ -366,7 +366,7 @@ impl SimulatedMesh {
         self.plan_ping(number, id, self.settings.timing.ping);
     }
 
-    /// Something came over a connection that is up.
+    /// Handles a frame on an established connection.
     fn came(&mut self, number: usize, id: u64, frame: Frame) {
         let Some(local) = self.nodes.get(number).map(|node| node.clocks.local(self.now)) else {
             return;

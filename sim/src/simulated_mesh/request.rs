@@ -1,4 +1,4 @@
-//! Requests over HTTP from outside of the mesh.
+//! HTTP requests from outside the mesh.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::SimulatedMesh;
 use crate::machine::Asking;
 use crate::wasm::http::pack_request;
 
-/// A request as somebody outside plans it.
+/// A planned external request.
 #[derive(Debug, Clone)]
 pub struct RequestPlan {
     method: Method,
@@ -21,7 +21,7 @@ pub struct RequestPlan {
 }
 
 impl RequestPlan {
-    /// A request, and how long its answer may take. Its target names the host, too.
+    /// Creates a plan from a request and its timeout. The request's URI includes the host.
     pub fn new(request: &Request<Vec<u8>>, time: Duration) -> Result<Self, CallError> {
         let (uri, packed) = (request.uri(), pack_request(request)?);
         let host = uri.host().unwrap_or("").to_owned();
@@ -44,7 +44,7 @@ impl RequestPlan {
         &self.host
     }
 
-    /// The path, without what follows a `?`.
+    /// The path, without the query.
     pub fn path(&self) -> &str {
         &self.path
     }

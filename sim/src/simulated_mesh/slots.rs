@@ -1,7 +1,6 @@
-//! Things by number, where the numbers are given out one after the other: found at once, and gone
-//! through in their order.
+//! A map with sequential integer keys, constant-time lookup and ordered iteration.
 
-/// As a map from numbers, each in its place.
+/// A map that stores each value at the index of its key.
 #[derive(Debug)]
 pub(super) struct Slots<T>(Vec<Option<Box<T>>>);
 

@@ -10,10 +10,10 @@ use crate::machine::{Cx, Wake};
 /// The ticks of one node.
 #[derive(Debug)]
 pub(crate) struct Ticks {
-    /// When the first was: the others are whole intervals after it.
+    /// The time of the first tick. The others follow at whole intervals.
     first: Time,
     every: Duration,
-    /// The next that is planned, and its number: of several that were planned, the last counts.
+    /// The time and number of the next tick. If several were planned, the last one counts.
     next: Time,
     number: u64,
 }
@@ -23,7 +23,7 @@ impl Ticks {
         Self { first, every, next: first, number: 0 }
     }
 
-    /// The first look that is later than `now`, and not before `due`.
+    /// The first tick after `now` and not before `due`.
     fn after(&self, now: Time, due: Time) -> Time {
         let every = self.every.as_micros().max(1);
         let gone = now.since(self.first).as_micros() / every + 1;

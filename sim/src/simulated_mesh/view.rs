@@ -1,4 +1,4 @@
-//! What can be asked of a simulated mesh, from outside of it.
+//! Queries on a simulated mesh.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::machine::Machine;
 use crate::rng::Seeded;
 
 impl SimulatedMesh {
-    /// How many nodes there are, up or down.
+    /// Number of nodes, up or down.
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
@@ -25,37 +25,37 @@ impl SimulatedMesh {
         self.nodes.is_empty()
     }
 
-    /// The right time since the run began.
+    /// The true time since the run began.
     pub fn now(&self) -> Time {
         self.now
     }
 
-    /// The source of randomness, for who makes up a workload.
+    /// The random source, for generating workloads.
     pub fn rng(&mut self) -> &mut Seeded {
         &mut self.rng
     }
 
-    /// The hash of everything that happened.
+    /// The hash of all events so far.
     pub fn trace(&self) -> Digest {
         self.trace.hash()
     }
 
-    /// How many things happened.
+    /// Number of events.
     pub fn events(&self) -> u64 {
         self.trace.events()
     }
 
-    /// What was sent so far.
+    /// The traffic so far.
     pub fn traffic(&self) -> Traffic {
         self.traffic
     }
 
-    /// How much a node has sent so far, in bytes.
+    /// The bytes that a node has sent so far.
     pub fn bytes_of(&self, number: usize) -> u64 {
         self.nodes.get(number).map_or(0, |node| node.bytes)
     }
 
-    /// Takes what happened since this was last asked.
+    /// Takes the events since the last call.
     pub fn take_seen(&mut self) -> Vec<TimedEvent> {
         std::mem::take(&mut self.seen)
     }
@@ -75,7 +75,7 @@ impl SimulatedMesh {
         self.numbers.get(&id).copied()
     }
 
-    /// What people call a node.
+    /// The display name of a node.
     pub fn name_of(&self, number: usize) -> &str {
         self.nodes.get(number).map_or("nobody", |node| &node.name)
     }
@@ -100,7 +100,7 @@ impl SimulatedMesh {
         self.machine(number).is_some_and(|machine| !machine.is_stopping())
     }
 
-    /// Whether a node lies.
+    /// Whether a node is hostile.
     pub fn is_hostile(&self, number: usize) -> bool {
         self.nodes.get(number).is_some_and(|node| node.is_hostile)
     }
@@ -148,24 +148,23 @@ impl SimulatedMesh {
         self.machine(number)?.records()?.get(key).map(|record| &**record)
     }
 
-    /// The changes of a key that lost against others made at the same time, as a node has kept
-    /// them.
+    /// The superseded writes of a key that a node has kept.
     pub fn lost(&self, number: usize, key: &RecordKey) -> Vec<&Record> {
         let records = self.machine(number).and_then(Machine::records);
         records.map(|set| set.lost_of(key).map(|record| &**record).collect()).unwrap_or_default()
     }
 
-    /// Whether a node can tell at all what it holds: it is up, and its disk works.
+    /// Whether a node can read its records: it is up, and its disk works.
     pub fn has_records(&self, number: usize) -> bool {
         self.machine(number).is_some_and(|machine| machine.records().is_some())
     }
 
-    /// How many records a node holds, and their bytes.
+    /// The number and total size of a node's records.
     pub fn records_size(&self, number: usize) -> (usize, usize) {
         self.machine(number).and_then(Machine::records).map_or((0, 0), |set| set.size())
     }
 
-    /// What runs on a node.
+    /// The components that run on a node.
     pub fn running(&self, number: usize) -> Vec<ComponentId> {
         self.machine(number).map(|m| m.running().cloned().collect()).unwrap_or_default()
     }
@@ -175,12 +174,12 @@ impl SimulatedMesh {
         self.machine(number)?.version_of(component)
     }
 
-    /// Whether a node can't start the version of a component that the others have gone on to while it was away.
+    /// Whether a node can't start the version of a component that the others adopted while it was unreachable.
     pub fn is_left_behind(&self, number: usize, component: &ComponentId) -> bool {
         self.machine(number).is_some_and(|machine| machine.is_left_behind(component))
     }
 
-    /// How many messages wait in the outbox of a node.
+    /// Number of messages waiting in a node's outbox.
     pub fn waiting_messages(&self, number: usize) -> usize {
         self.machine(number).map_or(0, Machine::waiting_messages)
     }
@@ -191,7 +190,7 @@ impl SimulatedMesh {
         publisher.is_some_and(|node| node.disk.kept().holds(id.sequence, group))
     }
 
-    /// How one node thinks of another; nothing if it is down or does not know it.
+    /// The status of `of` as seen by `by`, or `None` if `by` is down or does not know it.
     pub fn status(&self, by: usize, of: usize) -> Option<NodeStatus> {
         let (machine, of) = (self.machine(by)?, self.id_of(of)?);
         machine.node.membership().node(of).map(|node| node.status())
@@ -203,7 +202,7 @@ impl SimulatedMesh {
         self.machine(by).is_some_and(|machine| to.is_some_and(|to| machine.has_link(to)))
     }
 
-    /// How many nodes a node knows, and how many of them it holds to be alive.
+    /// Numbers of nodes that a node knows, and that it considers alive.
     pub fn membership_view(&self, number: usize) -> (usize, usize) {
         self.machine(number).map_or((0, 0), Machine::member_counts)
     }

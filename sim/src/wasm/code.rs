@@ -1,4 +1,4 @@
-//! The components of a scenario, compiled, and whether they can be what the scenario wants.
+//! Compiles a scenario's components, and validates the scenario against them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,11 +25,11 @@ pub struct Code {
     stores: Option<StoreFactory>,
 }
 
-/// Why a scenario's components can't be run.
+/// An error that prevents running a scenario's components.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodeError {
-    /// The engine does not work here.
+    /// The engine could not be created.
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// A file can't be read.
@@ -38,47 +38,47 @@ pub enum CodeError {
          without --wasm no component is needed", .file.display()
     )]
     Read {
-        /// Whose.
+        /// The component.
         id: ComponentId,
-        /// Which.
+        /// The file.
         file: PathBuf,
-        /// Why.
+        /// The cause.
         error: std::io::Error,
     },
-    /// A file is no component that can be run.
+    /// A file is not a runnable component.
     #[error("{}, the component `{id}`: {error}", .file.display())]
     Load {
-        /// Whose.
+        /// The component.
         id: ComponentId,
-        /// Which.
+        /// The file.
         file: PathBuf,
-        /// Why.
+        /// The cause.
         error: LoadError,
     },
-    /// A component imports what it can't be given.
+    /// A component's imports can't be satisfied.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// A call of the scenario does not fit the component that it goes to.
+    /// A call of the scenario does not match its target component.
     #[error("a [[call]] of `{function}` goes to `{id}`: {why}")]
     Call {
-        /// To whom.
+        /// The target component.
         id: ComponentId,
-        /// Of what.
+        /// The called function.
         function: String,
-        /// What is wrong.
+        /// The reason.
         why: String,
     },
-    /// A request of the scenario is routed to a component that takes none.
+    /// A request of the scenario is routed to a component that does not handle HTTP.
     #[error(
         "a [[request]] for `{path}` is routed to `{id}`, which does not export \
          wasi:http/incoming-handler; it has {has}"
     )]
     Request {
-        /// To whom.
+        /// The target component.
         id: ComponentId,
-        /// For what.
+        /// The request's path.
         path: String,
-        /// What it has instead.
+        /// The component's actual exports.
         has: String,
     },
     /// A component uses a store that can't be simulated.
@@ -101,8 +101,8 @@ impl std::fmt::Debug for Code {
 }
 
 impl Code {
-    /// Reads and compiles every component of the scenario's apps that is not to be made up, and checks its calls against
-    /// them. No signature is asked for: nothing of it leaves this process.
+    /// Reads and compiles every component of the scenario's apps except stubs, and validates the scenario's
+    /// calls against them. Signatures are not required, since nothing leaves this process.
     pub fn load(scenario: &Scenario) -> Result<Self, CodeError> {
         let mut compiler = Compiler::new()?;
         let mut components = BTreeMap::new();
@@ -113,7 +113,7 @@ impl Code {
         Self::checked(scenario, components)
     }
 
-    /// These components, if the scenario's calls fit them.
+    /// Returns these components, if the scenario's calls match them.
     pub(super) fn checked(
         scenario: &Scenario,
         components: BTreeMap<(ComponentId, Digest), Component>,
@@ -149,22 +149,22 @@ impl Code {
         self.stores?(kind)
     }
 
-    /// Whether all components are made up.
+    /// Whether all components are stubs.
     pub fn is_empty(&self) -> bool {
         self.components.is_empty()
     }
 
-    /// Whether a component is a real one in this version.
+    /// Whether this version of a component is real rather than a stub.
     pub(crate) fn has(&self, id: &ComponentId, version: Digest) -> bool {
         self.components.contains_key(&(id.clone(), version))
     }
 
-    /// The component that `id` is, as it is declared.
+    /// The compiled component for `id` as declared by `spec`.
     pub(crate) fn component(&self, id: &ComponentId, spec: &ComponentSpec) -> Option<&Component> {
         self.components.get(&(id.clone(), spec.digest))
     }
 
-    /// Whether all those to whom a call may go have what is called.
+    /// Checks that every possible target of a call exports the called function.
     fn check(&self, scenario: &Scenario, plan: &CallPlan) -> Result<(), CodeError> {
         for declared in &scenario.apps {
             let app = &declared.app;
@@ -196,7 +196,7 @@ impl Code {
 }
 
 impl Code {
-    /// Whether the one that a request is for takes requests.
+    /// Checks that the target of a request handles HTTP.
     fn check_request(&self, scenario: &Scenario, plan: &RequestPlan) -> Result<(), CodeError> {
         let routes =
             Routes::new(scenario.apps.iter().map(|declared| (&declared.app, Version::LEAST)));
@@ -215,7 +215,7 @@ impl Code {
     }
 }
 
-/// Where a call of the scenario goes within an app.
+/// The possible targets of a scenario's call within an app.
 fn targets(app: &App, plan: &CallPlan) -> Vec<ComponentId> {
     let id = |name| ComponentId::new(app.name.clone(), name);
     match (&plan.from, &plan.to) {
@@ -238,20 +238,20 @@ pub(super) fn spawns_tasks(component: &Component) -> bool {
     })
 }
 
-/// Whether it answers requests over HTTP.
+/// Whether the component handles HTTP requests.
 fn answers_requests(component: &Component) -> bool {
     component.exports().iter().any(|export| {
         is_http(&export.contract) && export.contract.interface() == Some("incoming-handler")
     })
 }
 
-/// Whether calls of this contract are requests over HTTP: no values are their arguments.
+/// Whether calls of this contract carry HTTP requests instead of values.
 pub(crate) fn is_http(contract: &ContractId) -> bool {
     contract.namespace() == "wasi" && contract.package() == "http"
 }
 
-/// The function that a call of `contract` means. Where no contract was named, it is looked for in
-/// all interfaces, and first outside of them.
+/// Finds the function for a call of `contract`. Without a contract, searches the top-level exports and then
+/// all interfaces.
 pub(super) fn export<'c>(
     component: &'c Component,
     contract: &ContractId,
@@ -286,7 +286,7 @@ fn names(component: &Component) -> String {
     if all.is_empty() { "none".into() } else { all.join(", ") }
 }
 
-/// What the calls of a component may use: what it declares, else the runtime's defaults.
+/// The limits of a component's calls: the declared ones, or the runtime's defaults.
 pub(super) fn limits(spec: &ComponentSpec) -> Limits {
     let (usual, declared) = (Limits::default(), &spec.limits);
     let memory = declared.memory_bytes.and_then(|bytes| usize::try_from(bytes).ok());

@@ -1,4 +1,4 @@
-//! From the files of a scenario to components that can be called.
+//! Compiles a scenario's files into callable components.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,10 +14,10 @@ use super::code::CodeError;
 use super::host_call_queue::{HostCallQueue, Shared};
 use crate::scenario::{Declared, Scenario};
 
-/// The most memory of an instance, in bytes: what a component may be given where that is declared.
+/// Maximum memory that a component can declare for an instance, in bytes.
 pub(super) const MEMORY: usize = 1 << 30;
 
-/// The components of a scenario's apps that are not to be made up, each as often as its app is declared.
+/// The components of a scenario's apps except stubs, once for each declaration of their app.
 pub(super) fn components_of(
     scenario: &Scenario,
 ) -> impl Iterator<Item = (&Declared, ComponentId, &ComponentSpec)> {
@@ -44,7 +44,7 @@ impl Compiler {
         Ok(Self { engine: Engine::new(config)?, compiled: BTreeMap::new() })
     }
 
-    /// The component `id` in the version that `declared` has of it.
+    /// Compiles the component `id` in the version of `declared`.
     pub(super) fn compile(
         &mut self,
         declared: &Declared,
@@ -78,13 +78,13 @@ impl Compiler {
                 component
             }
         };
-        // Whether it can be bound shows now, and not in the middle of a run.
+        // Detect binding errors now rather than in the middle of a run.
         Shared::new(HostCallQueue::default()).bind(id, &component, spec)?;
         Ok(component)
     }
 }
 
-/// The adapters of a component: these, and what a node would add.
+/// A component's own adapters, plus the built-in ones that a node would add.
 fn with_built_in(component: &[u8], own: Vec<Vec<u8>>) -> Vec<Adapter> {
     let own = own.into_iter().map(|file| Adapter { digest: Digest::of(&file), file: file.into() });
     let own: Vec<Adapter> = own.collect();

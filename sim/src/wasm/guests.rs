@@ -1,4 +1,4 @@
-//! The calls of one node that real components execute: futures that are polled by hand.
+//! Executes one node's calls of real components as manually polled futures.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -87,7 +87,7 @@ enum ExecutionState {
     Returned(Result<Output, CallError>),
 }
 
-/// Notes that a component has given way, and not been kept waiting.
+/// Records that a component has yielded rather than blocked.
 #[derive(Default)]
 struct Flag(AtomicBool);
 
@@ -158,12 +158,12 @@ impl<T> Guests<T> {
         Ok(actor)
     }
 
-    /// A version of a component is started, and nothing counts that it did before.
+    /// Resets the call statistics when a version of a component starts.
     pub(crate) fn renew(&mut self, id: &ComponentId, version: Digest) {
         self.actors.remove(&(id.clone(), version));
     }
 
-    /// How the calls of a version went since it was started.
+    /// The call statistics of a version since it started.
     pub(crate) fn stats(&self, id: &ComponentId, version: Digest) -> CallStats {
         let known = self.actors.get(&(id.clone(), version));
         known.map(|(_, actor)| actor.stats()).unwrap_or_default()

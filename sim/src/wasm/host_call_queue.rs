@@ -79,17 +79,17 @@ pub(super) struct HostCallQueue {
     pub(super) moment: Moment,
     rng: Seeded,
     next: u64,
-    /// Each with the number under which its answer is awaited.
+    /// The queued calls, each with the number under which its answer is awaited.
     asked: Vec<(u64, HostCall)>,
     answers: BTreeMap<u64, Result<Vec<u8>, CallError>>,
-    /// Tasks that look for an answer only when they are woken.
+    /// The wakers of tasks that wait for an answer.
     asleep: BTreeMap<u64, Waker>,
     said: Vec<(ComponentId, String)>,
-    /// What components read of their node.
+    /// The data that each component reads from its node.
     from_node: BTreeMap<ComponentId, FromNode>,
     /// The links of components to blob stores.
     blob_links: BTreeMap<ComponentId, Import>,
-    /// Of the last call that ended.
+    /// The fuel used by the last call that ended.
     used: u64,
 }
 
@@ -198,7 +198,7 @@ impl Shared {
     }
 }
 
-/// A question that is forgotten when nobody waits for its answer any more.
+/// A pending host call, which is unregistered on drop.
 struct Asleep<'a> {
     queue: &'a Shared,
     request: u64,
@@ -212,7 +212,7 @@ impl Drop for Asleep<'_> {
     }
 }
 
-/// A route that leads to the queue, whoever is behind it: where a call goes is up to the node.
+/// Every route leads to the queue: the node decides where a call goes.
 impl Remote for Shared {
     fn call<'a>(
         &'a self,
@@ -313,7 +313,7 @@ impl HostServices for Shared {
         })
     }
 
-    /// No secret of a real node is rehearsed with: its name stands for it.
+    /// Real secrets are never used in a simulation: a secret's name serves as its value.
     fn secret<'a>(
         &'a self,
         _: CallContext,

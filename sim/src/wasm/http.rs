@@ -1,5 +1,4 @@
-//! Requests and responses over HTTP as they travel in a rehearsal: each with the whole of its body,
-//! behind its head and the length of that.
+//! The simulated encoding of HTTP requests and responses: a length-prefixed head, followed by the whole body.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::rollout::ProbeRequest;
 use wattle_runtime::http_heads;
 
-/// The longest body, in bytes. In a real mesh it may be of any length, as nobody holds all of it.
+/// Maximum size of a body, in bytes. A real mesh streams bodies, and has no limit.
 pub(crate) const BODY: usize = 4 << 20;
 
 /// Encodes the request of a startup probe.
@@ -21,12 +20,12 @@ pub(crate) fn pack_probe(probe: &ProbeRequest) -> Result<Arc<[u8]>, CallError> {
     pack_request(&request.body(Vec::new()).map_err(failed)?)
 }
 
-/// A request with its body, as bytes.
+/// Encodes a request with its body.
 pub(crate) fn pack_request(request: &Request<Vec<u8>>) -> Result<Arc<[u8]>, CallError> {
     pack(&http_heads::request_head(request), request.body())
 }
 
-/// The request that these bytes are.
+/// Decodes a request.
 pub(crate) fn unpack_request(bytes: &[u8]) -> Result<Request<Vec<u8>>, CallError> {
     let (head, body) = unpack(bytes)?;
     http_heads::request_from(head, body).map_err(malformed)
@@ -38,12 +37,12 @@ pub(crate) fn destination(uri: &http::Uri) -> (&str, u16, u16) {
     (uri.host().unwrap_or(""), uri.port_u16().unwrap_or(usual), usual)
 }
 
-/// A response with its body, as bytes.
+/// Encodes a response with its body.
 pub(crate) fn pack_response(response: &Response<Vec<u8>>) -> Result<Arc<[u8]>, CallError> {
     pack(&http_heads::response_head(response), response.body())
 }
 
-/// The response that these bytes are.
+/// Decodes a response.
 pub(crate) fn unpack_response(bytes: &[u8]) -> Result<Response<Vec<u8>>, CallError> {
     let (head, body) = unpack(bytes)?;
     http_heads::response_from(head, body).map_err(malformed)

@@ -1,4 +1,4 @@
-//! What of a scenario can be run for real, where nobody has written it for that.
+//! Determines which components of an arbitrary scenario can run for real.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,16 @@ use super::compiler::{Compiler, components_of};
 use super::store::client::SQL;
 use crate::scenario::Scenario;
 
-/// The largest file that is compiled, in bytes: with an engine for JavaScript or Python in it, that takes minutes.
+/// Maximum size of a file to compile, in bytes. One with a JavaScript or Python engine would take minutes.
 const MAX_SIZE: u64 = 8 << 20;
 
-/// The components that have to be made up, each with the reason.
+/// The components that must be stubs, each with the reason.
 pub type Impossible = BTreeMap<ComponentId, String>;
 
 impl Code {
-    /// The same as far as that can be, and soon. What can't be run is told, and has to be made up in every version of its
-    /// app, with whoever calls it: nobody who is real understands a made-up answer.
+    /// Loads the components that can be run and compiled quickly, and reports the others. Those must be stubs
+    /// in every version of their app, and so must their callers, because a real component can't decode a
+    /// stub's response.
     pub fn load_possible(
         scenario: &Scenario,
         stores: StoreFactory,
@@ -48,7 +49,7 @@ impl Code {
     }
 }
 
-/// Why a component can't be run here, if it can be on a node; else the error.
+/// The reason why a component that a node could run can't be simulated. Returns any other error unchanged.
 fn why_impossible(error: CodeError) -> Result<String, CodeError> {
     match error {
         CodeError::Read { .. } => Ok("its file is not here".into()),
@@ -60,14 +61,14 @@ fn why_impossible(error: CodeError) -> Result<String, CodeError> {
     }
 }
 
-/// Adds who is linked to something that is made up, until there is nobody left.
+/// Adds all direct and indirect callers of stubs.
 fn add_callers(scenario: &Scenario, stores: StoreFactory, impossible: &mut Impossible) {
     while let Some((caller, why)) = next_caller(scenario, stores, impossible) {
         impossible.insert(caller, why);
     }
 }
 
-/// Somebody who is linked to something made up, and is not made up yet.
+/// Finds a component that is linked to a stub and is not yet one itself.
 fn next_caller(
     scenario: &Scenario,
     stores: StoreFactory,
@@ -90,7 +91,7 @@ fn next_caller(
     })
 }
 
-/// Why a provider that a link leads to is made up, if it is.
+/// The reason why a link's provider is a stub, if it is one.
 fn why_made_up(scenario: &Scenario, app: &App, link: &LinkSpec) -> Option<String> {
     let kind = &app.providers.get(&link.to)?.kind;
     let is_rehearsed = match kind {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use tokio::runtime::{Builder, EnterGuard, Runtime};
 
-/// A task that waits for its answer is looked at so often at most, one after the other: for what
-/// was asked, for the rest of what is sent, and for the answer.
+/// Maximum number of consecutive polls of a waiting task: for the request, the rest of its body, and the response.
 const MAX_POLLS: usize = 4;
 
 /// The tasks of one node's components.
@@ -18,12 +17,12 @@ impl Tasks {
         Ok(Self(Arc::new(Builder::new_current_thread().build()?)))
     }
 
-    /// While this is held, what is spawned is a task of this node.
+    /// Returns a guard under which spawned tasks belong to this node.
     pub(super) fn enter(&self) -> EnterGuard<'_> {
         self.0.enter()
     }
 
-    /// Lets all of them do what they can do now.
+    /// Runs all tasks until they block.
     pub(super) fn go_on(&self) {
         self.0.block_on(async {
             for _ in 0..MAX_POLLS {

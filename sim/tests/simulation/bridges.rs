@@ -99,7 +99,7 @@ fn every_bridge_dies_and_nobody_notices() {
     mesh.run_for(10 * SECOND);
     let nodes = |cell: usize| cell * size..(cell + 1) * size;
     for round in 0..3 {
-        // One of each cell: the one that has the most to do.
+        // One node of each cell: the busiest.
         for cell in 0..cells {
             let peers = |n: &usize| mesh.mesh_state(*n).unwrap().cell_plan().remote_peers.len();
             let busiest = live(&mesh, nodes(cell)).into_iter().max_by_key(peers).unwrap();

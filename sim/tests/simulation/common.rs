@@ -14,7 +14,7 @@ pub(crate) const MILLI: Duration = Duration::from_millis(1);
 /// Starts nodes that discover each other. They don't gossip, since records don't depend on it.
 pub(crate) fn mesh_without_gossip(seed: u64, nodes: usize, links: Quality) -> SimulatedMesh {
     let mut settings = Settings { gossip: false, ..Settings::default() };
-    // No change that lost is evicted from the history.
+    // No superseded write is evicted from the history.
     settings.records.history_per_key = 1000;
     // Pings grow with the square of the nodes, and would be most of the work.
     let pace = u32::try_from(nodes.div_ceil(10)).unwrap();

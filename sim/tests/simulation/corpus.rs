@@ -1,4 +1,4 @@
-//! What fuzzing has found worth keeping is tried again, with the properties of the fuzz targets.
+//! Replays the fuzzing corpus against the properties of the fuzz targets.
 
 #[path = "../../../fuzz/src/sim/mod.rs"]
 mod properties;

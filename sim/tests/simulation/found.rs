@@ -1,4 +1,4 @@
-//! What `wattle sim explore` has found, each with the seed and the random faults that showed it.
+//! Regression tests for bugs found by `wattle sim explore`, each with its seed and random faults.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use wattle_sim::simulated_mesh::CallPlan;
 use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::{Options, Scenario, Settings, SimulatedMesh, run};
 
-/// The scenario with this seed, and of the random faults these, counted from 1.
+/// Asserts that the scenario passes with this seed and the random faults in `keep`, counted from 1.
 fn holds(scenario: &str, seed: u64, keep: &[usize]) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(scenario);
     let scenario = Scenario::load(&file).unwrap();
@@ -21,8 +21,8 @@ fn holds(scenario: &str, seed: u64, keep: &[usize]) {
     assert!(outcome.is_good(), "{:#?}", outcome.first_breach());
 }
 
-/// As long as a node had rumours to tell, it compared with nobody: where somebody wrote in every
-/// second, what a partition or a restart had kept from a node did not come for minutes.
+/// A node with pending rumours never compared records. With a write every second, records that it missed
+/// during a partition or restart did not arrive for minutes.
 #[test]
 fn rumours_do_not_keep_nodes_from_comparing() {
     holds("rolling-restart.toml", 3, &[1]);
@@ -31,31 +31,28 @@ fn rumours_do_not_keep_nodes_from_comparing() {
     holds("one-way-firewall.toml", 12, &[4, 5, 6, 7]);
 }
 
-/// A simulated node wrote what each message brought by itself, where a real one writes what has come
-/// meanwhile in one batch. With a disk that takes more than a second for each, what waited for it
-/// became too much, and a change was refused.
+/// A simulated node wrote each message's records separately, while a real one batches them. With writes that
+/// take over a second, the queue overflowed and a change was refused.
 #[test]
 fn what_comes_while_a_slow_disk_writes_goes_with_the_next_write() {
     holds("slow-disk.toml", 25025, &[2]);
 }
 
-/// A node whose clock was set back holds records that are in its future. After a restart, it once
-/// took no more changes.
+/// A node whose clock was set back holds records from its future. It used to refuse changes after a restart.
 #[test]
 fn a_node_with_its_clock_set_back_takes_changes_after_a_restart_too() {
     holds("clock-off.toml", 108_013, &[1]);
 }
 
-/// The node that can't start a version is down until the others have taken it. They keep it.
+/// The node that can't start a version is down until the others have adopted it. They don't roll back.
 #[test]
 fn a_node_that_has_missed_an_update_does_not_take_it_back() {
     holds("updates.toml", 20, &[4]);
 }
 
-/// A machine without a battery for its clock comes up with an earlier time than it went down with.
-/// What its node then said of itself was numbered lower than before, and nobody took it: for the
-/// others it ran nothing, until its clock was where it had been.
-/// A run of `clock-off` in which a component ran twice led to it.
+/// A machine without a clock battery boots with an earlier time. Its node's statements then had lower sequence
+/// numbers and were ignored, so its peers believed that it ran nothing until its clock caught up. Found
+/// through a run of `clock-off` in which a component ran twice.
 #[test]
 fn a_node_that_starts_again_with_its_clock_set_back_is_believed_about_itself() {
     let app = "app = \"shop\"\n[component.till]\nwasm = \"till.wasm\"\non = { role = \"till\" }\n";
@@ -77,7 +74,7 @@ fn a_node_that_starts_again_with_its_clock_set_back_is_believed_about_itself() {
     run_to(&mut mesh, 40);
     mesh.start(2);
     run_to(&mut mesh, 60);
-    // One more app. Declared there: its clock is too far behind to take what others write.
+    // Declare another app on that node: its clock is too far behind to accept the others' writes.
     let other = App { name: "other".parse().unwrap(), ..app };
     mesh.edit(2, RecordKey::App(other.name.clone()), RecordBody::App(Box::new(other)));
     run_to(&mut mesh, 70);

@@ -1,8 +1,6 @@
-//! One small run, whose hash is recorded: whatever changes it, changes how nodes behave, or what
-//! is made up around them.
+//! A small run with a recorded hash. A different hash means that the nodes or the simulation behave differently.
 //!
-//! Where that is meant, the new hash is in the message of the test that fails: write it here, and say
-//! in the commit why it is another one.
+//! If the change is intended, copy the new hash from the test's failure message, and explain it in the commit.
 
 use wattle_sim::{Options, Scenario, run};
 

@@ -1,5 +1,4 @@
-//! chitchat's own code under the virtual clock: the same seed is the same run, and what nodes say
-//! of themselves, and who falls silent, is known by it.
+//! Tests of chitchat in virtual time: runs are deterministic, statements spread, and silent nodes are detected.
 
 use std::time::Duration;
 
@@ -45,7 +44,7 @@ fn eventful(seed: u64) -> (Digest, u64) {
 #[test]
 fn the_same_seed_is_the_same_run() {
     let one = eventful(3);
-    // In another thread, where the seeds of hash maps and of `rand` are others.
+    // On another thread, where hash maps and `rand` have different seeds.
     let other = std::thread::spawn(|| eventful(3)).join().unwrap();
     assert_eq!(one, other);
     assert_ne!(one, eventful(4));
@@ -76,10 +75,9 @@ fn everybody_hears_what_the_others_say_and_who_falls_silent() {
     }
 }
 
-/// Who is dead is not named any more after some minutes, and a node that has started since counts
-/// from its start: it answered everybody who did not name the dead with all that it knew of them,
-/// in each exchange. With five of nine nodes restarted that came to 105 kB/s of one node.
-/// (`rolling-restart.toml --seed 100011 --swarm --keep 4,5,6`.)
+/// Digests omit a dead node after some minutes, but a restarted node counts those from its own start. It used
+/// to send everything it knew about the dead in each exchange with peers that omitted them. With five of nine
+/// nodes restarted, one node sent 105 kB/s. (`rolling-restart.toml --seed 100011 --swarm --keep 4,5,6`.)
 #[test]
 fn a_node_that_has_just_started_tells_of_the_dead_only_who_asks() {
     let mut mesh = mesh(1, 12, GossipBy::Chitchat);
@@ -96,7 +94,7 @@ fn a_node_that_has_just_started_tells_of_the_dead_only_who_asks() {
     mesh.start(11);
     run(&mut mesh, 60);
     let few_there = sends(&mut mesh);
-    // It still names the dead, to a few.
+    // It still lists the dead nodes to a few peers.
     assert!(
         few_there < 2 * all_there,
         "{few_there} bytes in a minute; {all_there} with all others"

@@ -1,5 +1,6 @@
-//! Every scenario of the library holds with its own seed. `WATTLE_SCENARIO=NAME` takes one, `WATTLE_SEEDS=N` so many
-//! seeds of each. The two largest run with a tenth of their nodes, except in `cargo xtask library`.
+//! Every scenario of the library passes with its own seed. `WATTLE_SCENARIO=NAME` selects one, and
+//! `WATTLE_SEEDS=N` runs N seeds of each. The two largest run with a tenth of their nodes, except in
+//! `cargo xtask library`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -66,7 +67,7 @@ fn every_scenario_of_the_library_holds() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// The first of them, in words.
+/// Describes the first violations of a run.
 fn breaches(name: &str, seed: u64, outcome: &Outcome) -> Vec<String> {
     let all = outcome.verdicts.iter().flat_map(|verdict| &verdict.breaches);
     let told = all.take(5).map(|breach| {
@@ -95,7 +96,7 @@ fn the_trace_is_the_same_on_another_thread() {
                 every = \"1s\"\n[[fault]]\nat = \"60s\"\nfor = \"30s\"\ncut = \"n/0\"\n";
     let scenario = Scenario::parse("golden.toml", text, &|name| Err(name.into())).unwrap();
     let one = with_seed(&scenario, 1);
-    // On another thread, in another order of everything that has none.
+    // On another thread, where unordered collections iterate differently.
     let other = std::thread::spawn(move || with_seed(&scenario, 1)).join().unwrap();
     assert!(one.is_good());
     assert_eq!((one.trace, one.events), (other.trace, other.events));

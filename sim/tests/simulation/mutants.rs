@@ -1,5 +1,5 @@
-//! Each oracle catches the rule that it stands for, when that is broken: with the seed that finds
-//! it. And without a broken rule, the same scenario and seed are good.
+//! Each oracle detects the mutant that breaks its invariant, with a known seed. Without the mutant, the same
+//! scenario and seed pass.
 
 mod calls;
 mod reconciler;
@@ -8,7 +8,7 @@ mod short;
 use wattle_sim::mutant::Mutant;
 use wattle_sim::{Options, Scenario, run};
 
-/// A rough quarter of an hour in a small mesh.
+/// Fifteen minutes of heavy faults in a small mesh.
 const ROUGH: &str = r#"
 name = "Everything at once"
 run = "23min"
@@ -138,10 +138,10 @@ fn rough() -> Scenario {
     Scenario::parse("rough.toml", &text, &read).unwrap()
 }
 
-/// The first of these seeds with which `oracle` finds that `mutant` is broken, and what it finds.
+/// The first of these seeds with which `oracle` detects `mutant`, and the violation.
 fn caught(mutant: Mutant, oracle: &str, seeds: impl Iterator<Item = u64>) -> Option<(u64, String)> {
     let mut scenario = short::exposing(mutant).unwrap_or_else(rough);
-    // A run ends with the first breach, which must not be another oracle's.
+    // A run stops at the first violation, which must not be another oracle's.
     let others = wattle_sim::oracle::NAMES.into_iter().filter(|name| *name != oracle);
     scenario.expect.off = others.map(String::from).collect();
     let mut seeds = seeds;
@@ -167,7 +167,7 @@ fn nothing_is_found_where_nothing_is_broken_and_every_rule_was_put_to_the_test()
     assert!(idle.is_empty(), "{idle:#?}");
 }
 
-/// A rule, the oracle that stands for it, and a seed that is known to find it: others are tried after that one.
+/// Each entry has a mutant, its oracle, and a seed known to expose it. Other seeds are tried after that one.
 macro_rules! mutants {
     ($($name:ident: $mutant:ident, $oracle:literal, $known:literal;)*) => {
         $(

@@ -1,5 +1,4 @@
-//! Real QUIC connections in virtual time: the same seed is the same run, and what becomes of a
-//! mesh is the same as with pipes.
+//! Tests of real QUIC in virtual time: runs are deterministic, and have the same outcome as with pipes.
 
 use std::time::Duration;
 
@@ -64,8 +63,8 @@ fn a_cut_in_one_direction_ends_connections_on_both_sides_by_their_idle_time_out(
             events.node == node && matches!(events.what, SimEvent::Unlinked(of) if of == ids[peer])
         });
         let after = unlinked.unwrap_or_else(|| panic!("{node} is linked to {peer}")).at.since(cut);
-        // Nothing more is heard there of who is cut off, 5 s after the last packet; who hears
-        // still, hears nothing acknowledged, and is told nothing: it too gives up by itself.
+        // One side times out 5 s after its last packet. The other still receives, but gets no acknowledgements
+        // and no close, so it also times out by itself.
         assert!(after >= Duration::from_secs(3), "{node} {peer} {after:?}");
         assert!(after <= Duration::from_secs(25), "{node} {peer} {after:?}");
     }

@@ -1,4 +1,4 @@
-//! The replicated records under everything that a network and a power switch can do to them.
+//! Tests of record replication under network faults and power failures.
 //!
 //! `WATTLE_SCHEDULES=1000` runs more schedules, `WATTLE_SEED=7` runs one of them again.
 
@@ -20,18 +20,18 @@ fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|value| value.parse().ok())
 }
 
-/// Cuts `side` off from the other nodes, and returns the ids that undo it.
+/// Partitions `side` from the other nodes, and returns the ids that undo it.
 fn partition(mesh: &mut SimulatedMesh, side: NodeSet) -> [u64; 2] {
     let rest = NodeSet::of((0..mesh.len()).filter(|number| !side.has(*number)));
     [mesh.block(side.clone(), rest.clone()), mesh.block(rest, side)]
 }
 
-/// What was declared.
+/// The record changes observed so far.
 #[derive(Default)]
 struct Promised {
     /// Changes that were acknowledged, and whether each is a tombstone.
     acknowledged: BTreeMap<(RecordKey, Version), bool>,
-    /// Versions that somebody saw and replaced.
+    /// Versions that a writer saw and replaced.
     replaced: BTreeSet<(RecordKey, Version)>,
     /// The version that each node holds of each key.
     held: BTreeMap<(usize, RecordKey), Version>,
@@ -62,7 +62,7 @@ impl Promised {
     }
 }
 
-/// What the mesh looked like at the end of a schedule.
+/// The state of the mesh at the end of a schedule.
 #[derive(Debug, PartialEq, Eq)]
 struct Ending {
     trace: Digest,
@@ -75,7 +75,7 @@ struct Ending {
     deleted: usize,
 }
 
-/// Makes up a schedule from the seed, runs it, heals everything, and checks what must hold.
+/// Generates a schedule from the seed, runs it, heals all faults, and checks the invariants.
 fn run(seed: u64) -> Result<Ending, String> {
     let mut rng = Seeded::new(seed);
     let nodes = rng.random_range(2..8);
@@ -153,8 +153,8 @@ fn random_edit(mesh: &mut SimulatedMesh, number: usize) {
     mesh.edit(number, key, body);
 }
 
-/// Every change that was acknowledged holds everywhere, or a later one does, made by somebody who
-/// saw it, or it is in the history. No key is ever without a record again.
+/// Checks that every acknowledged change is current everywhere, was replaced by a writer that saw it, or is in
+/// the history. No key ever loses its record.
 fn check(mesh: &SimulatedMesh, promised: &Promised) -> Result<(), String> {
     for number in 0..mesh.len() {
         let records = mesh.records(number).ok_or("a node is down")?;
@@ -263,7 +263,7 @@ fn a_node_whose_clock_is_years_ahead_spoils_nothing() {
         assert!(records.get(&fine).is_some(), "node {number}");
         assert!(records.held_back().map(|record| &record.key).eq([&odd]), "node {number}");
     }
-    // Somebody whose clock is right can still change everything that the others see.
+    // A node with a correct clock can still change every record that the others see.
     assert!(mesh.edit(1, fine.clone(), RecordBody::Tombstone));
     mesh.run_for(5 * SECOND);
     assert!(mesh.record(0, &fine).unwrap().is_tombstone());

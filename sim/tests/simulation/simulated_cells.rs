@@ -1,5 +1,4 @@
-//! Nodes of several cells, with everything that a node does: what goes from one to another, and
-//! what does not.
+//! Tests of complete nodes in several cells, and of the data that crosses between cells.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
 use wattle_sim::{Scenario, Settings, SimulatedMesh};
 
-/// So many cells of so many nodes, of which the first of each knows the first of the others.
+/// Creates `count` cells of `size` nodes. The first node of each knows the first nodes of the others.
 fn cells(seed: u64, count: usize, size: usize, app: &str) -> (SimulatedMesh, Scenario) {
     let group = |cell: usize| {
         format!(
@@ -51,7 +50,7 @@ fn gossip_stays_in_its_cell_and_records_do_not() {
     let key = edit(&mut mesh, 0, "k");
     run_to(&mut mesh, 65);
     assert_eq!(holders(&mesh, &key), 18);
-    // Of other cells a node knows those that it has or had a connection to: most nodes none.
+    // In other cells, a node knows only its current and former peers. Most nodes have none.
     let known: Vec<usize> = (0..18).map(|number| mesh.membership_view(number).0).collect();
     assert!(known.iter().filter(|known| **known == 6).count() >= 9, "{known:?}");
     assert!(known.iter().all(|known| (6..18).contains(known)), "{known:?}");
@@ -61,7 +60,7 @@ fn gossip_stays_in_its_cell_and_records_do_not() {
 fn bridges_die_a_cell_is_cut_off_and_all_is_equal_again() {
     let (mut mesh, _) = cells(2, 4, 5, APP);
     run_to(&mut mesh, 60);
-    // Everybody in turn, three of the five of each cell at most at once.
+    // All nodes in turn, with at most three of each cell's five at once.
     for round in 0..5 {
         for cell in 0..4 {
             mesh.kill(cell * 5 + round);
@@ -106,7 +105,7 @@ fn a_call_goes_to_another_cell() {
         bytes: 10,
         time: Duration::from_secs(2),
     };
-    // Nodes without a connection to that cell call through the gate first, and then over their own.
+    // Nodes without a connection to that cell call through the bridge first, and then directly.
     for second in 0..10 {
         (4..8).for_each(|number| assert!(mesh.call(number, &plan)));
         run_to(&mut mesh, 91 + second);
@@ -119,7 +118,7 @@ fn a_call_goes_to_another_cell() {
     assert!(answered >= 36, "{answered} of 40 calls were answered");
 }
 
-/// Two sites behind NATs reach each other, brought together by a node that both reach.
+/// Two sites behind NATs connect to each other, introduced by a node that both reach.
 #[test]
 fn two_nodes_behind_nats_are_introduced() {
     let text = "name = \"nats\"\nrun = \"1h\"\n[[nodes]]\ngroup = \"open\"\n[[nodes]]\ngroup = \"a\"\nnat = true\n\

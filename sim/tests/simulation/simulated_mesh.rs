@@ -148,7 +148,7 @@ fn the_same_seed_is_the_same_run() {
     assert_ne!(trace(6), trace(7));
 }
 
-/// An app with a component that takes one call at once, on one to four nodes.
+/// An app with a component that handles one call at a time, on one to four nodes.
 fn shop() -> App {
     let range = ReplicaRange { cooldown_millis: 20_000, ..ReplicaRange::new(1, 4) };
     let web = ComponentSpec {
@@ -188,7 +188,7 @@ fn replicas_follow_a_growing_load_on_both_sides_of_a_partition_and_go_after_it()
         arguments: None,
         time: Duration::from_secs(5),
     };
-    // Calls from all nodes in turn, so far apart.
+    // Calls from all nodes in turn, at intervals of `apart`.
     let load = |mesh: &mut SimulatedMesh, seconds: u64, apart: Duration| {
         let end = mesh.now().plus(Duration::from_secs(seconds));
         for node in (0..6).cycle() {
@@ -205,7 +205,7 @@ fn replicas_follow_a_growing_load_on_both_sides_of_a_partition_and_go_after_it()
     };
     load(&mut mesh, 60, Duration::from_secs(2));
     assert_eq!(running(&mesh, 0..6), 1);
-    // Two calls are under way at any time, which are more than two replicas are to have.
+    // Two calls are in progress at any time, which exceeds the target load of two replicas.
     load(&mut mesh, 60, Duration::from_millis(250));
     let count = running(&mesh, 0..6);
     assert!((3..=4).contains(&count), "{count}");

@@ -1,4 +1,4 @@
-//! What both sides of a partition do about timers is the app's choice.
+//! The app chooses how timers behave on each side of a partition.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ fn each_side_runs_a_timer_or_only_the_one_with_most_nodes() {
     assert!(outcome.is_good(), "{:#?}", outcome.first_breach());
     let [stock, payment] = ["books/stock", "books/payment"].map(|timer| &outcome.timers[timer]);
     let sum = |timer: &std::collections::BTreeMap<String, u64>| timer.values().sum::<u64>();
-    // Twenty minutes, of which ten with two sides, and one minute more for what was under way when they began.
+    // Twenty minutes, ten of them partitioned, plus one for a run in progress when the partition began.
     assert!((17..=20).contains(&sum(payment)), "{payment:?}");
     assert!((27..=32).contains(&sum(stock)), "{stock:?}");
 }

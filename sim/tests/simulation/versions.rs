@@ -1,4 +1,4 @@
-//! A mesh in which some nodes are held to what Wattle 0.1 reads.
+//! Tests of a mesh in which some nodes are limited to the wire version of Wattle 0.1.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
 use wattle_sim::simulated_mesh::{Plan, SimulatedMesh};
 
-/// Those with an odd number are old. The last one comes late.
+/// Odd-numbered nodes are old. The last one joins late.
 const NODES: usize = 7;
 const OLD: [usize; 3] = [1, 3, 5];
 const LATE: usize = 6;
@@ -37,7 +37,7 @@ fn holders(mesh: &SimulatedMesh, key: &RecordKey) -> usize {
     (0..mesh.len()).filter(|n| mesh.record(*n, key).is_some()).count()
 }
 
-/// Declares something of a kind that Wattle 0.1 does not know; why it is refused, if it is.
+/// Declares a record of a kind unknown to Wattle 0.1. Returns the reason if it is refused.
 fn declare_newer(mesh: &mut SimulatedMesh, node: usize, key: &RecordKey) -> Option<String> {
     mesh.take_seen();
     let open = Open { kind: "rollout".parse().unwrap(), also: Vec::new(), bytes: b"{}".into() };
@@ -58,8 +58,8 @@ fn what_an_old_node_can_not_read_is_refused_until_the_last_one_is_upgraded() {
         assert!(why.contains(&mesh.id_of(old).unwrap().short()), "{why}");
     }
 
-    // What all can read is taken on both sides of a partition between old and new, and held by all
-    // after it.
+    // Records that all can read are accepted on both sides of a partition between old and new nodes, and
+    // converge afterwards.
     let cut = [NodeSet::of(OLD), NodeSet::of([0, 2, 4])];
     let [old, new] = cut.clone();
     let blocks = [mesh.block(old.clone(), new.clone()), mesh.block(new, old)];
@@ -71,14 +71,14 @@ fn what_an_old_node_can_not_read_is_refused_until_the_last_one_is_upgraded() {
     }
     run(&mut mesh, 5);
     assert_eq!(keys.each_ref().map(|key| holders(&mesh, key)), [3, 3]);
-    // Silence is no consent.
+    // A silent node does not count as upgraded.
     assert!(declare_newer(&mut mesh, 0, &newer).is_some());
     blocks.into_iter().for_each(|block| mesh.undo(block));
     run(&mut mesh, 60);
     assert_eq!(keys.each_ref().map(|key| holders(&mesh, key)), [6, 6]);
 
     for old in OLD {
-        // A node that has just started knows of the others what they said before.
+        // A restarted node remembers the versions that its peers announced.
         assert!(declare_newer(&mut mesh, 0, &newer).is_some(), "{old} is still old");
         mesh.leave(old);
         mesh.upgrade(old);
@@ -89,7 +89,7 @@ fn what_an_old_node_can_not_read_is_refused_until_the_last_one_is_upgraded() {
     assert_eq!(declare_newer(&mut mesh, 1, &newer), None);
     assert_eq!(holders(&mesh, &newer), 6);
 
-    // Who comes with the old version is not let in any more.
+    // A node with the old version can no longer join.
     mesh.start(LATE);
     run(&mut mesh, 60);
     assert_eq!((holders(&mesh, &newer), mesh.membership_view(LATE).1), (6, 1));

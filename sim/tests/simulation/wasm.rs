@@ -26,7 +26,7 @@ fn manifest(components: &[&str], more: &str) -> String {
     format!("app = \"a\"\n{components}{more}")
 }
 
-/// A node for each component, 20 ms apart, and what else a scenario says.
+/// A scenario with a node for each component, 20 ms apart, and the extra text `more`.
 fn scenario(components: &[&str], app: &str, more: &str) -> Scenario {
     let node =
         |name: &&str| format!("[[nodes]]\ngroup = \"{name}\"\nlabels = {{ at = \"{name}\" }}\n");
@@ -59,10 +59,10 @@ fn passes(mesh: &mut SimulatedMesh, seconds: u64) {
     mesh.run_until(end);
 }
 
-/// What one call does: what the component returned or why not, and how long it took.
+/// The result or error of one call, and its duration.
 #[derive(Debug)]
 struct Called {
-    /// Of each execution, the callee's first.
+    /// One entry per execution, the callee's first.
     ran: Vec<(String, u64, Result<Digest, ErrorKind>)>,
     ended: Result<(), ErrorKind>,
     micros: u128,
@@ -89,7 +89,7 @@ fn call(mesh: &mut SimulatedMesh, to: &str, function: &str, arguments: &str) -> 
         }
         _ => None,
     });
-    // The last to end is the one that was made from outside.
+    // The external call ends last.
     let ended = seen.iter().rev().find_map(|event| match &event.what {
         SimEvent::CallEnded { outcome, .. } => Some((event.at, *outcome)),
         _ => None,
@@ -110,9 +110,9 @@ fn a_component_calls_another_one_through_the_mesh_and_its_answer_is_the_real_one
     assert_eq!(names, ["a/pricing", "a/pricing", "a/basket"]);
     let answer = r#"ok(some(("milk", {amount: 129, currency: eur})))"#;
     assert_eq!(called.ran[2].2, Ok(Digest::of(answer.as_bytes())));
-    // Two round trips of twice 20 ms, and what was computed besides.
+    // Two round trips of 40 ms, plus computation.
     assert!((80_000..100_000).contains(&called.micros), "{called:?}");
-    // What nobody sells is an answer, too; what traps is none, and fails both.
+    // An unknown item is a valid response; a trap is not, and fails both calls.
     let called = call(&mut mesh, "a/basket", "cheapest", r#"["unicorn"]"#);
     assert_eq!(called.ended, Ok(()));
     let called = call(&mut mesh, "a/basket", "cheapest", r#"["trap"]"#);
@@ -131,7 +131,7 @@ fn what_is_computed_takes_virtual_time_and_whoever_never_ends_is_given_up() {
     assert!((nanos / 1000..nanos / 1000 + 1000).contains(&long.micros), "{long:?}");
     let spun = call(&mut mesh, "a/misbehave", "spin", "");
     assert_eq!((spun.ended, spun.micros), (Err(ErrorKind::Deadline), 5_000_000));
-    // And the node goes on.
+    // The node keeps working.
     assert_eq!(call(&mut mesh, "a/misbehave", "recurse", "10").ended, Ok(()));
 }
 
@@ -144,8 +144,8 @@ fn a_component_sees_the_clocks_of_its_node_and_nothing_else() {
     };
     let (one, other) = (timed(), timed());
     assert_eq!(one.ended, Ok(()), "{one:?}");
-    // It returns how long each of its calls took, by its own clock: were that the machine's, no two
-    // runs would be the same.
+    // It returns the duration of each of its calls by its own clock. With the machine's clock, no two runs
+    // would match.
     assert_eq!(one.ran, other.ran);
     assert_eq!(one.ran.len(), 4);
     assert!((120_000..140_000).contains(&one.micros), "{one:?}");
@@ -173,7 +173,7 @@ fn a_message_that_a_component_publishes_is_handled_by_another_and_what_that_keep
     let mut entries = Vec::new();
     for text in ["one", "slow two"] {
         let arguments = format!("\"notes.x\", \"{text}\"");
-        // By hand, as the sequence is the message's name.
+        // Manually, because the sequence number identifies the message.
         mesh.take_seen();
         let plan = CallPlan {
             from: None,
@@ -210,7 +210,7 @@ fn a_message_that_a_component_publishes_is_handled_by_another_and_what_that_keep
         }
         entries.push(format!("\"{sequence} notes.x {text}\""));
     }
-    // What the ledger has recorded is in the store, and on its disk.
+    // The ledger's entries are in the store, and on its disk.
     mesh.kill(0);
     passes(&mut mesh, 2);
     mesh.start(0);
@@ -219,7 +219,7 @@ fn a_message_that_a_component_publishes_is_handled_by_another_and_what_that_keep
     let answer = format!("ok([{}])", entries.join(", "));
     assert_eq!(called.ran[0].2, Ok(Digest::of(answer.as_bytes())), "{called:?}, not {answer}");
 
-    // What no link allows is refused, and said so.
+    // A publication that no link grants is refused with an error.
     let called = call(&mut mesh, "a/announcer", "keep", "\"other.x\", \"text\"");
     let refused = "err(\"not-allowed: no link lets it publish that\")";
     assert_eq!(called.ran[0].2, Ok(Digest::of(refused.as_bytes())));

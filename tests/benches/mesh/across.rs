@@ -1,4 +1,4 @@
-//! A component that calls another one on another node, beside NATS and raw quinn.
+//! Calls between components on two nodes, compared with NATS and raw quinn.
 
 use std::time::{Duration, Instant};
 
@@ -16,14 +16,14 @@ use crate::threads::Threads;
 /// Bytes in a payload.
 const PAYLOAD: usize = 100;
 
-/// Calls at once where it is not one.
+/// Number of calls in flight in the concurrent measurements.
 const IN_FLIGHT: u32 = 64;
 
-/// A call into a component may make 10,000 calls out of it, and take 30 seconds.
+/// A call into a component is limited to 10,000 outgoing calls and 30 seconds.
 const MOST_CALLS: u32 = 1_500;
 const CAREFUL: Duration = Duration::from_secs(10);
 
-/// Calls in one turn of two links that are compared.
+/// Number of calls per turn when two links are compared.
 const CALLS_IN_TURN: u32 = 100;
 
 const APP: &str = r#"app = "bench"
@@ -93,7 +93,7 @@ functions = ["echo"]
 calls_per_second = 10000000
 "#;
 
-/// Whose calls are timed.
+/// The components whose calls are timed.
 const CALLERS: [&str; 5] = [
     "bench/relay",
     "bench/granted-relay",
@@ -126,7 +126,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     sides.many_in_flight(options, report).await
 }
 
-/// What is measured beside Wattle, with one number of threads.
+/// The baselines, for one number of threads.
 struct Others {
     nats: Option<Nats>,
     framed: Framed,
@@ -149,7 +149,7 @@ struct Sides {
     wave: String,
     payload: Bytes,
     usual: Others,
-    /// The others on one thread each.
+    /// The single-threaded baselines.
     thin: Others,
 }
 
@@ -213,8 +213,8 @@ impl Sides {
         Ok(())
     }
 
-    /// A link that counts against one that grants all. They differ by less than the machine does from one second to the
-    /// next: so in short turns, either first, and with a ratio for each pair.
+    /// Compares a rate-limited link with one that grants everything. The difference is below the machine's
+    /// noise, so they run in short turns, in alternating order, with a ratio for each pair.
     async fn granted(
         &self,
         options: &Options,
@@ -320,7 +320,7 @@ impl Sides {
         numbers.collect::<Result<_, _>>().with_context(|| format!("`{target}` gave back {list}"))
     }
 
-    /// 64 calls into the component at once, each with so many calls out of it.
+    /// Makes 64 concurrent calls into the component, each with `calls` outgoing calls.
     async fn many(&self, target: &str, calls: u32) -> Result<Duration> {
         let arguments = format!("{calls}, {}", self.wave);
         let begun = Instant::now();
@@ -329,7 +329,7 @@ impl Sides {
         Ok(begun.elapsed())
     }
 
-    /// As many calls as wanted, or fewer if the time that a component has would not suffice.
+    /// Returns `wanted`, or fewer calls if they would exceed the component's time limit.
     async fn bearable(&self, wanted: u32) -> Result<u32> {
         let probe = 50;
         let each = self.many("bench/fresh-relay", probe).await? / probe;

@@ -40,7 +40,7 @@ contract = "wattle:messaging"
 to = "messages"
 "#;
 
-/// What `draft-store` leaves in the bucket: a number of two digits.
+/// The key under which `draft-store` leaves a two-digit number.
 const KEY: &str = "n";
 const VALUE_BYTES: u32 = 2;
 
@@ -50,7 +50,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     let node = site.start("a", false).await?;
     site.apply(&node, APP, &["adapted"])?;
     node.call_when_ready("bench/probe", "draft-store", "\"default\"").await?;
-    // A call into a component may make 10,000 calls out of it.
+    // A call into a component is limited to 10,000 outgoing calls.
     let (rounds, times) = options.pick((40, 9_900), (3, 500));
     let adapted = async || read(&node, true, times).await;
     let direct = async || read(&node, false, times).await.map(Some);
@@ -63,7 +63,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     Ok(())
 }
 
-/// Reads a value so many times in one call.
+/// Reads a value `times` times in one call.
 async fn read(node: &Node, adapted: bool, times: u32) -> Result<Timed> {
     let arguments = format!("{adapted}, \"default\", \"{KEY}\", {times}");
     let begun = Instant::now();

@@ -1,5 +1,4 @@
-//! A blob larger than anybody wants to hold, from an HTTP client through a component to a store on another node, and
-//! back.
+//! Streams a large blob from an HTTP client through a component to a store on another node, and back.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -70,7 +69,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     Ok(())
 }
 
-/// Sends a blob of so many MiB, and returns how many of them go in a second.
+/// Uploads a blob of `size` MiB, and returns the throughput in MiB/s.
 async fn put(server: SocketAddr, size: usize) -> Result<f64> {
     let part = Bytes::from(vec![7; MIB]);
     let parts = (0..size).map(move |_| Ok::<_, Infallible>(Frame::data(part.clone())));
@@ -83,7 +82,7 @@ async fn put(server: SocketAddr, size: usize) -> Result<f64> {
     Ok(rate(size as u64, begun.elapsed()))
 }
 
-/// Reads it.
+/// Downloads the blob, and returns the throughput.
 async fn get(server: SocketAddr, size: usize) -> Result<f64> {
     let begun = Instant::now();
     let mut body = ask(server, Method::GET, String::new()).await?.into_body();

@@ -1,4 +1,4 @@
-//! Bodies of 1 MiB and 64 MiB to a component on another node and back, beside NATS and plain quinn.
+//! Bodies of 1 MiB and 64 MiB to a component on another node and back, compared with NATS and plain quinn.
 
 use std::ffi::OsString;
 use std::fs;
@@ -28,20 +28,20 @@ on = { role = "b" }
 component = "streamer"
 "#;
 
-/// A payload as large as the largest here, and room for it on its way to a client.
+/// NATS limits that fit the largest payload, including the client's pending buffer.
 const NATS: &str = "max_payload: 67108864\nmax_pending: 268435456\n";
 
 const AT_LEAST_NATS: Target = Target::AtLeast(1.2);
 const AT_LEAST_QUINN: Target = Target::AtLeast(0.8);
 
-/// Bodies that are sent in one way, beside both others.
+/// One workload of bodies, compared with both baselines.
 struct Row {
     what: [&'static str; 2],
     /// MiB in a body.
     size: u32,
-    /// So many at once.
+    /// Number of concurrent tasks.
     tasks: u32,
-    /// Each so often in a round.
+    /// Repetitions per task and round.
     times: u32,
 }
 
@@ -95,7 +95,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     for Row { what: [beside_nats, beside_quinn], size, tasks, times } in ROWS {
         let times = options.pick(times, times.div_ceil(8));
         let body = Bytes::from(vec![7; (size as usize) << 20]);
-        // What is counted is each MiB.
+        // Each MiB counts as one operation.
         let mib = |all: Duration| Timed::together(size * tasks * times, all);
         let ours = async || send(gateway, tasks, times, &body).await.map(|sent| mib(sent.all));
         let theirs = async || match &nats {
@@ -119,7 +119,7 @@ fn broker(server: &str) -> Result<Broker> {
     Broker::start_at(server, folder, &[OsString::from("--config"), path.into()])
 }
 
-/// `tasks` clients at once, each with so many bodies on a connection that is kept alive.
+/// Runs `tasks` concurrent clients, each sending `times` bodies over a keep-alive connection.
 async fn send(gateway: SocketAddr, tasks: u32, times: u32, body: &Bytes) -> Result<Timed> {
     let clients = (0..tasks).map(|_| HttpConnection::open(gateway));
     let (clients, body) = (futures::future::join_all(clients).await, body.clone());

@@ -1,4 +1,4 @@
-//! What the benchmark is told on its command line.
+//! The benchmark's command line.
 
 use anyhow::{Context as _, Result, bail};
 
@@ -33,7 +33,7 @@ const ROWS: [&str; 17] = [
     "idle",
 ];
 
-/// What to do.
+/// The mode of this process.
 pub(crate) enum Command {
     Help,
     Measure(Options),
@@ -45,7 +45,7 @@ pub(crate) enum Command {
     },
 }
 
-/// What to measure, and how long.
+/// The selection and length of the measurements.
 pub(crate) struct Options {
     quick: bool,
     rows: Vec<String>,
@@ -57,7 +57,7 @@ impl Command {
         let mut options = Options { quick, rows: Vec::new() };
         while let Some(word) = words.next() {
             match word.as_str() {
-                // What cargo says to every benchmark.
+                // Cargo passes this to every benchmark.
                 "--bench" => {}
                 "--quick" => options.quick = true,
                 "--help" | "-h" => return Ok(Self::Help),
@@ -80,12 +80,12 @@ impl Options {
         self.rows.is_empty() || self.rows.iter().any(|wanted| wanted == row)
     }
 
-    /// Whether the run says all that the document says.
+    /// Whether the run produces all results of the performance page.
     pub(crate) fn is_complete(&self) -> bool {
         self.rows.is_empty() && !self.quick
     }
 
-    /// The first in a full run, the second in a quick one.
+    /// Returns `full` in a full run, and `quick` in a quick one.
     pub(crate) fn pick<T>(&self, full: T, quick: T) -> T {
         if self.quick { quick } else { full }
     }

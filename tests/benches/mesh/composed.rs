@@ -52,7 +52,7 @@ impl Composed {
         Ok(echoed.len())
     }
 
-    /// The same with so many inner calls.
+    /// Like `relay`, with `calls` inner calls.
     pub(crate) async fn many(&self, calls: u32, payload: &[u8]) -> Result<u64> {
         let (mut store, instance) = self.instance().await?;
         let function = instance.get_typed_func::<(u32, &[u8]), (u64,)>(&mut store, self.many)?;
@@ -68,7 +68,7 @@ impl Composed {
     }
 }
 
-/// One component of both, whose `relay` calls its own `echo`.
+/// Composes both into one component, whose `relay` calls its own `echo`.
 fn compose() -> anyhow::Result<Vec<u8>> {
     let mut validator = Validator::new();
     let mut graph = CompositionGraph::new();

@@ -1,4 +1,4 @@
-//! How a node does with ten times as many apps, links and configuration values.
+//! Measures how a node scales to ten times as many apps, links and configuration values.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -15,13 +15,13 @@ use crate::statistics::median;
 
 const GUESTS: [&str; 2] = ["relay", "echo"];
 
-/// How often everything is listed for one figure.
+/// Number of listings per figure.
 const LISTS: u32 = 10;
 
 /// One of the figures.
 type Figure = fn(&Figures) -> f64;
 
-/// What one node took for so many, in milliseconds.
+/// One node's timings at one scale, in milliseconds.
 struct Figures {
     declare: f64,
     list: f64,
@@ -59,7 +59,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 async fn figures(count: u32) -> Result<Figures> {
     let site = Site::new()?;
     let node = site.start("a", false).await?;
-    // The first one brings the components along, which are compiled then.
+    // The first one uploads and compiles the components.
     site.apply(&node, &manifest(0), &GUESTS)?;
     let files = GUESTS.map(|guest| fs::read(site.signed(guest)).map(|file| Digest::of(&file)));
     let [relay, echo] = files;

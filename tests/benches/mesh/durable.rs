@@ -1,4 +1,4 @@
-//! Durable messages: on disk before the publisher is told, beside a JetStream file stream.
+//! Durable messages, which are on disk before they are acknowledged, compared with a JetStream file stream.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use crate::timed::{Rounds, Timed, in_turns};
 
 /// Bytes in a message.
 const PAYLOAD: usize = 100;
-/// Publishers at once where it is not one.
+/// Number of publishers in the concurrent measurements.
 const AT_ONCE: u32 = 64;
 
 const APP: &str = r#"app = "bench"
@@ -65,7 +65,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         None => None,
     };
     let body = Bytes::from(vec![b'x'; PAYLOAD]);
-    // As many as an outbox takes.
+    // As many as fit in an outbox.
     let (rounds, count) = options.pick((8, 100), (2, 10));
     let publish = async |tasks: u32| {
         let ours = async || {

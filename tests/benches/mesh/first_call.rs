@@ -30,7 +30,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
             limit: CacheConfig::LIMIT,
             secret: [7; 32],
         };
-        // An engine knows what it has loaded, so each round has its own.
+        // An engine caches loaded components, so each round has its own.
         let engine = Engine::new(EngineConfig { cache: Some(cache), ..EngineConfig::default() })?;
         let times = first(&engine, &bytes).await?;
         if round == 0 {
@@ -73,7 +73,7 @@ async fn first(engine: &Engine, bytes: &[u8]) -> Result<Times> {
     let actor = bind(&component, Limits::default(), {
         let asked = asked.clone();
         move || {
-            // The component is there, and makes its first call.
+            // The component is instantiated, and makes its first call.
             *asked.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
             Ok(Destination::Remote(far.clone()))
         }
@@ -96,7 +96,7 @@ async fn first(engine: &Engine, bytes: &[u8]) -> Result<Times> {
     })
 }
 
-/// Gives the bytes back at once: what takes time here is not measured.
+/// Echoes the bytes immediately. Its time is not measured.
 struct Far {
     echo: Signature,
 }

@@ -1,4 +1,4 @@
-//! What people wait for who write an app and add a machine, without the time of a compiler.
+//! Measures the waits in writing an app and adding a machine, excluding compile time.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -15,7 +15,7 @@ use crate::places;
 use crate::report::Report;
 use crate::statistics::median;
 
-/// Between two requests for an answer that is to change.
+/// The interval for polling a response that is expected to change.
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
 const APP: &str = r#"app = "bench"
@@ -68,7 +68,7 @@ async fn edits(rounds: usize) -> Vec<Duration> {
         project.edit(word);
         until_answered(address, word).await;
         times.push(begun.elapsed());
-        // Editing begins when everything is at rest.
+        // Start editing once everything is idle.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     times

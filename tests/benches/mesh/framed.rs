@@ -1,5 +1,5 @@
-//! The least that carries calls between two processes with encryption: raw quinn, one stream,
-//! frames of a length, a number and a payload.
+//! A minimal baseline for encrypted calls between two processes: raw quinn, one stream, and frames with a
+//! length, a number and a payload.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,13 +15,13 @@ use crate::quic;
 use crate::statistics::nanos_since;
 use crate::threads::{Threads, Workshop};
 
-/// The role of the process that answers.
+/// The role of the responding process.
 pub(crate) const SERVER: &str = "framed-server";
 
 /// Bytes before a payload: its length and the call's number.
 const HEAD: usize = 4 + 8;
 
-/// How much is read at once.
+/// The size of a read, in bytes.
 const READ: usize = 64 << 10;
 
 /// A client and the process that it calls.
@@ -42,7 +42,7 @@ struct Line {
 #[derive(Default)]
 struct State {
     next: u64,
-    /// Frames that nobody has sent yet.
+    /// Frames that are not sent yet.
     out: BytesMut,
     waiting: HashMap<u64, oneshot::Sender<Bytes>>,
 }
@@ -56,7 +56,7 @@ impl Framed {
         Ok(Self { line, workshop, _endpoint: endpoint, _server: server })
     }
 
-    /// `calls`, one after the other: the nanoseconds of each.
+    /// Makes `calls` sequential calls, and returns the nanoseconds of each.
     pub(crate) async fn one_in_flight(&self, calls: u32, payload: &Bytes) -> Result<Vec<u64>> {
         let (line, payload) = (self.line.clone(), payload.clone());
         let requests = async move {
@@ -71,7 +71,7 @@ impl Framed {
         self.workshop.run(requests).await
     }
 
-    /// `tasks` at once, each with `calls`, one after the other: how long all of it took.
+    /// Runs `tasks` concurrent tasks of `calls` sequential calls each, and returns the total time.
     pub(crate) async fn in_flight(
         &self,
         tasks: u32,
@@ -99,7 +99,7 @@ impl Framed {
     }
 }
 
-/// Opens the stream to a server that said this.
+/// Opens the stream to the server that printed `said`.
 async fn connect(said: &str) -> Result<(Arc<Line>, Endpoint)> {
     let (connection, endpoint) = quic::connect(said).await?;
     let (send, receive) = connection.open_bi().await?;

@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-/// Its file.
+/// The guest's file name.
 pub(crate) const GUEST: &str = "bench_client";
 
-/// An SQL database for those who do not measure one.
+/// An SQL database for benchmarks that don't measure one.
 pub(crate) const DATABASE: &str = "
 [provider.database]
 contract = \"wattle:sql\"
@@ -17,7 +17,7 @@ contract = \"wattle:messaging\"
 subjects = [\"bench.>\"]
 ";
 
-/// Such a component.
+/// A `bench-client` component.
 pub(crate) struct GuestClient<'a> {
     pub(crate) name: &'a str,
     /// The label `role` of its node.

@@ -1,4 +1,4 @@
-//! HTTP through a node, beside wasmtime's own handler in a hyper server.
+//! HTTP through a node, compared with wasmtime's own handler in a hyper server.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -59,7 +59,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     Ok(())
 }
 
-/// Where `node` answers with `hello`, once it does.
+/// Waits until `node` serves `hello`, and returns its address.
 pub(crate) async fn served(site: &Site, node: &Node) -> Result<SocketAddr> {
     site.apply(node, APP, &["hello"])?;
     let server = node.http().await?;

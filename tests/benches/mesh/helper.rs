@@ -1,4 +1,4 @@
-//! The other sides that need a process of their own: this program again, in another role.
+//! Helper processes for baselines: this program, started in another role.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -11,12 +11,12 @@ use crate::{framed, jetstream_rally, nats, plain_http, postgres_client, redis_cl
 /// A process that plays a role until this is dropped.
 pub(crate) struct Helper {
     process: Child,
-    /// The first line it said: where it can be reached.
+    /// Its first line of output, which has its address.
     pub(crate) said: String,
 }
 
 impl Helper {
-    /// Starts it, and waits until it says that it is ready.
+    /// Starts the helper, and waits until it reports that it is ready.
     pub(crate) fn start(role: &str, threads: Threads, argument: Option<&str>) -> Result<Self> {
         let mut process = Command::new(std::env::current_exe()?)
             .args(["--helper", role, threads.word()])
@@ -44,7 +44,7 @@ impl Drop for Helper {
     }
 }
 
-/// What a helper process does.
+/// The entry point of a helper process.
 pub(crate) async fn play(role: &str, argument: Option<&str>) -> Result<()> {
     end_with_parent();
     match (role, argument) {
@@ -59,14 +59,14 @@ pub(crate) async fn play(role: &str, argument: Option<&str>) -> Result<()> {
     }
 }
 
-/// Says to whoever started this helper that it is ready.
+/// Reports to the parent process that this helper is ready.
 pub(crate) fn ready(line: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}")?;
     Ok(out.flush()?)
 }
 
-/// Its standard input ends when the process at the other end does, however that dies.
+/// Exits when standard input closes, which happens however the parent dies.
 fn end_with_parent() {
     std::thread::spawn(|| {
         let mut byte = [0];

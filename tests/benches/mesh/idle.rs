@@ -1,4 +1,4 @@
-//! What a node costs that has nothing to do.
+//! Measures the cost of an idle node.
 
 use std::fs;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::node::{Node, Site};
 use crate::places;
 use crate::report::Report;
 
-/// What a node does when it starts is over by then.
+/// Time for a node's startup work to finish.
 const REST: Duration = Duration::from_secs(10);
 
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
@@ -39,7 +39,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         );
     }
     drop(second);
-    // One that is built for a profiler has its symbols.
+    // A binary built for profiling includes symbols.
     let stripped = tempfile::NamedTempFile::new()?;
     let mut strip = std::process::Command::new("strip");
     anyhow::ensure!(

@@ -14,11 +14,11 @@ use crate::places;
 use crate::timed::Timed;
 
 pub(crate) const STREAM: &str = "bench";
-/// What it keeps.
+/// The subjects that the stream stores.
 const SUBJECTS: &str = "bench.>";
 const SUBJECT: &str = "bench.kept";
 
-/// Why there is no comparison with an older server.
+/// The reason why an older server is not compared.
 pub(crate) const NOT_SYNCED: &str = "this nats-server can't sync each message: 2.10 or later can";
 
 /// A stream, and a client.
@@ -48,7 +48,7 @@ impl JetStream {
         Ok(Self { context, synced, broker })
     }
 
-    /// `tasks` at once, each with `count` messages, one after the other.
+    /// Runs `tasks` concurrent tasks that each publish `count` messages in sequence.
     pub(crate) async fn publish(&self, tasks: u32, count: u32, body: &Bytes) -> Result<Timed> {
         let (clients, body) = (vec![self.context.clone(); tasks as usize], body.clone());
         let published = Timed::repeat(clients, count, move |context| {
@@ -61,7 +61,7 @@ impl JetStream {
         published.await
     }
 
-    /// Where another client finds it.
+    /// The server's address, for another client.
     pub(crate) fn address(&self) -> &str {
         &self.broker.address
     }

@@ -1,5 +1,5 @@
-//! Durable messages that two clients of JetStream pass to and fro: each is acknowledged to its publisher, given to the
-//! other one by a consumer, and acknowledged by that.
+//! Two JetStream clients pass durable messages back and forth. Each message is acknowledged to its publisher,
+//! delivered to the other client by a consumer, and acknowledged by that client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,26 +18,26 @@ use crate::jetstream::{JetStream, STREAM};
 use crate::threads::Threads;
 use crate::timed::Timed;
 
-/// The role of the process that answers.
+/// The role of the responding process.
 pub(crate) const RESPONDER: &str = "jetstream-responder";
 
-/// What subjects begin with; the lane stands behind it.
+/// The subject prefix, which the lane follows.
 const THERE: &str = "bench.there";
 const BACK: &str = "bench.back";
 
-/// How long a message may be away.
+/// Timeout of a message's round trip.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// One of the two clients, and the process of the other one.
 pub(crate) struct Rally {
     context: jetstream::Context,
-    /// Told when a message of its lane has come back.
+    /// Notified when a message of the lane has returned.
     lanes: Arc<[Notify]>,
     _responder: Helper,
 }
 
 impl Rally {
-    /// With so many lanes at the most.
+    /// Starts both clients, with at most `lanes` lanes.
     pub(crate) async fn start(stream: &JetStream, lanes: u32) -> Result<Self> {
         let responder = Helper::start(RESPONDER, Threads::PerCore, Some(stream.address()))?;
         let context = stream.context.clone();
@@ -56,7 +56,7 @@ impl Rally {
         Ok(Self { context, lanes, _responder: responder })
     }
 
-    /// On so many lanes at once, each so many messages there and as many back.
+    /// Passes `times` messages in each direction on each of `lanes` concurrent lanes.
     pub(crate) async fn pass(&self, lanes: u32, times: u32, body: &Bytes) -> Result<Timed> {
         let clients: Vec<_> = (0..lanes).map(|lane| (self.context.clone(), lane)).collect();
         let (told, body) = (self.lanes.clone(), body.clone());
@@ -72,7 +72,7 @@ impl Rally {
     }
 }
 
-/// The other one's process.
+/// The responder's process.
 pub(crate) async fn respond(address: &str) -> Result<()> {
     let context = jetstream::new(async_nats::connect(address).await?);
     let mut messages = subscribe(&context, THERE).await?;

@@ -1,4 +1,4 @@
-//! What a client in a process of its own does: one operation, again and again, on a server of somebody else's.
+//! A job for a client process: repeats one operation on a third-party server.
 
 use anyhow::{Context as _, Result};
 use futures::future::BoxFuture;
@@ -7,27 +7,27 @@ use crate::helper::{self, Helper};
 use crate::threads::Threads;
 use crate::timed::Timed;
 
-/// Before it is measured, this part of it is done to warm up.
+/// The warm-up runs this fraction (1/n) of the job.
 const WARM_UP: u32 = 10;
 
 pub(crate) struct Job<'a> {
     pub(crate) server: &'a str,
     pub(crate) operation: &'a str,
-    /// So many at once.
+    /// Number of concurrent tasks.
     pub(crate) tasks: u32,
-    /// Each so often.
+    /// Repetitions per task.
     pub(crate) times: u32,
 }
 
 impl<'a> Job<'a> {
-    /// Has a new process do it, in this role.
+    /// Runs the job in a new process with this role.
     pub(crate) fn give(&self, role: &str) -> Result<Timed> {
         let Self { server, operation, tasks, times } = self;
         let text = format!("{operation} {tasks} {times} {server}");
         Helper::start(role, Threads::PerCore, Some(&text))?.said.parse()
     }
 
-    /// What [`Job::give`] has told this process.
+    /// Parses the job that [`Job::give`] passed to this process.
     pub(crate) fn read(text: &'a str) -> Result<Self> {
         let mut words = text.splitn(4, ' ');
         let mut word = || words.next().context("a job is an operation, two numbers and a server");
@@ -35,7 +35,7 @@ impl<'a> Job<'a> {
         Ok(Self { server: word()?, operation, tasks, times })
     }
 
-    /// Does it with a client for each task, and says how long it took.
+    /// Runs the job with one client per task, and prints the timings.
     pub(crate) async fn work<C, F>(&self, clients: Vec<C>, operation: F) -> Result<()>
     where
         C: Clone + Send + 'static,

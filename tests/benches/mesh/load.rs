@@ -1,4 +1,4 @@
-//! A client that asks as fast as it is answered.
+//! A closed-loop HTTP load generator.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::statistics::{nanos_since, rate};
 
-/// What every answer must be.
+/// The expected body of every response.
 const EXPECTED: &[u8] = b"hello\n";
 
 /// Requests per second, and the nanoseconds of each.
@@ -21,7 +21,7 @@ pub(crate) struct Load {
     pub(crate) times: Vec<u64>,
 }
 
-/// `connections` that are kept alive, one request at a time on each, for `time`.
+/// Sends requests for `time` over `connections` keep-alive connections, one request at a time on each.
 pub(crate) async fn put(server: SocketAddr, connections: usize, time: Duration) -> Result<Load> {
     let begun = Instant::now();
     let end = begun + time;

@@ -1,4 +1,4 @@
-//! What was measured on.
+//! Describes the machine on which the benchmark runs.
 
 use std::fmt;
 use std::fs;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use wattle_tests::servers::Postgres;
 
-/// A machine in words. What can't be found out is left out.
+/// A description of the machine. Unknown details are omitted.
 pub(crate) struct Machine {
     pub(crate) date: String,
     cpu: String,
@@ -14,9 +14,9 @@ pub(crate) struct Machine {
     memory: String,
     kernel: String,
     rustc: String,
-    /// The versions of the servers that are compared with.
+    /// The versions of the baseline servers.
     servers: Vec<String>,
-    /// How many tasks wanted to run when the measurement began.
+    /// The load average when the measurement began.
     load: String,
 }
 
@@ -50,7 +50,7 @@ fn servers() -> Vec<String> {
     let postgres = Postgres::programs().map(|folder| folder.join("postgres").display().to_string());
     let programs = [crate::nats::server(), Some("redis-server".into()), postgres];
     let versions = programs.into_iter().flatten().filter_map(|it| said_by(&it, &["--version"]));
-    // Redis goes on with how it was built.
+    // Redis appends build details to its version.
     versions.map(|said| said.split(" sha=").next().unwrap_or(&said).to_owned()).collect()
 }
 

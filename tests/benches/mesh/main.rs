@@ -1,8 +1,8 @@
-//! Wattle beside others, in one run: `cargo xtask bench`.
+//! Benchmarks of Wattle and its baselines in one run: `cargo xtask bench`.
 //!
-//! Every comparison alternates between the two sides in rounds and takes medians, because what a
-//! machine can do changes while it is measured. Nothing here fails because something is slow: a
-//! full run writes its results into `docs/performance.md`.
+//! Every comparison alternates between the two sides in rounds and takes medians, because a machine's
+//! performance varies during a run. Slow results never fail the run. A full run writes its results into
+//! `docs/performance.md`.
 
 mod across;
 mod adapters;

@@ -1,7 +1,7 @@
-//! Messages from component to component on two nodes, beside NATS and JetStream.
+//! Messages between components on two nodes, compared with NATS and JetStream.
 //!
-//! Two subscribers pass them to and fro: who handles one publishes the next. So nobody publishes faster than is
-//! handled, and none is lost on either side.
+//! Two subscribers pass messages back and forth: each handler publishes the next. So publishing never outpaces
+//! handling, and no message is lost on either side.
 
 use std::cell::Cell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -38,13 +38,13 @@ subjects = ["bench.there.*"]
 group = "there"
 "#;
 
-/// Messages under way at once where it is not one.
+/// Number of messages in flight in the concurrent measurements.
 const LANES: u32 = 64;
 
 /// Bytes in a message, as the guest publishes them.
 const PAYLOAD: usize = 100;
 
-/// What is compared, whether it is durable, on how many lanes, and how many messages each has in a round.
+/// Each row's label, durability, number of lanes, messages per lane and round, and target.
 const ROWS: [(&str, bool, u32, u32, Target); 4] = [
     ("live message, one at a time, until it is handled (NATS)", false, 1, 4_000, AT_MOST),
     ("live messages per second, 64 at once (NATS)", false, LANES, 1_000, AT_LEAST),
@@ -88,7 +88,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         let messages = options.pick(messages, messages / 10);
         let theirs = async || match (is_durable, &live, &durable) {
             (false, Some(nats), _) => {
-                // A request and its answer are two messages.
+                // A request and its response are two messages.
                 let all = nats.in_flight(lanes, messages / 2, &body).await?;
                 Ok(Some(Timed::together(lanes * messages, all)))
             }
@@ -105,13 +105,13 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 /// The two components.
 struct Subscribers<'a> {
     node: &'a Node,
-    /// How often they have been asked.
+    /// Number of runs so far.
     run: Cell<u32>,
 }
 
 impl Subscribers<'_> {
-    /// On so many lanes at once so many messages, each when the one before was handled. The last one of a lane is
-    /// stamped by its handler, whose clock is this machine's.
+    /// Passes `messages` sequential messages on each of `lanes` concurrent lanes. The handler of a lane's last
+    /// message timestamps it with this machine's clock.
     async fn pass(&self, lanes: u32, messages: u32, durable: bool) -> Result<Timed> {
         let run = self.run.replace(self.run.get() + 1);
         let begun = SystemTime::now();

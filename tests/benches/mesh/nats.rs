@@ -15,12 +15,12 @@ use crate::helper::{self, Helper};
 use crate::statistics::nanos_since;
 use crate::threads::{Threads, Workshop};
 
-/// The role of the process that answers.
+/// The role of the responding process.
 pub(crate) const RESPONDER: &str = "nats-responder";
 
 const SUBJECT: &str = "bench.echo";
 
-/// How long the broker may take to listen.
+/// Timeout for the broker to start listening.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A responder and a client at a broker.
@@ -39,7 +39,7 @@ impl Nats {
         Ok(Self { client, workshop, _responder: responder })
     }
 
-    /// `calls` requests, one after the other: the nanoseconds of each.
+    /// Makes `calls` sequential requests, and returns the nanoseconds of each.
     pub(crate) async fn one_in_flight(&self, calls: u32, payload: &Bytes) -> Result<Vec<u64>> {
         let (client, payload) = (self.client.clone(), payload.clone());
         let requests = async move {
@@ -54,7 +54,7 @@ impl Nats {
         self.workshop.run(requests).await
     }
 
-    /// `tasks` at once, each with `calls` requests, one after the other: how long all of it took.
+    /// Runs `tasks` concurrent tasks of `calls` sequential requests each, and returns the total time.
     pub(crate) async fn in_flight(
         &self,
         tasks: u32,
@@ -96,14 +96,14 @@ pub(crate) async fn respond(address: &str) -> Result<()> {
     Ok(())
 }
 
-/// What stands in the place of its figures where there is none.
+/// The text shown instead of its results if the server is missing.
 pub(crate) const MISSING: &str = "not there: `cargo xtask setup` installs nats-server";
 
-/// Says which `nats-server` is taken, where that is not the one of the system.
+/// The environment variable that overrides the system's `nats-server`.
 pub(crate) const SERVER: &str = "WATTLE_NATS_SERVER";
 
-/// Where `nats-server` is: where [`SERVER`] says, else where it is installed, if it is. Debian has
-/// it where only an administrator looks.
+/// Finds `nats-server`: in [`SERVER`], or else where it is installed. Debian installs it outside a normal
+/// user's `PATH`.
 pub(crate) fn server() -> Option<String> {
     if let Some(server) = std::env::var_os(SERVER).filter(|server| !server.is_empty()) {
         return Some(server.to_string_lossy().into_owned());
@@ -130,7 +130,7 @@ impl Broker {
         Self::start_at(server, folder, &[])
     }
 
-    /// The same with more flags, in a folder of one's own.
+    /// Starts a broker with extra flags in the given folder.
     pub(crate) fn start_at(server: &str, folder: TempDir, flags: &[OsString]) -> Result<Self> {
         let process = Command::new(server)
             .args(flags)
@@ -166,7 +166,7 @@ impl Drop for Broker {
     }
 }
 
-/// The first address that the broker says it listens on.
+/// The first listening address in the broker's ports file.
 fn address(ports: &Path) -> Option<String> {
     let text = fs::read_to_string(ports).ok()?;
     let value: serde_json::Value = serde_json::from_str(&text).ok()?;

@@ -17,7 +17,7 @@ use tokio::net::UnixStream;
 
 use crate::places;
 
-/// How long a node may take for anything that is not measured.
+/// Timeout of every node operation that is not measured.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A mesh with a publisher that its nodes trust, in a temporary folder.
@@ -32,7 +32,7 @@ impl Site {
         Self::at(tempfile::Builder::new().prefix("wattle-bench-").tempdir()?)
     }
 
-    /// The same, in a folder of one's own.
+    /// Creates a site in the given folder.
     pub(crate) fn at(folder: TempDir) -> Result<Self> {
         let wattle = places::wattle()?;
         let at = |name| folder.path().join(name);
@@ -47,7 +47,7 @@ impl Site {
         self.start_with(name, if http { &["--http", "127.0.0.1:0"] } else { &[] }).await
     }
 
-    /// The same with these flags.
+    /// Starts a node with these flags.
     pub(crate) async fn start_with(&self, name: &str, flags: &[&str]) -> Result<Node> {
         let data = self.folder.path().join(name);
         let log = data.with_extension("log");
@@ -88,7 +88,7 @@ impl Site {
         Ok(())
     }
 
-    /// Where a guest is that was signed for an app.
+    /// The path of a guest that was signed for an app.
     pub(crate) fn signed(&self, guest: &str) -> PathBuf {
         self.folder.path().join(guest).with_extension("wasm")
     }
@@ -115,7 +115,7 @@ impl Node {
         self.process.id()
     }
 
-    /// How long its threads have computed, of all that run.
+    /// The CPU time of all its threads.
     pub(crate) fn cpu(&self) -> Result<Duration> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.process_id()))
             .context("the node is gone")?;
@@ -147,7 +147,7 @@ impl Node {
         .await
     }
 
-    /// Where it serves HTTP.
+    /// The address of its HTTP gateway.
     pub(crate) async fn http(&self) -> Result<std::net::SocketAddr> {
         let reply = self.get("/v1/nodes").await?;
         let nodes = reply.get("nodes").and_then(Value::as_array).context("no list of nodes")?;
@@ -175,7 +175,7 @@ impl Node {
         result.map(Into::into).with_context(|| format!("no result in {reply}"))
     }
 
-    /// The same, again and again until it works: an app needs a moment to start.
+    /// Retries a call until it succeeds, since an app needs a moment to start.
     pub(crate) async fn call_when_ready(
         &self,
         target: &str,
@@ -240,7 +240,7 @@ impl Drop for Node {
     }
 }
 
-/// What no waiting mends.
+/// A permanent error, which is not retried.
 #[derive(Debug)]
 struct Ended(String);
 
@@ -252,7 +252,7 @@ impl std::fmt::Display for Ended {
 
 impl std::error::Error for Ended {}
 
-/// Tries until it works.
+/// Retries `attempt` until it succeeds.
 pub(crate) async fn wait(what: &str, mut attempt: impl AsyncFnMut() -> Result<()>) -> Result<()> {
     let begun = Instant::now();
     loop {
@@ -267,7 +267,7 @@ pub(crate) async fn wait(what: &str, mut attempt: impl AsyncFnMut() -> Result<()
     }
 }
 
-/// Runs a verb of `wattle`, and gives back what it printed.
+/// Runs a `wattle` command, and returns its output.
 fn run(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output()?;
     if !output.status.success() {

@@ -1,4 +1,4 @@
-//! What surrounds an actor that runs in the benchmark itself and not in a node.
+//! The host environment of an actor that runs in the benchmark process instead of a node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use wattle_runtime::{
 
 use crate::places;
 
-/// A guest as an actor whose calls all go where `resolve` says.
+/// Loads a guest as an actor whose calls are routed by `resolve`.
 pub(crate) fn actor<F>(
     engine: &Engine,
     guest: &str,
@@ -39,7 +39,7 @@ where
     Ok(Actor::new(component, config, Arc::new(Links(Arc::new(resolve))))?)
 }
 
-/// A call by a person who has half a minute.
+/// The context of an operator's call with a 30-second timeout.
 pub(crate) fn context() -> CallContext {
     CallContext::new(Source::Operator, Instant::now() + Duration::from_secs(30))
 }

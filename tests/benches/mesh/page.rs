@@ -1,4 +1,4 @@
-//! The page of `wattle ui`: how soon it shows the mesh, and what it is sent while nothing happens.
+//! The dashboard (`wattle ui`): the time until it shows the mesh, and its idle traffic.
 
 use anyhow::{Context as _, Result};
 use wattle_tests::browser::{self, Browser};
@@ -18,7 +18,7 @@ const PAINTED: &str = "new Promise((done) => requestAnimationFrame(() => setTime
     new PerformanceObserver((list) => done(list.getEntries().at(-1).startTime))
         .observe({ type: 'largest-contentful-paint', buffered: true }), 200)))";
 
-/// The bytes that come in a second, after the first line.
+/// The bytes received per second, after the first line.
 const SENT: &str = "(async () => {
     const { follow } = await import('./api.js');
     let bytes;
@@ -27,7 +27,7 @@ const SENT: &str = "(async () => {
     return bytes / 10;
 })()";
 
-/// The milliseconds from one frame to the next that 99 of 100 frames keep, in five seconds.
+/// The 99th percentile of the frame time over five seconds, in milliseconds.
 const FRAME: &str = "(async () => {
     const times = [];
     const frame = () => new Promise(requestAnimationFrame);

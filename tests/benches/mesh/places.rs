@@ -1,4 +1,4 @@
-//! Where things are.
+//! Paths that the benchmark uses.
 
 use std::env;
 use std::fs;
@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use tempfile::TempDir;
 
-/// The top of the repository.
+/// The root of the repository.
 pub(crate) fn root() -> PathBuf {
-    // Cargo says at run time where the package is now; the compiled-in place is for a binary started by hand.
+    // Cargo provides the package's current path at run time. The compiled-in path is for a binary started by hand.
     let package = env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
     package.parent().map_or_else(|| package.clone(), Path::to_path_buf)
 }
 
-/// A folder on the disk that the repository is on: what is for temporary files may be in memory.
+/// A folder on the repository's disk, since the temporary folder may be in memory.
 pub(crate) fn on_disk(name: &str) -> Result<TempDir> {
     let (prefix, parent) = (format!("bench-{name}-"), root().join("target"));
     let made = tempfile::Builder::new().prefix(&prefix).tempdir_in(&parent);

@@ -10,7 +10,7 @@ const INSTANCES: u32 = 1_000;
 
 const TABLE_KEEP_RESIDENT: usize = 256 << 10;
 
-/// Ticks after which a store is interrupted. Nothing ticks here, but the code looks.
+/// The epoch deadline of a store. The epoch never advances here, but the compiled code still checks it.
 pub(crate) const NEVER: u64 = 1 << 60;
 
 pub(crate) fn make() -> Result<wasmtime::Engine> {
@@ -47,7 +47,7 @@ pub(crate) fn make() -> Result<wasmtime::Engine> {
     wasmtime::Engine::new(&config)
 }
 
-/// What wasmtime says went wrong, for whoever does not speak wasmtime.
+/// Converts a wasmtime error to an `anyhow` error.
 pub(crate) fn failure(error: wasmtime::Error) -> anyhow::Error {
     anyhow::anyhow!("wasmtime: {error:#}")
 }

@@ -94,7 +94,7 @@ impl Server {
     }
 }
 
-/// What the guest of one request has.
+/// The guest's state for one request.
 struct State {
     wasi: WasiCtx,
     http: WasiHttpCtx,
@@ -114,7 +114,7 @@ impl WasiHttpView for State {
     }
 }
 
-/// Requests out are not needed here, and would bring another library for transport security.
+/// Outgoing requests are not needed here, and would pull in another TLS library.
 struct NoWay;
 
 type Sent = Result<(Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>), Error>;

@@ -1,4 +1,4 @@
-//! A client of PostgreSQL that knows no mesh.
+//! A direct PostgreSQL client, without a mesh.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS bench (id bigint PRIMARY KEY, va
         ON CONFLICT DO NOTHING;
     ANALYZE bench";
 
-/// As many as a node opens when nothing else is set.
+/// The default size of a node's connection pool.
 const CONNECTIONS: u32 = 10;
 
-/// Makes the table.
+/// Creates and fills the table.
 pub(crate) async fn fill(server: &str) -> Result<()> {
     Ok(connect(server).await?.batch_execute(TABLE).await?)
 }

@@ -13,10 +13,10 @@ use crate::helper;
 
 const NAME: &str = "localhost";
 
-/// While the others have their turns, which may take longer than quinn keeps a silent connection.
+/// Keeps the connection open during the other baselines' turns, which may exceed quinn's idle timeout.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Connects to a server that said this. The connection needs its endpoint.
+/// Connects to the server that printed `said`. The endpoint must outlive the connection.
 pub(crate) async fn connect(said: &str) -> Result<(Connection, Endpoint)> {
     let (port, certificate) = said.split_once(' ').context("the server said nothing")?;
     let mut roots = RootCertStore::empty();
@@ -32,7 +32,7 @@ pub(crate) async fn connect(said: &str) -> Result<(Connection, Endpoint)> {
     Ok((connection, endpoint))
 }
 
-/// The server's process: says where it is, and takes the first connection.
+/// The server's process: prints its address, and accepts the first connection.
 pub(crate) async fn accept() -> Result<(Connection, Endpoint)> {
     let made = rcgen::generate_simple_self_signed(vec![NAME.into()])?;
     let certificate = made.cert.der().clone();

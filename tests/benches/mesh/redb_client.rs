@@ -26,8 +26,8 @@ impl Redb {
         Ok(Self { database: Database::create(folder.path().join("db"))?, _folder: folder })
     }
 
-    /// Reads, or writes and waits for the disk: each so many times in a transaction of its own, as a node does when
-    /// nobody else asks.
+    /// Performs `times` reads or durable writes, each in its own transaction, as a node does without
+    /// concurrent requests.
     pub(crate) fn repeat(&self, operation: &str, times: u32) -> Result<Timed> {
         let operation = if operation == "read" { Self::read } else { Self::write };
         let begun = Instant::now();

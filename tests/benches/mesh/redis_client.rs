@@ -1,4 +1,4 @@
-//! A client of Redis that knows no mesh.
+//! A direct Redis client, without a mesh.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::job::Job;
 /// The role of its process.
 pub(crate) const CLIENT: &str = "redis-client";
 
-/// How long an answer may take: the disk may be slow.
+/// The response timeout, which allows for a slow disk.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 const VALUE: [u8; 100] = [b'x'; 100];
@@ -25,7 +25,7 @@ pub(crate) async fn work(job: &str) -> Result<()> {
     let mut clients = Vec::new();
     for task in 0..job.tasks {
         let (mut connection, key) = (connection.clone(), format!("key-{task}"));
-        // What is read is there.
+        // Write the key first, so that reads find it.
         write(&mut connection, &key).await?;
         clients.push((connection, key));
     }

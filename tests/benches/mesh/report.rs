@@ -1,4 +1,4 @@
-//! What was found, as tables.
+//! Formats the results as tables.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -8,33 +8,33 @@ use anyhow::{Context as _, Result};
 
 use crate::machine::{self, Machine};
 
-/// Everything that one run found.
+/// All results of one run.
 #[derive(Default)]
 pub(crate) struct Report {
     comparisons: Vec<Comparison>,
     figures: Vec<(String, String)>,
 }
 
-/// One thing, done by Wattle and by another.
+/// One operation, measured on Wattle and on a baseline.
 pub(crate) struct Comparison {
     pub(crate) what: &'static str,
     pub(crate) ours: String,
-    /// Nothing where the other is not there to be measured: the text says why.
+    /// The baseline's result, or the reason why it could not be measured.
     pub(crate) theirs: String,
-    /// Ours through theirs; for [`Target::MoreAtMost`], how many microseconds ours takes more; for
-    /// [`Target::Within`], how many it takes.
+    /// The ratio of ours to theirs. For [`Target::MoreAtMost`], our extra microseconds; for
+    /// [`Target::Within`], our total microseconds.
     pub(crate) found: Option<f64>,
     pub(crate) target: Target,
 }
 
 impl Comparison {
-    /// One that can't be made here, and why.
+    /// A comparison that can't be made on this machine, with the reason.
     pub(crate) fn missing(what: &'static str, target: Target, why: &str) -> Self {
         Self { what, ours: "-".into(), theirs: why.into(), found: None, target }
     }
 }
 
-/// What shall be found.
+/// The target of a comparison.
 #[derive(Clone, Copy)]
 pub(crate) enum Target {
     AtMost(f64),

@@ -1,4 +1,4 @@
-//! A component that calls another one on the same node, beside both composed ahead of time.
+//! Calls between components on the same node, compared with ahead-of-time composition.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,7 +17,7 @@ use crate::statistics::{median, micros};
 
 const PAYLOAD: usize = 100;
 
-/// Calls out of one call, to see what each costs once everything is there.
+/// Number of inner calls per outer call, to measure their cost once warm.
 const INNER: u32 = 5_000;
 
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
@@ -64,10 +64,10 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 
 /// Two components, one of which calls the other.
 trait Chain: Send + Sync + 'static {
-    /// One call out of one call.
+    /// Makes one outer call with one inner call.
     fn relay(&self) -> impl Future<Output = Result<()>> + Send;
 
-    /// So many calls out of one call.
+    /// Makes one outer call with `calls` inner calls.
     fn many(&self, calls: u32) -> impl Future<Output = Result<()>> + Send;
 }
 

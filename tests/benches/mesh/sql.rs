@@ -1,4 +1,4 @@
-//! A row of a PostgreSQL server by its key, beside `tokio-postgres`.
+//! PostgreSQL point queries, compared with `tokio-postgres`.
 
 use anyhow::Result;
 use wattle_tests::servers::Postgres;
@@ -21,11 +21,11 @@ const MISSING: &str = "not there: `cargo xtask setup` installs PostgreSQL";
 /// Queries that are compared.
 struct Row {
     what: &'static str,
-    /// On both sides.
+    /// Whether both sides use prepared statements.
     is_prepared: bool,
-    /// So many at once.
+    /// Number of concurrent tasks.
     tasks: u32,
-    /// Each so often in a round.
+    /// Repetitions per task and round.
     times: u32,
     target: Target,
 }
@@ -76,7 +76,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     Ok(())
 }
 
-/// A node with a component that asks the server, over connections that keep so many statements `prepared`.
+/// Starts a node with a component that queries the server, over connections that cache `prepared` statements.
 async fn asker(site: &Site, url: &str, prepared: u32) -> Result<Node> {
     let node = site.start("a", false).await?;
     let database = format!(

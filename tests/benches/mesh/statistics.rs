@@ -1,4 +1,4 @@
-//! Percentiles, medians, and how they are written.
+//! Percentiles, medians and their formatting.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ pub(crate) fn percentile(values: &mut [u64], of: f64) -> u64 {
     values.get(at).copied().unwrap_or(0)
 }
 
-/// The middle of `values`; 0 where there are none.
+/// The median of `values`, or 0 if there are none.
 pub(crate) fn median(values: &[f64]) -> f64 {
     let mut values = values.to_vec();
     values.sort_unstable_by(f64::total_cmp);
@@ -35,7 +35,7 @@ impl Latencies {
         self.p99.push(percentile(&mut nanos, 0.99) as f64);
     }
 
-    /// The median over the rounds of each round's half-way value.
+    /// The median of the rounds' medians.
     pub(crate) fn p50(&self) -> f64 {
         median(&self.p50)
     }
@@ -60,7 +60,7 @@ pub(crate) fn micros(nanos: f64) -> String {
     }
 }
 
-/// Events in a second, of `count` in `time`.
+/// The rate per second of `count` events in `time`.
 pub(crate) fn rate(count: u64, time: Duration) -> f64 {
     count as f64 / time.as_secs_f64().max(1e-9)
 }

@@ -1,4 +1,4 @@
-//! Key-value stores: on another node and outside of the mesh, beside Redis; on the component's node, beside redb.
+//! Key-value stores: remote and external ones compared with Redis, and local ones compared with redb.
 
 use anyhow::Result;
 use tempfile::TempDir;
@@ -33,7 +33,7 @@ const MISSING: &str = "not there: `cargo xtask setup` installs redis-server";
 struct Row {
     what: &'static str,
     operation: &'static str,
-    /// So many at once.
+    /// Number of concurrent tasks.
     tasks: u32,
     target: Target,
 }
@@ -42,7 +42,7 @@ const fn row(what: &'static str, operation: &'static str, tasks: u32, target: Ta
     Row { what, operation, tasks, target }
 }
 
-/// Beside Redis over TCP.
+/// Compared with Redis over TCP.
 const ON_ANOTHER_NODE: [Row; 4] = [
     row("value read from another node, p50 (Redis)", "read", 1, Target::AtMost(1.0)),
     row("value written to another node, p50 (Redis)", "write", 1, Target::AtMost(1.0)),
@@ -50,7 +50,7 @@ const ON_ANOTHER_NODE: [Row; 4] = [
     row("writes to another node per second, 64 at once (Redis)", "write", 64, Target::AtLeast(1.5)),
 ];
 
-/// On the same Redis, beside a program that uses it directly.
+/// Compared with a direct client of the same Redis.
 const OUTSIDE: [Row; 4] = [
     row("value read on Redis, p50 (the crate `redis`)", "read", 1, Target::AtMost(1.2)),
     row("value written on Redis, p50 (the crate `redis`)", "write", 1, Target::AtMost(1.2)),
@@ -58,7 +58,7 @@ const OUTSIDE: [Row; 4] = [
     row("writes on Redis per second, 64 at once (`redis`)", "write", 64, Target::AtLeast(0.8)),
 ];
 
-/// Beside the database in which a node keeps them.
+/// Compared with the database in which a node keeps its stores.
 const ON_THE_SAME_NODE: [Row; 2] = [
     row("value read on the same node, p50 (redb directly)", "read", 1, Target::MoreAtMost(5.0)),
     row("value written on the same node, p50 (redb directly)", "write", 1, Target::MoreAtMost(5.0)),
@@ -85,7 +85,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     }
     site.apply(&node, &guest_client::app(&clients, &providers), &[GUEST])?;
     for client in &clients {
-        // What is read later.
+        // Write the values that are read later.
         for task in 0..64 {
             let component = format!("bench/{}", client.name);
             node.call_when_ready(&component, "write", &format!("\"key-{task}\", 1")).await?;
@@ -113,7 +113,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 struct Sides<'a> {
     options: &'a Options,
     node: &'a Node,
-    /// Where Redis is, if it is there.
+    /// The Redis server, if it is installed.
     server: Option<&'a str>,
 }
 
@@ -122,7 +122,7 @@ impl Sides<'_> {
         self.options.pick(8, 2)
     }
 
-    /// So often each task does it in a round. What is written waits for the disk.
+    /// Repetitions per task and round. Writes wait for the disk.
     fn times(&self, row: &Row) -> u32 {
         let full = match (row.operation, row.tasks) {
             ("read", 1) => 2_000,
@@ -157,7 +157,7 @@ impl Sides<'_> {
     }
 }
 
-/// A server that has what it acknowledges on the disk, as a node does.
+/// A Redis server that syncs each write before acknowledging it, as a node does.
 struct Redis {
     url: String,
     _process: Process,

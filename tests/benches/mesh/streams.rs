@@ -1,4 +1,4 @@
-//! Bodies over plain quinn: a stream for each, which comes back while it is still being sent.
+//! Bodies over plain quinn: one stream each, echoed while it is still being sent.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -9,13 +9,13 @@ use crate::quic;
 use crate::threads::Threads;
 use crate::timed::Timed;
 
-/// The role of the process that answers.
+/// The role of the responding process.
 pub(crate) const SERVER: &str = "stream-server";
 
-/// How much is read at once.
+/// The size of a read, in bytes.
 const READ: usize = 64 << 10;
 
-/// A client and the process that gives everything back.
+/// A client and its echo server process.
 pub(crate) struct Streams {
     connection: Connection,
     _endpoint: Endpoint,
@@ -29,7 +29,7 @@ impl Streams {
         Ok(Self { connection, _endpoint: endpoint, _server: server })
     }
 
-    /// `tasks` at once, each with so many bodies, one after the other.
+    /// Runs `tasks` concurrent tasks that each send `times` bodies in sequence.
     pub(crate) async fn send(&self, tasks: u32, times: u32, body: &Bytes) -> Result<Timed> {
         let (clients, body) = (vec![self.connection.clone(); tasks as usize], body.clone());
         let sent = Timed::repeat(clients, times, move |connection| {

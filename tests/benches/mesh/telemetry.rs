@@ -1,4 +1,4 @@
-//! What it costs to trace one request of a hundred.
+//! Measures the cost of tracing one request in a hundred.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -27,12 +27,12 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     eprintln!("telemetry");
     let collector = format!("http://{}", collector().await?);
     let flags = ["--otlp", &collector, "--trace-sample", "1%"];
-    // Two equal processes differ by more than is looked for, and a machine does from second to second: so many pairs of
-    // them, each in short turns.
+    // The noise between identical processes, and over time, exceeds the effect. So use many pairs, each in
+    // short turns.
     let (pairs, turns) = options.pick((24, 12), (1, 2));
     let [mut ours, mut theirs, mut ratios] = [const { Vec::new() }; 3];
     for pair in 0..pairs {
-        // Neither is always the one that starts first.
+        // Alternate which one starts first.
         let (on, off) = if pair % 2 == 0 {
             rates([&flags, &[]], turns).await.map(|[on, off]| (on, off))?
         } else {
@@ -76,7 +76,7 @@ async fn rates(flags: [&[&str]; 2], turns: u32) -> Result<[f64; 2]> {
     Ok(rates.map(|rates| median(&rates)))
 }
 
-/// One that takes everything, and keeps nothing.
+/// Starts a collector that accepts and discards everything.
 async fn collector() -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;

@@ -1,4 +1,4 @@
-//! The runtimes that the other sides work on.
+//! The runtimes of the baselines.
 
 use std::thread;
 
@@ -6,10 +6,10 @@ use anyhow::Result;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
-/// How many threads a side works with.
+/// The number of threads that a baseline uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Threads {
-    /// One for each core: what `#[tokio::main]` makes, and a node.
+    /// One per core, as with `#[tokio::main]` and in a node.
     PerCore,
     /// One: fewer threads to wake, where there is little to compute.
     One,
@@ -27,7 +27,7 @@ impl Threads {
         }
     }
 
-    /// What [`Threads::word`] gave.
+    /// The inverse of [`Threads::word`].
     pub(crate) fn from_word(word: &str) -> Option<Self> {
         [Self::PerCore, Self::One].into_iter().find(|threads| threads.word() == word)
     }
@@ -41,10 +41,10 @@ impl Threads {
     }
 }
 
-/// Where a client's tasks run: beside everything else, or on a thread of their own.
+/// The executor of a client's tasks: the shared runtime, or a dedicated thread.
 pub(crate) struct Workshop {
     handle: Handle,
-    /// Dropped, it ends the thread.
+    /// Dropping this ends the thread.
     _stop: Option<oneshot::Sender<()>>,
 }
 
@@ -62,7 +62,7 @@ impl Workshop {
         Ok(Self { handle, _stop: Some(stop) })
     }
 
-    /// Does it there.
+    /// Runs the work on this executor.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,

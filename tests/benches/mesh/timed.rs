@@ -1,4 +1,4 @@
-//! What is done again and again: how long it takes on each of two sides, and how they compare.
+//! Times repeated operations on two sides, and compares them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,20 +13,20 @@ use crate::statistics::{Latencies, grouped, median, micros, nanos_since, rate};
 
 /// One round of one side.
 pub(crate) struct Timed {
-    /// How long all of it took.
+    /// The total time.
     pub(crate) all: Duration,
     /// The nanoseconds of each operation.
     pub(crate) each: Vec<u64>,
 }
 
 impl Timed {
-    /// Of `count` operations only all of them together were measured: each counts with their mean.
+    /// Creates a round from the total time of `count` operations, each of which counts with the mean.
     pub(crate) fn together(count: u32, all: Duration) -> Self {
         let mean = all.as_nanos() / u128::from(count.max(1));
         Self { all, each: vec![u64::try_from(mean).unwrap_or(u64::MAX); count as usize] }
     }
 
-    /// Calls `function` of a component `tasks` times at once. Each gives back a list of nanoseconds, or an error.
+    /// Makes `tasks` concurrent calls of a component's `function`. Each returns a list of nanoseconds, or an error.
     pub(crate) async fn calls(
         node: &Node,
         component: &str,
@@ -52,7 +52,7 @@ impl Timed {
         Ok(Self { all, each })
     }
 
-    /// Lets all `clients` do something at once, each so many times, one after the other.
+    /// Runs all `clients` concurrently, each repeating `operation` `times` times.
     pub(crate) async fn repeat<C, F>(clients: Vec<C>, times: u32, operation: F) -> Result<Self>
     where
         C: Send + 'static,
@@ -79,7 +79,7 @@ impl Timed {
     }
 }
 
-/// For whoever has it measured in another process.
+/// The format in which a helper process reports its timings.
 impl fmt::Display for Timed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.all.as_nanos())?;
@@ -97,7 +97,7 @@ impl FromStr for Timed {
     }
 }
 
-/// What one side took, round after round.
+/// The timings of one side over all rounds.
 #[derive(Default)]
 pub(crate) struct Rounds {
     rates: Vec<f64>,
@@ -120,7 +120,7 @@ impl Rounds {
     }
 }
 
-/// Both sides in turns, ours first. The other may not be there. The first round only warms up.
+/// Runs both sides alternately, ours first. The baseline may be missing. The first round only warms up.
 pub(crate) async fn in_turns(
     rounds: u32,
     ours: impl AsyncFn() -> Result<Timed>,
@@ -137,8 +137,7 @@ pub(crate) async fn in_turns(
     Ok([our_rounds, their_rounds])
 }
 
-/// Compares rates where there is a least that ours shall be, else the times of one operation. `missing` says why the
-/// other side may not be there.
+/// Compares rates if the target is a minimum, and latencies otherwise. `missing` explains a missing baseline.
 pub(crate) fn compared(
     what: &'static str,
     [ours, theirs]: &[Rounds; 2],

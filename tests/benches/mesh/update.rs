@@ -1,4 +1,4 @@
-//! What clients notice of an update.
+//! Measures the effect of an update on clients.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::report::{Comparison, Report, Target};
 use crate::statistics::{Latencies, grouped, median, micros};
 use crate::{load, places};
 
-/// The clients look so often whether the update is over.
+/// The interval at which clients check whether the update is over.
 const SLICE: Duration = Duration::from_millis(250);
 
 const APP: &str = r#"app = "bench"
@@ -60,7 +60,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         found: Some(during.p99() / at_rest.p99()),
         target: Target::AtMost(1.2),
     });
-    // One that fails ends the measurement.
+    // A failed request ends the measurement.
     let figure =
         format!("{:.1} s; none of {} requests failed", median(&seconds), grouped(requests as f64));
     report.print("an update of two nodes under that load", figure);

@@ -1,5 +1,5 @@
-// Runs before the page's own scripts, and has each summary that they read be one of 200 nodes and 1,000 components. A load
-// changes ten times a second, where a real mesh has something new once a second at most.
+// Runs before the dashboard's scripts, and replaces each summary with one of 200 nodes and 1,000 components. A
+// load changes ten times a second, while a real mesh sends at most one update a second.
 {
   const real = fetch;
   const numbers = (count) => [...Array(count).keys()];

@@ -78,7 +78,7 @@ async fn an_app_for_spin_runs_unchanged_and_every_node_composes_it_alike() {
         assert!(said.contains("get: Ok(Some(\\\"one\\\"))"), "{said}");
         let said = node.call("shop/probe", "spin-variable", "\"greeting\"").await.unwrap();
         assert_eq!(said, "ok(\"hello\")");
-        // Parameters in each way that SQLite has.
+        // Every parameter syntax of SQLite.
         let select = "\"default\", \"SELECT ? AS a, ?2 AS b, :c AS c, @d AS d, $e AS e\"";
         let said = node.call("shop/probe", "spin-sqlite", select).await.unwrap();
         assert!(said.contains("Value::Integer(-1)") && said.contains("Value::Null"), "{said}");
@@ -95,7 +95,7 @@ async fn an_app_for_spin_runs_unchanged_and_every_node_composes_it_alike() {
         assert!(request.contains("spin-path-match-page: request"), "{request}");
         assert_eq!(get(gateway, "shop.example", "/request/more").await.status, 404);
     }
-    // Files are signed as code is, and other ones are another version.
+    // Files are signed like code, and changing them makes a new version.
     mesh.write("public/index.html", "other");
     let why = first.apply(&manifest).await.refused();
     assert!(why.contains("public is refused"), "{why}");
@@ -105,7 +105,7 @@ async fn an_app_for_spin_runs_unchanged_and_every_node_composes_it_alike() {
         let said = node.call("shop/probe", "file", "\"index.html\"").await.unwrap();
         assert!(said.contains("size: Ok(5)"), "{said}");
     }
-    // What no adapter gives is refused with what there is in its place.
+    // An import without an adapter is refused, and the error names the alternative.
     let mysql = r#"(component (import "fermyon:spin/mysql@2.0.0" (instance (export "f" (func)))))"#;
     let built = mesh.write("old.built", wat::parse_str(mysql).unwrap());
     mesh.publisher().sign(&built, &mesh.folder().join("old.wasm")).await;
@@ -119,7 +119,7 @@ async fn an_app_for_spin_runs_unchanged_and_every_node_composes_it_alike() {
     assert_eq!(said, "err(\"Error::AccessDenied\")");
 }
 
-/// A component for WASI 0.3, with its store on the other node, and what it asks outside of the mesh.
+/// A WASI 0.3 component with its store on the other node, which makes external requests.
 const FORWARDER: &str = r#"
 app = "edge"
 

@@ -1,4 +1,4 @@
-//! The API over the network: who is let in, to what, and what is recorded of it.
+//! The API over TCP: authentication, authorization and auditing.
 
 mod raw_tls;
 
@@ -49,7 +49,7 @@ impl Site {
         MeshId::from_bytes(SigningKey::from_text(&key).unwrap().public())
     }
 
-    /// A token of this key, for this mesh, changed at will.
+    /// A token of this key for this mesh, modified by `change`.
     fn token(&self, key: &SigningKey, change: impl FnOnce(&mut AccessBody)) -> String {
         let now = WallClock::default().now();
         let mut body = AccessBody {
@@ -104,12 +104,12 @@ async fn a_viewer_looks_over_the_network_and_changes_nothing_anywhere() {
         let said = ask(args).await.refused();
         assert!(said.contains(wanted) && said.contains("viewer"), "{args:?}: {said}");
     }
-    // Through the node's own socket its signature is worth as little.
+    // Its signature is also refused on the node's own socket.
     let put = ["config", "put", "echo/echo", "x=1", "--operator-key"];
     let put = put.map(Into::into).into_iter().chain([viewer.file().into_os_string()]);
     let said = site.node.verb(put).await.refused();
     assert!(said.contains("is a viewer, and can't declare anything"), "{said}");
-    // A token that only looks makes no more of an admin.
+    // A read-only token limits even an admin.
     let ops = site.operator("ops2", &["--app", "echo"]).await;
     let looking = ops.token(&site.node, &["--read-only"]).await;
     ops.verb(&site.url(), &looking, &["nodes"]).await.ok();
@@ -146,14 +146,14 @@ async fn a_deployer_declares_with_its_own_signature_and_all_of_it_is_written_dow
     site.node.written("api-used", |entry| entry["request"] == "POST /v1/records/batch").await;
     ask(&["logs"]).await.ok();
 
-    // What is another app's is refused as everywhere, and what is the node's is for admins.
+    // Other apps are refused as everywhere, and node operations require an admin.
     let said = ask(&["apply", other.to_str().unwrap(), "--wait", "0"]).await.refused();
     assert!(said.contains("is an operator of echo, and of nothing else"), "{said}");
     let said = ask(&["call", "other/echo", "echo", "[1]"]).await.refused();
     assert!(said.contains("needs a deployer of `other`"), "{said}");
     let said = ask(&["leave"]).await.refused();
     assert!(said.contains("needs an admin"), "{said}");
-    // The node signs nothing for whoever only shows a token: it drafts.
+    // The node does not sign for a client that only presents a token: it returns a draft.
     let (status, said) = ask_with(site.at, "DELETE /v1/apps/echo", &token).await;
     assert_eq!(status, 202, "{said}");
     assert!(site.node.apps().await.component("echo/echo").is_some());
@@ -186,7 +186,7 @@ async fn only_the_node_that_was_asked_for_is_believed() {
         .await
         .refused_in_one_line();
     assert!(said.contains(site.node.id()) && said.contains(&other), "{said}");
-    // It never said its token, so there is nothing to be refused.
+    // It never sent its token, so nothing was refused.
     let entries = site.node.audit("api-refused").await;
     assert!(entries.is_empty(), "{entries:?}");
     let said = viewer.verb(&format!("https://{}", site.at), &token, &["nodes"]).await.refused();
@@ -236,7 +236,7 @@ async fn without_a_good_token_nobody_is_told_anything() {
         assert_eq!(status, 401, "{token}: {said}");
         assert!(said.contains(why), "{why}: {said}");
     }
-    // A node's own key is none of an operator.
+    // A node's key is not an operator's key.
     let node_key = std::fs::read_to_string(site.node.data().join("node.key")).unwrap();
     let node_key = SigningKey::from_text(&node_key).unwrap();
     assert_eq!(ask_with(site.at, look, &site.token(&node_key, |_| {})).await.0, 401);
@@ -252,7 +252,7 @@ async fn without_a_good_token_nobody_is_told_anything() {
     assert_eq!(refused["from"], "127.0.0.1", "{refused}");
     assert_eq!(refused["request"], look, "{refused}");
 
-    // Whoever goes on guessing is not looked at for a while, and nobody else there is.
+    // A client that keeps guessing is blocked for a while, along with all others at its address.
     let again = eventually("it is enough", PATIENCE, async || {
         let (status, said) = ask_with(site.at, look, "wattle-token:rubbish").await;
         holds(status == 429, status).map(|()| said)
@@ -271,7 +271,7 @@ async fn what_is_streamed_goes_on_as_long_as_the_right_to_it_and_ends_with_that(
         (status, Instant::now())
     };
     let revoked = async {
-        // Longer than it takes to look again.
+        // Longer than the interval between checks.
         tokio::time::sleep(Duration::from_secs(5)).await;
         let begun = Instant::now();
         let key = site.admin.as_os_str();
@@ -307,7 +307,7 @@ async fn what_speaks_no_tls_or_says_nothing_gets_no_answer() {
     let mut said = Vec::new();
     let _ = within("the end", PATIENCE, plain.read_to_end(&mut said)).await;
     assert!(!String::from_utf8_lossy(&said).contains("HTTP"), "{said:?}");
-    // Whoever says nothing at all is sent away, before and after the handshake.
+    // A silent client is disconnected, before and after the handshake.
     let begun = Instant::now();
     let mut silent = TcpStream::connect(site.at).await.unwrap();
     let mut idle = tls(site.at).await;
@@ -354,7 +354,7 @@ async fn a_page_of_somebody_else_gets_nothing_out_of_a_browser() {
         assert!(!text.contains(node.id()), "{text}");
     }
 
-    // On the socket, nobody has business from a page at all.
+    // The socket refuses all requests from web pages.
     let ask = async |headers: &str| {
         let mut stream = UnixStream::connect(node.data().join("api.sock")).await.unwrap();
         let text =
@@ -381,7 +381,7 @@ async fn a_head_that_does_not_end_is_not_read_to_its_end() {
         }
     };
     within("the end of the flood", PATIENCE, flood).await;
-    // Others are answered as ever.
+    // Other clients are still served.
     let ann = site.operator("ann", &["--app", "echo"]).await;
     let token = ann.token(&site.node, &[]).await;
     ann.verb(&site.url(), &token, &["nodes"]).await.ok();
@@ -396,7 +396,7 @@ async fn a_call_over_the_network_to_another_node_is_signed_by_the_person_to_the_
     let ann = Operator::added(&mesh, (&a, &admin), "ann", &["--app", "echo"]).await;
     let echo = ManifestText::new(ECHO).on("component.echo", "b").write(&mesh, "echo.toml").await;
     let (url, token) = (format!("https://{at}#{}", a.id()), ann.token(&a, &[]).await);
-    // The other node only hears by gossip who holds the code: its first try may be too early.
+    // The other node learns by gossip which node has the code, so its first attempt may be too early.
     ann.verb(&url, &token, &["apply", echo.to_str().unwrap(), "--wait", "0"]).await.ok();
     a.sees_running("echo/echo", &[&b]).await;
     let said = ann.verb(&url, &token, &["call", "echo/echo", "echo", "[1]"]).await.ok();

@@ -1,4 +1,4 @@
-//! Declaring apps: what is listed, what is refused, and when it is done.
+//! Declaring apps: listings, refusals, and completion.
 
 use wattle_tests::http::{get, served};
 use wattle_tests::manifest::ManifestText;
@@ -35,13 +35,13 @@ async fn what_is_declared_is_listed_on_every_node_until_it_is_taken_back() {
     };
     assert_eq!(state(&b.apps().await, "shop/pricing").as_deref(), Some("running"));
     assert_eq!(state(&a.apps().await, "shop/pricing"), None);
-    // For people, too.
+    // The human-readable table shows it too.
     let table = b.verb(["apps"]).await.ok();
     assert!(table.contains("shop/basket") && table.contains("1/1"), "{table}");
     let why = a.verb(["why", "shop/pricing"]).await.ok();
     assert!(why.contains("runs on 1 of 1 node\n") && why.contains("  does not have "), "{why}");
 
-    // Declared again with a change: what runs follows.
+    // A changed declaration changes the running components.
     let moved = ManifestText::of_example("shop")
         .on("component.basket", "a")
         .on("component.pricing", "a")
@@ -53,7 +53,7 @@ async fn what_is_declared_is_listed_on_every_node_until_it_is_taken_back() {
     }
     a.call("shop/basket", "cheapest", r#"["tea"]"#).await.unwrap();
 
-    // Taken back where it was not declared.
+    // Remove it through another node than the one that declared it.
     b.verb(["rm", "shop"]).await.ok();
     for node in [&a, &b] {
         eventually("it is gone", PATIENCE, async || {
@@ -95,7 +95,7 @@ async fn apply_returns_when_what_was_declared_runs_and_not_what_ran_before() {
     meet(&[&a, &b], PATIENCE).await;
     let http = a.http().await;
     for round in 0..10 {
-        // The first five change what is declared, the others come after it was taken back.
+        // The first five rounds change the declaration; the others follow a removal.
         if round >= 5 {
             a.verb(["rm", "counter"]).await.ok();
         }
@@ -126,19 +126,19 @@ async fn a_component_whose_import_leads_nowhere_is_refused_with_what_there_is() 
         assert!(said.contains(part), "no `{part}` in\n{said}");
     }
 
-    // Linked to what has nothing of the kind.
+    // A link to a component that does not export the contract.
     let wrong = link.replace("to = \"pricing\"", "to = \"basket\"");
     let shop = ManifestText::of_example("shop").with(link, &wrong).write(&mesh, "app.toml").await;
     let said = a.apply(&shop).await.refused();
     assert!(said.contains("linked to `basket`, which does not export it"), "{said}");
 
-    // Something without a store where one is needed.
+    // A component without the store that it needs.
     let link = "[[link]]\nfrom = \"counter\"\ncontract = \"wasi:keyvalue\"\nto = \"counts\"";
     let counter = ManifestText::of_example("counter").with(link, "").write(&mesh, "app.toml").await;
     let said = a.apply(&counter).await.refused();
     assert!(said.contains("wasi:keyvalue/") && said.contains("provider `counts`"), "{said}");
 
-    // What is to answer HTTP and can't.
+    // An HTTP route to a component that can't serve HTTP.
     let route = "\n[[http]]\ncomponent = \"pricing\"\n[[link]]";
     let shop = ManifestText::of_example("shop").with("[[link]]", route);
     let shop = shop.write(&mesh, "app.toml").await;
@@ -147,13 +147,13 @@ async fn a_component_whose_import_leads_nowhere_is_refused_with_what_there_is() 
 
     assert!(a.apps().await.apps.is_empty());
 
-    // A home that nobody can be.
+    // A store for which no node can be the home.
     let nowhere = ManifestText::of_example("counter").on("provider.counts", "mars");
     let said = a.apply(&nowhere.write(&mesh, "app.toml").await).await.refused();
     assert!(said.contains("name=mars") && said.contains("name=a"), "{said}");
     assert!(a.apps().await.apps.is_empty());
 
-    // A component that nobody can run may be declared, since somebody may come; it is told.
+    // A component that no node can run is accepted with a notice, since such a node may join later.
     let nowhere = ManifestText::of_example("shop").on("component.pricing", "mars");
     let said = a.apply(&nowhere.write(&mesh, "app.toml").await).await.refused_in_one_line();
     assert!(said.contains("shop/pricing") && said.contains("name=mars"), "{said}");
@@ -230,7 +230,7 @@ async fn an_app_is_planned_and_goes_back_to_an_earlier_version_also_on_a_node_th
     // It has none of the files, and checks them.
     let reverted = b.verb(["revert", "counter"]).await.ok();
     says(&reverted, &["back to version 1", "\"second\" -> \"first\"", "applied counter"]);
-    // The way forward again is rehearsed in a copy of this mesh, which nothing changes.
+    // Simulate reapplying the newer version in a copy of this mesh, which stays unchanged.
     let rehearsed = b.verb(["plan", &second, "--rehearse", "--seeds", "2"]).await;
     assert_eq!(rehearsed.code, Some(1), "{rehearsed:?}");
     says(&rehearsed.stdout, &[changes, "safe: 2 rehearsals, each with a partition and a crash;"]);
@@ -239,7 +239,8 @@ async fn an_app_is_planned_and_goes_back_to_an_earlier_version_also_on_a_node_th
     let survive = b.verb(["survive"]).await.ok();
     says(&survive, &["Any one machine may fail, except a ", "counter's store counts is there"]);
 
-    // Also after it was removed, and where an operator signs: whose first word keeps what this node knows.
+    // This also works after a removal, and with operator signatures: adding the first operator retains this
+    // node's records.
     eventually("all versions are back", PATIENCE, async || {
         let history = a.verb(["history", "counter"]).await;
         holds(history.stdout.contains("\nversion 2: "), history)

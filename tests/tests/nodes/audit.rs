@@ -1,4 +1,4 @@
-//! What a node has recorded, and who notices when it was changed.
+//! A node's audit log, and the detection of tampering.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,8 +12,7 @@ use wattle_tests::{TestMesh, TestNode, Up, ports};
 
 const ECHO: &str = "app = \"echo\"\n\n[component.echo]\nwasm = \"echo.wasm\"\n";
 
-/// A node tells how far its log reaches every ten seconds, and looks as often; a witness writes it
-/// down every thirty.
+/// A node announces the head of its log, and checks for news, every ten seconds. A witness records it every thirty.
 const WITNESSED: Duration = Duration::from_secs(90);
 
 async fn verify(data: &Path) -> Answer {
@@ -81,13 +80,13 @@ async fn what_is_let_in_declared_run_and_refused_is_written_down_and_a_change_of
     let answer = verify(node.data()).await;
     assert_eq!(answer.code, Some(1), "{answer:?}");
     assert!(answer.stdout.contains("removed from its end"), "{answer:?}");
-    // The node says so itself, and goes on.
+    // The node reports the damage itself, and keeps running.
     node.restart_without_flags().await;
     let damaged = entries_of_damaged(&node).await;
     assert!(damaged.contains("removed from its end"), "{damaged}");
 }
 
-/// What a node that was started on a log that is not whole has written into it.
+/// The entries that a node wrote after starting on a damaged log.
 async fn entries_of_damaged(node: &TestNode) -> String {
     node.verb(["audit", "query", "--json", "--what", "damaged"]).await.stdout
 }
@@ -97,7 +96,7 @@ async fn a_log_that_was_cut_short_with_its_signature_is_noticed_by_the_others() 
     let mesh = TestMesh::new().await;
     let [mut a, b] = Up::start_all([mesh.node("a"), mesh.node("b")]).await;
     meet(&[&a, &b], PATIENCE).await;
-    // All of it as it is now, made good for by the node itself.
+    // The whole current log, vouched for by the node itself.
     let old = mesh.folder().join("old");
     copy(a.data(), &old);
     for value in ["1", "2", "3"] {
@@ -128,7 +127,7 @@ async fn a_log_that_was_cut_short_with_its_signature_is_noticed_by_the_others() 
         let file = file.unwrap().path();
         fs::copy(&file, a.data().join("audit").join(file.file_name().unwrap())).unwrap();
     }
-    // By itself it is whole; held against the other's it is not.
+    // It verifies on its own, but not against the other node's log.
     verify(a.data()).await.ok();
     let alone = mesh.folder().join("a.export");
     a.verb(["audit", "export", "--out", alone.to_str().unwrap()]).await.ok();

@@ -1,4 +1,4 @@
-//! Another key for a mesh's authority, while the mesh runs.
+//! Rotating the authority's key in a running mesh.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -56,12 +56,12 @@ async fn a_mesh_goes_on_under_another_key_and_the_old_one_opens_nothing_any_more
     let [a, mut b, mut c] = Up::start_all([mesh.node("a"), b, mesh.node("c")]).await;
     meet(&[&a, &b, &c], PATIENCE).await;
     let before = authority(&a).await;
-    // One is away while it happens, for longer than the old key counts.
+    // One node is down during the rotation, for longer than the old key stays valid.
     c.kill();
     let next = rotate(&mesh, &a, "0").await;
     agree(&[&a, &b], &before).await;
 
-    // Nobody was cut off, and who was away comes back: the records have a certificate for it.
+    // No node was evicted, and the stopped one rejoins: the records have a certificate for it.
     c.restart().await;
     is_back(&a, &c).await;
     agree(&[&a, &b, &c], &before).await;
@@ -71,14 +71,14 @@ async fn a_mesh_goes_on_under_another_key_and_the_old_one_opens_nothing_any_more
         assert_eq!(node.metrics().await.counter("cut_off"), 0, "{}", node.name());
     }
 
-    // What the old key says does not count, whoever has it; what the new one says does.
+    // Signatures of the old key are refused, whoever holds it. Those of the new key are accepted.
     let eve = Operator::new(&mesh, "eve").await;
     let add = ["operator", "add", eve.public(), "--name", "eve", "--role", "admin"];
     let refused = b.verb(args(add, mesh.key())).await.refused();
     assert!(refused.contains("has another key now"), "{refused}");
     b.verb(args(add, &next)).await.ok();
 
-    // Nor does it let anybody in, with the invitation that it signed or one of today.
+    // The old key admits no node either, with an old invitation or a new one.
     let late = mesh.node("late").invited(&invite.token).start().await;
     late.has_logged("a former key of the mesh's authority").await;
     let nodes = a.nodes().await;
@@ -99,8 +99,7 @@ async fn a_mesh_goes_on_under_another_key_and_the_old_one_opens_nothing_any_more
     assert!(refused.contains("already exists"), "{refused}");
 }
 
-/// Who renews certificates goes on renewing them, and an invitation by the old key lets in for as
-/// long as that was said.
+/// Renewers keep renewing certificates, and the old key's invitations work during the grace period.
 #[tokio::test]
 async fn within_the_time_that_is_given_the_old_key_s_invitations_count_and_certificates_are_renewed()
  {
@@ -123,7 +122,7 @@ async fn within_the_time_that_is_given_the_old_key_s_invitations_count_and_certi
     // The old invitation is good for that alone: its certificate goes on once the new key has
     // signed it.
     rotate(&mesh, &a, "1h").await;
-    // Both outlive what they came with, by renewals on the right that the new key signed.
+    // Both outlive their original certificates, through a renewer that the new key authorized.
     let until = async |node: &TestNode| {
         let nodes: Value = a.verb(["nodes", "--json"]).await.json();
         let all = nodes["nodes"].as_array().unwrap();

@@ -1,4 +1,4 @@
-//! Providers whose data is outside of the mesh: the components stay the same.
+//! Providers with external backends, used by unchanged components.
 
 use std::process::Command;
 use std::time::Duration;
@@ -25,13 +25,13 @@ impl<'a> Redis<'a> {
         Self { mesh, port, process: servers::redis(mesh.folder(), port, &flags) }
     }
 
-    /// It is gone and comes back, with its data.
+    /// Restarts the server with its data.
     fn restart(&mut self) {
         self.process.kill();
         *self = Self::start(self.mesh, self.port);
     }
 
-    /// What another program gets of it.
+    /// Sends a command as another client would, and returns the reply.
     pub(crate) fn ask(&self, args: &[&str]) -> String {
         let mut command = Command::new("redis-cli");
         command
@@ -41,7 +41,7 @@ impl<'a> Redis<'a> {
     }
 }
 
-/// Lets `provider` log in there.
+/// Gives `provider` the server's password.
 pub(crate) async fn put_password(node: &TestNode, mesh: &TestMesh, provider: &str) {
     let file = mesh.write("password", "secret\n");
     let file = file.to_str().unwrap();
@@ -71,7 +71,7 @@ async fn apply_refuses_redis_cluster_and_sentinel_and_no_copy_takes_a_part() {
     let why = apply("shop", "redis+sentinel://127.0.0.1:26379/main").await.refused();
     assert!(why.contains("Redis Sentinel is not supported"), "{why}");
 
-    // Nothing is known of a server that is down.
+    // A server that is down can't be checked.
     let url = format!("redis://127.0.0.1:{port}");
     apply("early", &url).await.ok();
     let bus = ports::tcp().port().to_string();
@@ -135,7 +135,7 @@ async fn a_component_counts_in_redis_as_in_a_store_of_the_mesh() {
     assert_eq!(redis.ask(&["SET", key, "40"]), "OK");
     assert_eq!(get(http, "a", "/").await.number(), 41);
 
-    // Every node says that it is away, since when, and who has seen that.
+    // Every node reports that the backend is unreachable, since when, and which node observed it.
     redis.process.kill();
     let apps = async || compute.verb(["apps"]).await.ok();
     eventually("Redis is shown as away", PATIENCE, async || {
@@ -155,7 +155,7 @@ async fn a_component_counts_in_redis_as_in_a_store_of_the_mesh() {
     })
     .await;
 
-    // The history tells of it as of any app.
+    // The history lists it like any other app.
     let history: Value = uplink.verb(["history", "app/counter", "--json"]).await.json();
     let provider = &history["current"]["body"]["App"]["providers"]["counts"];
     assert_eq!(provider["kind"]["Backend"]["name"], "redis", "{history}");

@@ -1,4 +1,4 @@
-//! `wattle up -d`: nodes that go on by themselves, and are the same after a restart without flags.
+//! `wattle up -d`: background nodes, which keep their identity after a restart without flags.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use wattle_tests::view::{Apps, Nodes};
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{paths, ports};
 
-/// Somebody with a home folder, and the node that they run in the background. It stops with this value.
+/// A user's home folder and their background node, which is stopped on drop.
 pub(crate) struct Machine {
     home: PathBuf,
     run: PathBuf,
@@ -39,13 +39,13 @@ impl Machine {
     pub(crate) fn command(&self, args: &[&str]) -> std::process::Command {
         let mut command = std::process::Command::new(paths::wattle());
         command.args(args).current_dir(&self.home);
-        // Nothing of the person who runs the tests: no keys, no services, no other nodes.
+        // Isolate it from the keys, services and nodes of the user who runs the tests.
         command.env_clear().env("PATH", "/usr/bin:/bin");
         command.env("HOME", &self.home).env("XDG_RUNTIME_DIR", &self.run).env("USER", "ann");
         command
     }
 
-    /// Runs a verb that speaks to the node.
+    /// Runs a command against the node.
     pub(crate) async fn wattle(&self, args: &[&str]) -> Answer {
         let mut command = self.command(args);
         // Relative, as people type it.
@@ -75,7 +75,7 @@ impl Drop for Machine {
     }
 }
 
-/// The invitation in what a verb has said.
+/// Extracts the invitation from a command's output.
 fn token(said: &str) -> &str {
     said.split_whitespace().find(|word| word.starts_with("wattle-invite:")).unwrap()
 }
@@ -92,7 +92,7 @@ async fn two_commands_make_a_mesh_of_two_machines_that_outlasts_restarts_and_is_
     let said = b.up(&["--invite", token(&said), "--name", "shop"]).await.ok();
     assert!(said.contains("connected to 1 node"), "{said}");
 
-    // What the owner of the mesh signs and declares runs on both.
+    // An app that the mesh's owner signs and declares runs on both nodes.
     let guest = paths::guest("echo");
     let app = a.home.join("app.toml");
     let sign = a.command(&["sign", guest.to_str().unwrap(), "--out", "echo.wasm"]);
@@ -130,7 +130,7 @@ async fn two_commands_make_a_mesh_of_two_machines_that_outlasts_restarts_and_is_
     assert_eq!(own(&before), own(&after));
     let table = b.wattle(&["nodes"]).await.ok();
     assert!(table.contains("kitchen") && table.contains("shop"), "{table}");
-    // Asked again, it invites again, and does not pretend to take what it can't.
+    // Run again, it prints another invitation, and refuses flags that it can't apply.
     assert!(a.wattle(&["up", "-d"]).await.ok().contains("wattle up -d --invite wattle-invite:"));
     let refused = a.up(&[]).await.refused();
     assert!(refused.contains("wattle leave"), "{refused}");
@@ -198,11 +198,11 @@ async fn who_is_not_let_in_is_told_why_and_can_come_by_another_invitation() {
         let said = c.up(&["--invite", token(&invite(&["--key", key]).await.ok())]).await.refused();
         assert!(said.contains("a different mesh"), "{said}");
 
-        // Nothing of all that is in the way.
+        // The failed attempts don't block a later start.
         let said = c.up(&["--invite", token(&invite(&[]).await.ok())]).await.ok();
         assert!(said.contains("joined the mesh"), "{said}");
     };
-    // Though it has the mesh's key, it makes no mesh where it is to join one.
+    // It has the mesh's key, but does not create a mesh when told to join one.
     let alone = a.with_data("alone");
     let silent = async || {
         let nowhere = ports::udp().to_string();

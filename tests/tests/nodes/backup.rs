@@ -1,4 +1,4 @@
-//! A node's data folder is copied while the node works, and a node goes on from the copy.
+//! Backing up a running node's data folder, and restoring a node from the copy.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -50,7 +50,7 @@ async fn a_node_goes_on_from_a_backup_that_was_made_while_it_worked() {
     let backup = [OsStr::new("backup"), folder.as_os_str()];
     assert_eq!(a.verb(backup).await.ok().trim(), folder.to_str().unwrap());
     let counted = served(a.http().await, "any.example", "/").await.number();
-    // It is brought up to date.
+    // Update the backup.
     a.verb(backup).await.ok();
     let seen = steady.stop().await;
     assert!(seen.failed.is_empty(), "{:?}", seen.failed);
@@ -58,7 +58,7 @@ async fn a_node_goes_on_from_a_backup_that_was_made_while_it_worked() {
     handles(&b, "after the backup").await;
     a.kill();
 
-    // A copy is no node, and nothing that is there is written over.
+    // A backup can't be started as a node, and existing data is never overwritten.
     let up = ["--data".as_ref(), folder.as_os_str()];
     let said = command::failing_up(up).await.refused_in_one_line();
     assert!(said.contains("is a backup") && said.contains("wattle restore"), "{said}");
@@ -77,7 +77,7 @@ async fn a_node_goes_on_from_a_backup_that_was_made_while_it_worked() {
         holds(said.as_ref().is_ok_and(|said| said.starts_with("ok(some(\"12 ")), said)
     })
     .await;
-    // Its numbers are no old ones, which would be taken for handled.
+    // It must not reuse sequence numbers, which would count as already handled.
     restored.verb(["publish", "notes.a", "after the restore", "--durable"]).await.ok();
     handles(&b, "after the restore").await;
     restored.verb(["audit", "verify"]).await.ok();

@@ -1,4 +1,4 @@
-//! Blobs: a component on one node, and its store on another, with an object that nobody wants to hold.
+//! Blobs: a component on one node and its store on another, with an object too large to buffer.
 
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ const SIZE: usize = 64 << 20;
 /// A node that held the whole object would need more.
 const MAX_GROWTH: u64 = 56 << 10;
 
-/// How long the object may take, on a machine that is busy with other tests.
+/// Timeout of the transfer, on a machine that is busy with other tests.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Bytes of which any part can be told from any other of the next 250: byte number `i` is `i % 251`.
+/// A pattern in which any shift by up to 250 bytes is detectable: byte `i` is `i % 251`.
 fn pattern() -> Bytes {
     (0..2_000).flat_map(|_| 0..251).collect()
 }
 
-/// Sends so many bytes of the pattern, as fast as they are taken.
+/// Sends `size` bytes of the pattern, as fast as they are accepted.
 fn send(size: usize) -> (Pieces, JoinHandle<()>) {
     let (sender, pieces) = Pieces::new();
     let sending = tokio::spawn(async move {
@@ -43,12 +43,12 @@ pub(crate) async fn put(node: &TestNode, name: &str, size: usize) -> u16 {
     let (pieces, sending) = send(size);
     let mut connection = HttpConnection::open(node.http().await).await;
     let status = connection.send("PUT", "a", name, pieces).await.status().as_u16();
-    // Who refuses it may not have read all of it.
+    // A server that refuses the body may not have read all of it.
     sending.abort();
     status
 }
 
-/// Reads an object to its end, and says how long it is. It must be made of the pattern.
+/// Reads an object, checks that it matches the pattern, and returns its length.
 pub(crate) async fn get(node: &TestNode, name: &str) -> usize {
     let (sender, pieces) = Pieces::new();
     drop(sender);
@@ -68,7 +68,7 @@ pub(crate) async fn get(node: &TestNode, name: &str) -> usize {
     size
 }
 
-/// The most that a node has held in memory so far, in KiB (proc(5)).
+/// The peak resident memory of a node, in KiB (proc(5)).
 fn peak_kib(node: &TestNode) -> u64 {
     let status = format!("/proc/{}/status", node.process().id());
     let status = std::fs::read_to_string(status).unwrap();
@@ -103,7 +103,7 @@ async fn a_long_object_goes_to_another_node_and_back_and_nobody_holds_it() {
         assert!(growth < MAX_GROWTH, "{} has grown by {growth} KiB", node.name());
     }
 
-    // One that breaks off is not there, and the store stays with its node.
+    // An aborted upload leaves no object, and the store stays on its node.
     let (sender, pieces) = Pieces::new();
     sender.send(pattern()).await.unwrap();
     let mut connection = HttpConnection::open(compute.http().await).await;

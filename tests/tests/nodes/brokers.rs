@@ -1,4 +1,4 @@
-//! Messages over brokers outside of the mesh: components must not notice where they go.
+//! Messages over external brokers, which must be transparent to components.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use wattle_tests::{TestMesh, TestNode, ports};
 
 const TEST: &str = "components_publish_and_handle_over_brokers_as_in_the_mesh";
 
-/// What a provider of messages may say in the place of its subjects.
+/// The line of a messaging provider that tests replace with other settings.
 const OWN: &str = "subjects = [\"notes.>\"]";
 
 fn nats(folder: &Path, port: u16) -> Process {
@@ -30,7 +30,7 @@ fn mosquitto(mesh: &TestMesh, port: u16) -> Process {
     Process::start(command, &mesh.folder().join("mosquitto.log"))
 }
 
-/// Lets the announcer of `app` publish, and says what it was answered.
+/// Makes the announcer of `app` publish, and returns the result.
 pub(crate) async fn publish(
     node: &TestNode,
     app: &str,
@@ -112,7 +112,7 @@ async fn components_publish_and_handle_over_brokers_as_in_the_mesh() {
         has(&node, app, &["notes.a one", "notes.a two", "notes.b.c three", "notes.d four"]).await;
     }
 
-    // A broker that is away for a while: what is published waits for it.
+    // Messages wait while the broker is unreachable.
     mqtt.kill();
     eventually("the node says that the broker is away", PATIENCE, async || {
         let apps: Value = node.verb(["apps", "--json"]).await.json();

@@ -1,4 +1,4 @@
-//! A running mesh is recorded as a scenario, and that is rehearsed.
+//! Records a running mesh as a scenario, and simulates it.
 
 use serde_json::Value;
 use wattle_tests::command::wattle;
@@ -58,7 +58,7 @@ async fn a_running_mesh_is_written_down_and_what_was_written_runs() {
     assert!(counter.contains("\"bucket\" = \"others\""), "{counter}");
     assert!(counter.contains("on = { \"name\" = \"b\", \"site\" = \"dc\" }"), "{counter}");
 
-    // As it is, and with the fault that is only suggested in it.
+    // Run it unchanged, and with its suggested fault enabled.
     let run = async |file: &str| -> Value { wattle(["sim", "run", file, "--json"]).await.json() };
     let calm = run(file).await;
     assert!(calm["counts"]["answered"].as_u64() > Some(100), "{}", calm["counts"]);
@@ -75,7 +75,7 @@ async fn a_running_mesh_is_written_down_and_what_was_written_runs() {
     let cut = run(cut.to_str().unwrap()).await;
     assert_eq!(cut["faults"].as_array().unwrap().len(), 2, "{}", cut["faults"]);
 
-    // Nothing is written over that somebody may have changed.
+    // An existing file is not overwritten, since a user may have edited it.
     let said = a.verb(["sim", "from-mesh", "--out", file]).await.refused_in_one_line();
     assert!(said.contains("already exists; use --force to overwrite it"), "{said}");
     let said = a.verb(["sim", "from-mesh", "--out", file, "--force"]).await.ok();

@@ -1,5 +1,4 @@
-//! Two cells of three machines each, joined by one link. Needs root; without it, these tests say
-//! that they were left out.
+//! Two cells of three machines each, joined by one link. These tests are skipped without root.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,10 +11,10 @@ use wattle_tests::view::{Link, Node, Nodes};
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
-/// For so long the idle link is watched.
+/// Duration of the measurement of the idle link.
 const WATCH: Duration = Duration::from_secs(30);
 
-/// What the idle link may carry, in bytes per second, as the issue says.
+/// Maximum traffic on the idle link, in bytes per second.
 const IDLE: u64 = 2_000;
 
 struct Cells {
@@ -71,7 +70,7 @@ impl Cells {
         self.nodes.iter().find(|node| node.name() == name).unwrap()
     }
 
-    /// Waits until all that crosses the link are the connections of two bridges on each side.
+    /// Waits until only the connections of two bridges on each side cross the link.
     async fn settle(&self) {
         for node in &self.nodes {
             eventually(&format!("{} keeps what it should", node.name()), PATIENCE, async || {
@@ -91,7 +90,7 @@ impl Cells {
         nodes.into_iter().filter(|node| node.bridge).filter_map(named).collect()
     }
 
-    /// What the gateway of a node answers, asked where it runs.
+    /// Requests a node's gateway from within its namespace, and returns the response.
     async fn get(&self, name: &str) -> String {
         let node = self.node(name);
         let http = node.http().await;
@@ -103,7 +102,7 @@ impl Cells {
         String::from_utf8_lossy(&said.stdout).into_owned()
     }
 
-    /// The number that the counter answers through a node, once it does.
+    /// Waits until the counter responds through a node, and returns its number.
     async fn counts(&self, name: &str) -> u64 {
         eventually("the counter answers", PATIENCE, async || {
             let said = self.get(name).await;
@@ -129,7 +128,7 @@ async fn two_cells_share_what_is_declared_and_call_each_other_over_a_link_that_i
     cells.settle().await;
     println!("{}", cells.node("n1").verb(["nodes"]).await.ok());
 
-    // Nothing but what keeps the two together.
+    // Only the traffic that keeps the cells connected.
     let before = cells.network.link_bytes();
     tokio::time::sleep(WATCH).await;
     let rate = (cells.network.link_bytes() - before) / WATCH.as_secs();
@@ -159,7 +158,7 @@ async fn two_cells_share_what_is_declared_and_call_each_other_over_a_link_that_i
     n3.sees_running("shop/pricing", &[cells.node("s3")]).await;
     n3.call("shop/basket", "cheapest", r#"["tea"]"#).await.unwrap();
 
-    // An bridge of the north dies. (Of two, one is not the one that serves here.)
+    // Kill a bridge of the north: of the two, one that does not serve the app.
     let bridges = cells.bridges(cells.node("n3")).await;
     println!("bridges: {bridges:?}");
     let dies = ["n1", "n2"].into_iter().find(|name| bridges.contains(&(*name).into())).unwrap();
@@ -203,7 +202,7 @@ async fn two_cells_share_what_is_declared_and_call_each_other_over_a_link_that_i
         counts(&[cells.node(name)], "ambassador_terms").await;
     }
 
-    // A partition: both sides go on, and know.
+    // During a partition, both sides keep working and report it.
     cells.network.unplug_link();
     let (n3, s3) = (cells.node("n3"), cells.node("s3"));
     eventually("the other cell is not reached", PATIENCE, async || {

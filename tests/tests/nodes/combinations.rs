@@ -1,5 +1,5 @@
-//! Features in combination: seeded sequences of updates, store moves, backups and faults on three nodes that `wattle up -d`
-//! set up. `cargo xtask combine` runs many more of them than this test does by default.
+//! Features in combination: seeded sequences of updates, store moves, backups and faults on three nodes that
+//! `wattle up -d` set up. `cargo xtask combine` runs many more of them than this test does by default.
 
 mod checks;
 mod machine;

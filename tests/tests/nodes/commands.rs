@@ -42,7 +42,7 @@ async fn a_command_is_run_from_every_node_with_all_that_it_is_given() {
     meet(&[&tools, &other], PATIENCE).await;
     let manifest = ManifestText::new(APP).write(&mesh, "app.toml").await;
     other.verb(["apply".as_ref(), manifest.as_os_str()]).await.ok();
-    // Each byte there is, and more of them than fit into one frame between nodes.
+    // Every byte value, and more data than fits into one frame between nodes.
     let bytes: Vec<u8> = (0..=255).cycle().take(3 << 20).collect();
 
     for node in [&tools, &other] {
@@ -64,7 +64,7 @@ async fn a_command_is_run_from_every_node_with_all_that_it_is_given() {
         assert!(text(&failed.stderr).contains("Error: "), "{failed:?}");
     }
 
-    // What it wrote before its time was up is there, and the reason.
+    // The output from before the timeout is kept, along with the error.
     let late = run(&other, &["--timeout", "500"], &["sleep"], b"").await;
     assert_eq!((late.status.code(), text(&late.stdout)), (Some(125), "asleep\n"), "{late:?}");
     assert!(text(&late.stderr).contains("did not end within"), "{late:?}");
@@ -72,7 +72,7 @@ async fn a_command_is_run_from_every_node_with_all_that_it_is_given() {
     let lines = "{\"stdout\":\"b3V0Cg==\"}\n{\"stderr\":\"ZXJyCg==\"}\n{\"exit\":7}\n";
     assert_eq!((json.status.code(), text(&json.stdout)), (Some(7), lines));
 
-    // Where there are operators, one signs what goes to another node.
+    // If the mesh has operators, one must sign a run on another node.
     let key = mesh.admin(&other).await;
     let unsigned = run(&other, &[], &["cat"], b"").await;
     assert_eq!(unsigned.status.code(), Some(125), "{unsigned:?}");

@@ -1,4 +1,4 @@
-//! The main job: a component on one node, its store on another, HTTP on a third.
+//! The main use case: a component on one node, its store on another, HTTP on a third.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::wire::{Wire, Wires};
 use wattle_tests::{TestMesh, TestNode, Up};
 
-/// Three nodes, any of which can be cut off.
+/// Three nodes, any of which can be partitioned.
 struct Site {
     edge: TestNode,
     compute: TestNode,
@@ -97,7 +97,7 @@ async fn a_hundred_requests_count_to_a_hundred_and_a_killed_store_goes_on_where_
     assert_eq!(served(http, "rust.example", "/").await.number(), 101);
     assert_eq!(get(http, "rust.example", "/peek").await.number(), 101);
 
-    // An app that is taken back leaves what it stored, and finds it again.
+    // A removed app's data stays, and is found again when it is reapplied.
     site.store.verb(["rm", "counter"]).await.ok();
     eventually("it is not served any more", PATIENCE, async || {
         let answer = get(http, "rust.example", "/").await;
@@ -123,7 +123,7 @@ async fn a_component_in_another_language_counts_the_same() {
     assert_eq!(get(http, "rust.example", "/").await.number(), 1);
     assert_eq!(get(http, "c.example", "/peek").await.number(), 100);
 
-    // What no route names is not found, and says so by its kind.
+    // A path without a route is not found, and the error kind says so.
     let answer = get(http, "other.example", "/").await;
     assert_eq!((answer.status, answer.error.as_deref()), (404, Some("not-linked")));
 }
@@ -156,7 +156,7 @@ async fn a_cut_is_told_in_time_and_after_it_the_count_goes_on() {
         let begun = Instant::now();
         let answer = get(http, "rust.example", "/").await;
         let took = begun.elapsed();
-        // The gateway alone would tell it after 30 seconds.
+        // The gateway's own timeout would take 30 seconds.
         assert!(took < Duration::from_secs(20), "{took:?}: {answer:?}");
         assert_eq!(answer.status, 503, "{answer:?}");
         kinds.insert(answer.error);

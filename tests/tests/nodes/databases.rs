@@ -34,7 +34,7 @@ async fn signs(node: &TestNode) {
     })
     .await;
     assert_eq!(call(node, "sign-all", "[\"ben\", \"cleo\"]").await.unwrap(), "ok");
-    // The second of them is refused, and the first does not stay.
+    // The second statement is refused, and the first is rolled back.
     let refused = call(node, "sign-all", "[\"dora\", \"\"]").await.unwrap();
     assert!(refused.starts_with("err("), "{refused}");
     let guests = call(node, "guests", "").await.unwrap();

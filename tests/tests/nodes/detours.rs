@@ -1,4 +1,4 @@
-//! Networks that are broken in part: calls go around what is cut, and what can't arrive is told.
+//! Partial network failures: calls are relayed around a partition, and undeliverable ones report an error.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ async fn ask(a: &TestNode) -> Result<(), String> {
     answer.map(drop).map_err(|error| format!("{error:?}"))
 }
 
-/// Waits until, in the eyes of `node`, calls to `other` go through `via`.
+/// Waits until `node` routes its calls to `other` through `via`.
 async fn goes_through(node: &TestNode, other: &TestNode, via: Option<&TestNode>) {
     let wanted = via.map(TestNode::id);
     let what = format!("{} reaches {} through {wanted:?}", node.name(), other.name());
@@ -71,7 +71,7 @@ async fn calls_go_around_a_cut_between_two_of_three_and_straight_again_after() {
         ask(&a).await.unwrap();
     }
     assert!(c.metrics().await.counter("calls_relayed") >= 20);
-    // Who sees what, in the words of each; nothing was moved for it.
+    // Each node reports its own view, and no component has moved.
     eventually("all is told", PATIENCE, async || {
         let nodes = a.nodes().await;
         let sees = |from: &TestNode, to: &TestNode| {
@@ -113,8 +113,8 @@ async fn a_one_way_cut_is_told_for_what_it_is_and_gone_around() {
     let mut network = Network::new();
     let ([a, b, c], places) = three_machines(&mesh, &mut network).await;
     network.cut_one_way(&places[1], &places[0]);
-    // The node that is not heard sees handshakes of the other begin, and reports it. The longer the
-    // partition lasts, the more seldom they do: so this is looked for from the beginning.
+    // The node whose packets are dropped sees the other's handshakes begin, and reports it. They become rarer
+    // as the partition lasts, so start checking right away.
     let told = eventually("it is known as a one-way cut", 2 * PATIENCE, async || {
         let (here, there) = (b.nodes().await, a.nodes().await);
         let known = here.get(a.id()).is_some_and(|node| node.one_way);
@@ -151,22 +151,22 @@ async fn a_node_told_to_leave_finishes_and_is_known_to_have_left() {
     meet(&[&a, &b], PATIENCE).await;
 }
 
-/// Each request has so long.
+/// Timeout of each request.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// For so long packets get lost.
+/// Duration of the packet loss.
 const STORM: Duration = Duration::from_secs(60);
 
-/// In the middle of which none arrives for longer than a connection lives.
+/// Duration of a total outage in the middle of it, which exceeds the idle timeout.
 const CALM: Duration = Duration::from_secs(8);
 
-/// How requests during the storm ended.
+/// The outcomes of the requests during the packet loss.
 #[derive(Debug, Default)]
 struct Tally {
     sent: u64,
     counted: Vec<u64>,
     failed: Vec<String>,
-    /// How many of those may have run nevertheless.
+    /// Number of failed requests that may have been executed anyway.
     in_doubt: u64,
     slowest: Duration,
 }
@@ -185,7 +185,7 @@ async fn count_on(http: std::net::SocketAddr, until: Instant) -> Tally {
                 let in_doubt = kind == "deadline" || answer.text.contains("may have run");
                 tally.in_doubt += u64::from(in_doubt);
                 tally.failed.push(kind);
-                // Who is refused at once comes again in a moment.
+                // Pause before retrying a request that was refused immediately.
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
@@ -256,8 +256,7 @@ async fn with_a_third_of_all_packets_lost_every_call_ends_in_time_and_none_runs_
     assert!(all.slowest < DEADLINE + Duration::from_secs(15), "{:?}", all.slowest);
     let typed = ["deadline", "unreachable", "overloaded"];
     assert!(all.failed.iter().all(|kind| typed.contains(&kind.as_str())), "{:?}", all.failed);
-    // Each answer is another number, and what was counted beyond them are calls whose answers got
-    // lost.
+    // Each response has a distinct number. Any further counts come from calls whose responses were lost.
     all.counted.sort_unstable();
     let distinct = all.counted.windows(2).all(|pair| pair[0] < pair[1]);
     assert!(distinct, "two calls were one");

@@ -1,4 +1,4 @@
-//! `wattle dev` and `wattle deploy`: from an edit to its answer.
+//! `wattle dev` and `wattle deploy`: from an edit to the changed response.
 
 use std::ffi::OsStr;
 use std::fs;

@@ -1,4 +1,4 @@
-//! How nodes on one machine find each other, without multicast.
+//! Discovery of nodes on one machine, without multicast.
 
 use std::time::{Duration, Instant};
 
@@ -6,8 +6,8 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, ports};
 
-/// Back, or seen, within so long. The issue says ten seconds; here nodes start within it, and each
-/// look is a process, on a machine that is busy with other tests.
+/// Timeout for a node to rejoin or be discovered. The target is ten seconds, but here it includes starting the
+/// nodes and a process per check, on a machine that is busy with other tests.
 const SOON: Duration = PATIENCE;
 
 async fn three(mesh: &TestMesh) -> [TestNode; 3] {
@@ -17,7 +17,7 @@ async fn three(mesh: &TestMesh) -> [TestNode; 3] {
     nodes
 }
 
-/// What is left of [`SOON`].
+/// The remainder of [`SOON`].
 fn rest(begun: Instant) -> Duration {
     SOON.saturating_sub(begun.elapsed())
 }
@@ -27,7 +27,7 @@ async fn three_nodes_find_each_other_without_addresses_and_one_that_was_killed_c
     let mesh = TestMesh::new().await;
     let [a, mut b, c] = three(&mesh).await;
     let id = b.id().to_owned();
-    // Some were found, and some were found by them.
+    // It discovered some peers, and others discovered it.
     let seen = a.nodes().await;
     let found_by = |node: &TestNode| seen.get(node.id()).unwrap().found_by.clone();
     for way in [found_by(&b), found_by(&c)] {
@@ -42,7 +42,7 @@ async fn three_nodes_find_each_other_without_addresses_and_one_that_was_killed_c
         })
         .await;
     }
-    // Back from nothing but its data folder, under its old name and with its labels, and not as a fourth node.
+    // It rejoins from its data folder alone, with its old name and labels, and not as a fourth node.
     let begun = Instant::now();
     b.restart_without_flags().await;
     assert_eq!(b.id(), id);
@@ -76,7 +76,7 @@ async fn a_node_that_stops_is_seen_to_have_left_at_once() {
         })
         .await;
     }
-    // It does not come back by hearsay.
+    // Gossip does not bring it back.
     for _ in 0..10 {
         for other in [&a, &c] {
             assert_eq!(other.nodes().await.status(b.id()), "left");
@@ -101,7 +101,7 @@ async fn one_address_to_join_at_is_enough_and_is_not_needed_again() {
     meet(&[&a, &b, &c], rest(begun)).await;
     assert_eq!(b.nodes().await.get(a.id()).unwrap().found_by, "join");
 
-    // The mesh is remembered: nothing is left of where it was to begin.
+    // The node remembers its peers, even when its initial contact is gone.
     c.kill();
     c.discover(alone.into_iter().chain(["--join", "off"]));
     let begun = Instant::now();

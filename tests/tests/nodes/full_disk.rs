@@ -9,10 +9,10 @@ use wattle_tests::requirement::mounts;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode};
 
-/// As large as a value may be, nearly.
+/// Nearly the maximum size of a value.
 const LARGE: usize = 60_000;
 
-/// What the node shows, by name.
+/// The values that the node lists, by name.
 async fn shown(node: &TestNode) -> BTreeMap<String, String> {
     let values = node.config().await.values;
     values.into_iter().map(|value| (value.name, value.value)).collect()
@@ -55,7 +55,7 @@ async fn a_declaration_that_does_not_fit_is_refused_and_none_that_was_acknowledg
                 refused += 1;
             }
         }
-        // Some fit into what the file has already.
+        // Some fit into space that the file has already allocated.
         if refused == 5 {
             break;
         }
@@ -79,7 +79,7 @@ async fn a_declaration_that_does_not_fit_is_refused_and_none_that_was_acknowledg
     assert_eq!(shown(&node).await, acknowledged);
 }
 
-/// The room that stores leave is a twentieth of a small disk: 1.6 MiB of this one.
+/// Stores leave a reserve of a twentieth of a small disk: 1.6 MiB of this one.
 #[tokio::test]
 async fn what_components_store_leaves_room_for_what_a_node_must_write() {
     let test = "what_components_store_leaves_room_for_what_a_node_must_write";
@@ -95,7 +95,7 @@ async fn what_components_store_leaves_room_for_what_a_node_must_write() {
     assert_eq!(connection.get("a", "/").await.number(), 1);
 
     disk.fill_but(1024);
-    // The node looks once a second how much there is.
+    // The node checks the free space once a second.
     let mut stored = 1;
     eventually("nothing more is stored", PATIENCE, async || {
         let answer = connection.get("a", "/").await;
@@ -105,7 +105,7 @@ async fn what_components_store_leaves_room_for_what_a_node_must_write() {
         holds(answer.status == 503, answer)
     })
     .await;
-    // What is stored can be read, and what is declared is recorded.
+    // Stored data is readable, and declarations are still persisted.
     assert_eq!(connection.get("a", "/peek").await.number(), stored);
     node.verb(["config", "put", "counter/counter", "declared=1"]).await.ok();
     assert_eq!(shown(&node).await.get("declared").map(String::as_str), Some("1"));

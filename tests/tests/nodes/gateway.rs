@@ -84,7 +84,7 @@ async fn a_route_has_one_app_until_another_one_takes_it_over() {
     let http = node.http().await;
     assert_eq!(get(http, "a", "/").await.number(), 1);
     assert!(node.apply(&second).await.refused().contains("belongs to app `counter`"));
-    // What has a route is declared again without a word.
+    // An app that already has its route is redeclared without a warning.
     node.apply(&first).await.ok();
 
     let second = second.to_str().unwrap();

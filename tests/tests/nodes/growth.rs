@@ -1,4 +1,4 @@
-//! A mesh that grows, and whose nodes are restarted one by one, costs those who use it no request.
+//! No request fails while a mesh grows and its nodes restart one by one.
 
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
@@ -22,12 +22,12 @@ async fn nodes_that_join_and_are_restarted_cost_no_request() {
     gate.apply(&counter.write(&mesh, "counter.toml").await).await.ok();
 
     let steady = Steady::start(&[&gate]).await;
-    // Some of these are to have the component, by their ids, and these don't trust its publisher.
+    // By their ids, some of these nodes are chosen for the component, but they don't trust its publisher.
     let names = ["b", "c", "d"];
     let strangers = Up::start_all(names.map(|name| mesh.node(name).trusting_nobody())).await;
     let [d, e, f] = &strangers;
     meet(&[&gate, &store, d, e, f], PATIENCE).await;
-    // Of these each takes it over that comes before those that have it.
+    // Each of these takes the component over if it ranks above the current nodes.
     let joining =
         ["e", "f", "g"].map(|name| mesh.node(name).args(["--http", &ports::tcp().to_string()]));
     let mut joined = Up::start_all(joining).await;

@@ -1,4 +1,4 @@
-//! What became of two changes of one key that were made on both sides of a partition.
+//! The history of two changes of one key that were made on both sides of a partition.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ async fn of_two_changes_on_both_sides_of_a_cut_the_one_that_lost_is_in_the_histo
     .await;
     colour(&a, "colour=blue").await;
     colour(&b, "colour=green").await;
-    // Within a side, a change that is replaced by who knew it has not lost.
+    // Within a side, a change replaced by a writer that saw it is not superseded.
     colour(&b, "colour=red").await;
     assert_eq!(history(&a, KEY).await.lost, []);
     there.plug();

@@ -1,4 +1,4 @@
-//! What other people's HTTP clients ask of a gateway, and what they get.
+//! Requests from third-party HTTP clients to a gateway.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use wattle_tests::{TestMesh, TestNode, ports, requirement};
 
 const HOST: &str = "shop.example";
 
-/// A gateway for HTTP and HTTPS, with a component that says what it was asked.
+/// A gateway for HTTP and HTTPS, with a component that echoes the request.
 struct Site {
     mesh: TestMesh,
     _node: TestNode,
@@ -42,7 +42,8 @@ impl Site {
         Self { mesh, _node: node, http, https, certificate: certificate.file }
     }
 
-    /// Runs curl with `args`, in which `HTTP` and `HTTPS` stand for the site, and then with the end of what it says.
+    /// Runs curl with `args`, in which `HTTP` and `HTTPS` stand for the site's URLs, and has it print a final
+    /// summary.
     async fn curl(&self, args: &[&str]) -> Answer {
         let mut curl = Command::new("curl");
         curl.current_dir(self.mesh.folder()).args(["--silent", "--show-error", "--max-time", "20"]);
@@ -68,7 +69,7 @@ impl Site {
     }
 }
 
-/// What is asked of curl, and what must be in its answer.
+/// curl arguments, and the texts that its output must contain.
 const CURL: &[(&[&str], &[&str])] = &[
     (&["HTTP/request?a=b"], &["GET http://shop.example:", "/request?a=b\n", "200 by 1.1"]),
     (&["--http1.0", "HTTP/request"], &["200 by 1,"]),
@@ -99,7 +100,7 @@ const CURL: &[(&[&str], &[&str])] = &[
     (&["--compressed", "HTTP/request"], &["accept-encoding: ", "gzip", "200"]),
     (&["-r", "5-9", "HTTP/request"], &["range: bytes=5-9", "200"]),
     (&["HTTP/status/206"], &["206"]),
-    // What may have no body has none, and the connection goes on.
+    // Statuses that forbid a body have none, and the connection is reused.
     (&["HTTP/status/204", "HTTP/status/304", "HTTP/bytes/0"], &["204", "304", "200 by 1.1, 0 new"]),
     (&["HTTPS/status/204", "HTTPS/status/304"], &["204 by 2, 1 new", "304 by 2, 0 new"]),
     // Hosts and targets.
@@ -112,7 +113,7 @@ const CURL: &[(&[&str], &[&str])] = &[
         &["GET http://other.example/request"],
     ),
     (&["-X", "OPTIONS", "--request-target", "*", "HTTP"], &["200 by 1.1"]),
-    // What no component can be given.
+    // Requests that can't be passed to a component.
     (
         &["-H", "connection: upgrade", "-H", "upgrade: websocket", "HTTP/chat"],
         &["WebSocket is not supported", "server-sent events", "501"],
@@ -138,7 +139,7 @@ async fn curl_is_understood_whatever_it_is_told() {
             assert!(back == large, "{args:?}: {} bytes", back.len());
         }
     }
-    // As a proxy for HTTPS, it is asked to connect.
+    // Used as an HTTPS proxy, it receives CONNECT.
     let proxy = format!("http://{}", site.http);
     let refused = site.curl(&["--noproxy", "", "--proxy", &proxy, "https://a.example/"]).await;
     assert!(refused.stderr.contains("501"), "{refused:#?}");
@@ -175,7 +176,7 @@ async fn requests_written_by_hand_are_answered() {
         ("GET /status/200 HTTP/1.0\r\n\r\n".to_owned(), 1, "a body"),
         ("GET /status/200 HTTP/1.1\nhost: a\n\n".to_owned(), 1, "a body"),
         (chunked.to_owned(), 1, "hello"),
-        // One after the other, without waiting for an answer.
+        // Pipelined requests.
         (get.repeat(20), 20, "\0"),
         (format!("{chunked}{get}"), 2, "hello"),
         (format!("OPTIONS * HTTP/1.1\r\nhost: a\r\n\r\n{get}"), 2, "\0"),

@@ -1,4 +1,4 @@
-//! A gateway behind nginx, as many people have one.
+//! A gateway behind an nginx reverse proxy.
 
 use std::process::Command;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use wattle_tests::process::Process;
 use wattle_tests::wait::{PATIENCE, eventually, within};
 use wattle_tests::{TestMesh, ports, requirement};
 
-/// Keeps its connections to the gateway, and passes everything on as it comes.
+/// Keeps its connections to the gateway alive, and does not buffer.
 const CONFIG: &str = r#"
 daemon off;
 master_process off;
@@ -48,7 +48,7 @@ http {
 
 #[tokio::test]
 async fn a_proxy_in_front_changes_nothing() {
-    // Debian has it where only an administrator's `PATH` looks.
+    // Debian installs it outside a normal user's `PATH`.
     let nginx = "/usr/sbin/nginx";
     if !requirement::programs("a_proxy_in_front_changes_nothing", &[nginx]) {
         return;

@@ -1,4 +1,4 @@
-//! HTTPS of a gateway: certificates that change or are no good, and clients that go away.
+//! HTTPS at a gateway: changed or invalid certificates, and clients that disconnect.
 
 use std::ffi::OsStr;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use wattle_tests::manifest::ManifestText;
 use wattle_tests::wait::{PATIENCE, eventually, holds, within};
 use wattle_tests::{TestMesh, TestNode, ports};
 
-/// A connection to `address`, if that shows `certificate`.
+/// Connects to `address`, if the server presents `certificate`.
 pub(crate) async fn connect(
     address: SocketAddr,
     certificate: &Certificate,
@@ -47,14 +47,14 @@ async fn gateway(mesh: &TestMesh, certificate: &Certificate) -> (TestNode, Socke
 #[tokio::test]
 async fn a_new_certificate_is_served_without_a_restart() {
     let mesh = TestMesh::new().await;
-    // As Kubernetes has it: a link to the folder that counts is replaced by another one.
+    // As in Kubernetes, the symlink to the current folder is replaced.
     let [old, new] =
         ["old", "new"].map(|name| Certificate::write(&mesh.folder().join(name), "shop.example"));
     let link = mesh.folder().join("current");
     symlink("old", &link).unwrap();
     let current = Certificate { file: link.join("cert.pem"), key: link.join("key.pem") };
     let (node, https) = gateway(&mesh, &current).await;
-    // Who says nothing keeps nobody waiting.
+    // Silent clients don't block others.
     let silent = [(); 20].map(|()| TcpStream::connect(https));
     let _silent = futures::future::join_all(silent).await;
     connect(https, &old).await.unwrap();

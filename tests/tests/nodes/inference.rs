@@ -17,10 +17,10 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, Up, paths, requirement};
 
-/// What the server's model for embeddings knows: a vector says how often each is in a text.
+/// The vocabulary of the server's embedding model: a vector counts each word in a text.
 const WORDS: [&str; 3] = ["salt", "sleep", "sky"];
 
-/// A server that answers as one of OpenAI's protocol does, to those who know its key.
+/// Starts a server with the OpenAI protocol that requires its API key.
 async fn serve_models() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -88,7 +88,7 @@ async fn a_component_has_its_models_behind_another_node() {
         })
         .await;
     };
-    // Each of these is an error that the component sees, and goes on.
+    // The component receives each of these errors, and keeps running.
     says("err(\"the server at http://").await;
     let key = mesh.write("key", "secret\n");
     let key = key.to_str().unwrap();
@@ -100,7 +100,7 @@ async fn a_component_has_its_models_behind_another_node() {
     says("may not call `generate`").await;
 }
 
-/// The model that embeds runs in the node `uplink`; the one that writes, on a server.
+/// The embedding model runs in the node `uplink`, and the text model on a server.
 const BOTH: &str = r#"
 functions = ["generate"]
 name = "large"

@@ -1,4 +1,4 @@
-//! A node goes on with another key, and with all that it had.
+//! Rotating a node's key, which keeps all its data and rights.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -15,7 +15,7 @@ const STOP: Duration = Duration::from_secs(20);
 /// Long enough for some hundred messages, each of which waits for a disk several times.
 const LONG: Duration = Duration::from_secs(180);
 
-/// Gives a node that is stopped a new key. Gives back its old id and its new one.
+/// Gives a stopped node a new key, and returns its old and new ids.
 async fn rotate(node: &TestNode) -> (String, String) {
     let former = node.id().to_owned();
     let new = node.verb(["rotate-key"]).await.ok().trim().to_owned();
@@ -68,7 +68,7 @@ async fn a_store_its_counts_and_the_messages_under_way_go_on_under_the_next_key(
     publish(&north, 1, 100).await;
     has_written(&south, 100).await;
 
-    // In the middle of what is under way, the one that keeps and counts has another key.
+    // Rotate the key of the node with the store and the ledger while messages are in flight.
     publish(&north, 101, 200).await;
     assert!(south.stop(STOP).await.success());
     publish(&north, 201, 250).await;
@@ -88,7 +88,7 @@ async fn a_store_its_counts_and_the_messages_under_way_go_on_under_the_next_key(
     north.apply(&manifest).await.ok();
     has_written(&south, 250).await;
 
-    // The one that publishes has another key while what it took waits.
+    // Rotate the publishing node's key while messages wait in its outbox.
     assert!(south.stop(STOP).await.success());
     publish(&north, 251, 300).await;
     assert!(north.stop(STOP).await.success());
@@ -107,7 +107,7 @@ async fn a_store_its_counts_and_the_messages_under_way_go_on_under_the_next_key(
     })
     .await;
     assert!(south.nodes().await.get(&old_north).is_none());
-    // What the old keys had declared still counts.
+    // Declarations by the old keys remain valid.
     assert!(south.apps().await.component("messages/ledger").is_some());
 }
 
@@ -120,7 +120,7 @@ async fn the_old_key_is_refused_and_revoked_takes_nothing_with_it() {
     let running = b.verb(["rotate-key"]).await.refused();
     assert!(running.contains("another node runs on"), "{running}");
     assert!(b.stop(STOP).await.success());
-    // Somebody has the disk as it was.
+    // An attacker has a copy of the old disk.
     let stolen = mesh.folder().join("stolen");
     let copied = Command::new("cp").arg("-r").arg(b.data()).arg(&stolen).status().unwrap();
     assert!(copied.success());
@@ -132,7 +132,7 @@ async fn the_old_key_is_refused_and_revoked_takes_nothing_with_it() {
     counts(&[&thief], "refused_by_peers").await;
     thief.has_logged("the node has another key now").await;
     assert!(a.nodes().await.get(&former).is_none());
-    // Revoked for good measure, it takes its successor with it no more than before.
+    // Revoking the old key as a precaution does not affect its successor.
     let key = mesh.key().to_str().unwrap();
     a.verb(["revoke", &former, "--key", key]).await.ok();
     meet(&[&a, &b], PATIENCE).await;

@@ -1,4 +1,4 @@
-//! New projects, as `wattle new` makes them: in each language they are built into a component that answers alike.
+//! Projects from `wattle new` build into components that behave the same in every language.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ use wattle_tests::requirement::{left_out, opted_in};
 use wattle_tests::wait::{eventually, holds, within};
 use wattle_tests::{TestMesh, TestNode, paths};
 
-/// How long a tool chain may take that begins with nothing, and a node that compiles a language's whole engine.
+/// Timeout for a toolchain with an empty cache, and for a node that compiles a language's whole engine.
 const PATIENCE: Duration = Duration::from_secs(900);
 
 /// Enables all templates of the languages whose components contain an engine or a large runtime. Each takes about a minute of
 /// processor time to build and compile, so only one per language runs by default.
 const WITH_ENGINES: &str = "WATTLE_TEST_ENGINES";
 
-/// Makes, builds, signs and applies a project, on a node of its own.
+/// Creates, builds, signs and applies a project on its own node.
 async fn applied(template: &str, language: &str) -> (TestNode, TestMesh) {
     let mesh = TestMesh::new().await;
     // A node compiles at a low priority, which takes minutes for an engine on a busy machine.
@@ -41,7 +41,7 @@ async fn applied(template: &str, language: &str) -> (TestNode, TestMesh) {
             mesh.publisher().sign(&component, &component).await;
         }
     }
-    // Another build makes the same, and leaves the signature.
+    // A second build produces the same file, and keeps the signature.
     if language == "rust" {
         assert!(run(&["build", project]).await.contains("unchanged"));
     }
@@ -50,7 +50,7 @@ async fn applied(template: &str, language: &str) -> (TestNode, TestMesh) {
     (node, mesh)
 }
 
-/// Makes a service, and asks it what every language answers alike.
+/// Creates a service, and checks the responses that are the same in every language.
 async fn is_served(language: &str) {
     let (node, _mesh) = applied("http", language).await;
     let long = "x".repeat(10_000);
@@ -59,7 +59,7 @@ async fn is_served(language: &str) {
     }
 }
 
-/// Makes a service with a store, and visits it.
+/// Creates a service with a store, and sends it requests.
 async fn counts_visits(language: &str) {
     let (node, _mesh) = applied("http-keyvalue", language).await;
     let address = node.http().await;
@@ -68,7 +68,7 @@ async fn counts_visits(language: &str) {
     }
 }
 
-/// Makes a component that handles messages, and publishes one.
+/// Creates a component that handles messages, and publishes one.
 async fn handles_messages(language: &str) {
     let (node, _mesh) = applied("messages", language).await;
     node.verb(["publish", "notes.tea", " is ready\n", "--durable"]).await.ok();
@@ -79,7 +79,7 @@ async fn handles_messages(language: &str) {
     .await;
 }
 
-/// Makes two components, and asks the one that asks the other.
+/// Creates two components, and sends a request to the one that calls the other.
 async fn calls_each_other(language: &str) {
     let (node, _mesh) = applied("calls", language).await;
     for (name, greeted) in [("", "world"), (" Zoë \n", "Zoë")] {
@@ -87,7 +87,7 @@ async fn calls_each_other(language: &str) {
     }
 }
 
-/// Every template's project does what it is for.
+/// Checks that the project of every template works.
 async fn works(language: &str) {
     is_served(language).await;
     counts_visits(language).await;
@@ -95,7 +95,7 @@ async fn works(language: &str) {
     calls_each_other(language).await;
 }
 
-/// What the service says when it is given `name`.
+/// The service's response for `name`.
 async fn ask(node: &TestNode, name: &str) -> String {
     let (pieces, body) = Pieces::new();
     pieces.try_send(name.to_owned().into()).unwrap();
@@ -109,7 +109,7 @@ async fn ask(node: &TestNode, name: &str) -> String {
     String::from_utf8(text.to_vec()).unwrap()
 }
 
-/// Runs `wattle` with the tool chains that `cargo xtask setup` has fetched, and gives back what it printed.
+/// Runs `wattle` with the toolchains that `cargo xtask setup` has fetched, and returns its output.
 async fn run(args: &[&str]) -> String {
     let mut wattle = Command::new(paths::wattle());
     wattle.args(args).env("PATH", path());
@@ -120,7 +120,7 @@ async fn run(args: &[&str]) -> String {
 
 async fn to_its_end(mut command: Command) -> String {
     command.stdin(Stdio::null()).kill_on_drop(true);
-    // What the tests were compiled with is nothing to a person's project.
+    // The tests' build settings must not affect a user's project.
     for name in ["RUSTC_WORKSPACE_WRAPPER", "CLIPPY_ARGS", "CARGO_TARGET_DIR", "RUSTFLAGS"] {
         command.env_remove(name);
     }
@@ -140,7 +140,7 @@ fn path() -> std::ffi::OsString {
     env::join_paths(places).unwrap()
 }
 
-/// Whether one of these programs is there. If not, it is said that `test` was left out.
+/// Whether one of these programs is installed. If not, reports `test` as skipped.
 fn has(test: &str, programs: &[&str]) -> bool {
     let places: Vec<PathBuf> = env::split_paths(&path()).collect();
     let found = programs.iter().any(|name| places.iter().any(|place| place.join(name).is_file()));

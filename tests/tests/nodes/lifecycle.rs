@@ -1,4 +1,4 @@
-//! How a node begins and ends, and what it says when it can't begin.
+//! Starting and stopping a node, and its startup errors.
 
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
@@ -27,7 +27,7 @@ async fn id(data: &Path) -> String {
     wattle(args).await.ok().trim().to_owned()
 }
 
-/// `wattle up` on loopback with the mesh's key, where it is to fail.
+/// Runs `wattle up` on loopback with the mesh's key, expecting a failure.
 async fn up(mesh: &TestMesh, data: &Path, more: &[&str]) -> Answer {
     let mut args: Vec<OsString> = vec!["--mesh-key".into(), mesh.key().into()];
     args.extend(["--data".into(), data.into()]);
@@ -140,7 +140,7 @@ async fn a_request_that_does_not_end_is_cut_off_after_the_drain() {
     assert_eq!(status.code(), Some(0), "{status}");
     let took = begun.elapsed();
     assert!(took > Duration::from_millis(900) && took < Duration::from_secs(15), "{took:?}");
-    // What came is not taken for the whole.
+    // A truncated body is not mistaken for a complete one.
     assert!(answer.collect().await.is_err());
     drop(body);
 }
@@ -247,7 +247,7 @@ async fn a_full_disk_is_told_in_one_line_and_a_start_after_it_finds_nothing_half
     let said = up(&mesh, &data, &[]).await.refused_in_one_line();
     assert!(said.contains("No space left") && said.contains("full/a"), "{said}");
 
-    // Its key fits, and nothing else. What could not be written before is not in the way.
+    // Only its key fits on the disk. The earlier failed writes don't block the start.
     disk.empty();
     let made = id(&data).await;
     disk.fill();
@@ -279,7 +279,7 @@ async fn a_disk_that_fills_up_under_a_node_fails_what_needs_it_and_nothing_else(
     let said = node.apply(&streamer).await.refused();
     assert!(said.contains("No space left"), "{said}");
     assert!(node.apps().await.component("streamer/streamer").is_none());
-    // What can't be stored is not acknowledged, and what is stored can be read.
+    // Writes that don't fit are not acknowledged, and stored data is readable.
     let mut acknowledged = 1;
     for _ in 0..20 {
         let answer = connection.get("a", "/").await;
@@ -324,6 +324,6 @@ async fn a_stopping_node_asks_systemd_for_the_time_of_its_drain() {
 async fn the_binary_under_test_knows_its_version() {
     let said = wattle(["--version"]).await.ok();
     assert_eq!(said.trim(), format!("wattle {}", env!("CARGO_PKG_VERSION")));
-    // Wrong usage is told by another code than failure.
+    // A usage error has a different exit status from a failure.
     assert_eq!(wattle(["no-such-verb"]).await.code, Some(2));
 }

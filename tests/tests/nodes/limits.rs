@@ -1,4 +1,4 @@
-//! A component that goes over its limits ends, and nothing else does.
+//! A component that exceeds its limits is stopped, and nothing else is affected.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds, within};
 use wattle_tests::{TestMesh, TestNode, Up};
 
-/// The time is long enough for several verbs on a busy machine, each of which is a process.
+/// The timeout allows for several commands on a busy machine, each of which is a process.
 const MANIFEST: &str = r#"app = "bad"
 
 [component.misbehave]
@@ -66,8 +66,7 @@ async fn an_endless_loop_ends_by_its_deadline_and_others_are_served_meanwhile() 
 async fn more_calls_than_a_component_may_have_are_refused_as_overloaded() {
     let (_mesh, [near, _far]) = site().await;
     let spin = || near.call("bad/misbehave", "spin", "");
-    // The load is told every other second, so who is refused is not known before: of three at
-    // once, one is.
+    // Load is reported every two seconds, so it is unknown which call is refused: one of three concurrent ones is.
     let begun = Instant::now();
     let (one, two, three) = tokio::join!(spin(), spin(), spin());
     let took = begun.elapsed();
@@ -76,7 +75,7 @@ async fn more_calls_than_a_component_may_have_are_refused_as_overloaded() {
     kinds.sort();
     assert_eq!(kinds, ["deadline", "deadline", "overloaded"]);
     assert!(took < Duration::from_secs(15), "{took:?}");
-    // And after that it is as good as new.
+    // Afterwards it works normally.
     assert_eq!(near.call("bad/misbehave", "recurse", "0").await.unwrap(), "1");
 }
 
@@ -97,7 +96,7 @@ async fn memory_and_stack_end_where_they_are_to_end() {
         assert_eq!(error.kind, "trapped", "{error:?}");
         assert!(error.error.contains("bad/misbehave"), "{error:?}");
     }
-    // What it said last is in the log of the node where it ran.
+    // Its last output is in the log of the node where it ran.
     let said = far.verb(["logs", "bad/misbehave"]).await.ok();
     assert!(said.contains("[stderr]") && said.contains("on purpose"), "{said}");
     assert_eq!(far.call("bad/echo", "echo", "[7]").await.unwrap(), "[7]");

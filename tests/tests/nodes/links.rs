@@ -1,5 +1,4 @@
-//! Links and configuration values changed by hand, one by one: while what they are about runs, and
-//! on both sides of a partition.
+//! Overrides of single links and configuration values, while the app runs and on both sides of a partition.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -39,7 +38,7 @@ fn counter(component: &str, store: &str) -> ManifestText {
         .on("provider.second", store)
 }
 
-/// Which component the basket asks: the one that traps says its name.
+/// The component that the basket calls, identified by the name in its trap.
 async fn asked(node: &TestNode) -> String {
     let error = node.call("market/basket", "total", r#"[{sku: "trap", quantity: 1}]"#).await;
     let error = error.unwrap_err();
@@ -48,7 +47,7 @@ async fn asked(node: &TestNode) -> String {
     asked.unwrap_or_else(|| panic!("{error:?}")).to_owned()
 }
 
-/// All that is to be equal on all nodes: who serves a link is each node's own view.
+/// The fields of links that must be equal on all nodes. The serving nodes are each node's own view.
 fn written(links: &[Link]) -> Vec<Link> {
     links.iter().map(|link| Link { served_by: Vec::new(), ..link.clone() }).collect()
 }
@@ -119,7 +118,7 @@ async fn links_that_were_put_on_both_sides_of_a_cut_are_on_all_nodes_after_it() 
     let manifest = links.iter().find(|link| link.from == "market/basket" && link.name == "default");
     assert_eq!(manifest.unwrap().origin, "manifest");
 
-    // The one of the two that lost is in the history, on every node, and nothing else is.
+    // Only the superseded write is in the history, on every node.
     let history = async |node: &TestNode, name: &str| -> serde_json::Value {
         let key = format!("link/market/basket/{PRICING}/{name}");
         node.verb(["history", &key, "--json"]).await.json()
@@ -153,7 +152,7 @@ async fn the_next_call_goes_along_the_new_link_and_the_apps_own_comes_back() {
     assert_eq!(asked(&a).await, "market/pricing");
 
     for _ in 0..5 {
-        // At once, although the other node has to hear of it before it answers.
+        // It applies immediately, although the other node must receive the link before it responds.
         a.verb(["link", "put", "market/basket", PRICING, "second"]).await.ok();
         assert_eq!(asked(&a).await, "market/second");
         let said = a.verb(["link", "rm", "market/basket", PRICING]).await.ok();
@@ -174,7 +173,7 @@ async fn the_next_call_goes_along_the_new_link_and_the_apps_own_comes_back() {
         holds(written(&there) == written(&links), there)
     })
     .await;
-    // Whoever applies the app is told that its own link does not count.
+    // Applying the app warns that its own link is overridden.
     let said = b.apply(&manifest).await.ok();
     assert!(said.contains("1 link override"), "{said}");
     assert_eq!(asked(&b).await, "market/second");
@@ -191,7 +190,7 @@ async fn several_links_share_the_calls_of_an_import_and_a_spare_waits() {
         a.verb(args.into_iter().chain([weight])).await.ok();
     };
     put("1").await;
-    // That one of two is not taken once has a chance of one in 2^39.
+    // The chance that one of the two is never chosen is one in 2^39.
     let mut taken = BTreeSet::new();
     for _ in 0..40 {
         taken.insert(asked(&a).await);
@@ -223,7 +222,7 @@ async fn a_link_says_which_nodes_it_wants_called() {
     a.apply(&both.write(&mesh, "shop.toml").await).await.ok();
     a.sees_running("market/pricing", &[&a, &b]).await;
     let ask = async || a.call("market/basket", "cheapest", r#"["tea"]"#).await;
-    // How many of ten calls leave the node.
+    // Counts how many of ten calls leave the node.
     let leaving = async || {
         let sent = async || a.metrics().await.counter("calls_out{outcome=\"ok\"}");
         let before = sent().await;
@@ -250,7 +249,7 @@ async fn a_link_says_which_nodes_it_wants_called() {
         "{error:?}"
     );
 
-    // With the node gone that is wanted, preferring and requiring part.
+    // Once the wanted node is gone, preferring and requiring it behave differently.
     put("--prefer", "name=b").await;
     b.kill();
     eventually("calls are answered here", PATIENCE, async || {
@@ -298,7 +297,7 @@ async fn configuration_changes_while_a_component_runs_and_no_call_is_lost() {
         assert_eq!(get(http, "a", "/").await.number(), number);
     }
 
-    // Requests all the while, through the node that does not run it.
+    // Send requests continuously through the node that does not run it.
     let (done, mut told) = tokio::sync::watch::channel(false);
     let requests = tokio::spawn(async move {
         let mut answered = 0;
@@ -345,9 +344,9 @@ async fn configuration_changes_while_a_component_runs_and_no_call_is_lost() {
     // It is on disk.
     b.restart().await;
     meet(&[&a, &b], PATIENCE).await;
-    // What the other knows of it may still be from before the restart.
+    // The other node's view of it may still be from before the restart.
     assert_eq!(served(http, "a", "/peek").await.number(), 1);
-    // Taken back, the app's own value counts again.
+    // Once the override is removed, the manifest's value applies again.
     b.verb(["config", "rm", "counter/counter", "bucket", "other"]).await.ok();
     eventually("the first bucket is back", PATIENCE, async || {
         let number = peek().await;
@@ -431,7 +430,7 @@ async fn what_can_not_be_linked_or_configured_is_refused_with_what_there_is() {
             assert!(said.contains(part), "no `{part}` in\n{said}");
         }
     }
-    // What a newer version of the app will import may be linked before.
+    // An import of a future version of the app may be linked in advance.
     let ahead = ["link", "put", "market/pricing", PRICING, "second", "--ahead"];
     let said = a.verb(ahead).await.ok();
     assert!(said.contains("note: ") && said.contains("does not import"), "{said}");
@@ -442,7 +441,7 @@ async fn what_can_not_be_linked_or_configured_is_refused_with_what_there_is() {
     let said = a.apply(&misspelt.write(&mesh, "misspelt.toml").await).await.refused();
     assert!(said.contains("component `basket`: `idempotent` names `prise`"), "{said}");
 
-    // What is no name or contract at all never reaches a node.
+    // Invalid names and contracts never reach a node.
     let key = format!("{}=1", "x".repeat(257));
     for (args, part) in [
         (&["link", "put", "market/basket", "pricing", "pricing"][..], "there is no `:`"),

@@ -1,4 +1,4 @@
-//! What components log, where they run.
+//! Component logs, on the nodes where the components run.
 
 use std::process::Stdio;
 
@@ -30,14 +30,14 @@ async fn lines_are_shown_as_they_are_logged() {
     assert_eq!(new.message, "new is now 1");
     assert!(new.at >= old.at && old.at > 1_700_000_000_000);
 
-    // For people, and not of others.
+    // The human-readable output, filtered to this app.
     let said = node.verb(["logs", "counter"]).await.ok();
     assert_eq!(said.lines().count(), 2, "{said}");
     assert!(said.contains("counter/counter [counter] new is now 1"), "{said}");
     assert_eq!(node.verb(["logs", "-n", "1"]).await.ok().lines().count(), 1);
     assert!(node.verb(["logs", "other"]).await.refused().contains("no app or component `other`"));
 
-    // The follower does not hold the node up, and ends with it.
+    // The follower does not delay the node's shutdown, and exits with it.
     assert!(node.stop(PATIENCE).await.success());
     within("the follower's end", PATIENCE, follower.process.wait()).await.unwrap();
 }
@@ -94,7 +94,7 @@ async fn the_lines_of_all_nodes_are_shown_in_order() {
     assert_eq!(far.verb(["logs", "counter/counter", "-n", "3"]).await.ok().lines().count(), 3);
     assert_eq!(near.verb(["logs", "counter", "--here"]).await.ok().lines().count(), 2);
 
-    // Where there are operators, another node answers what one of them has signed, and nothing else.
+    // If the mesh has operators, another node responds only to requests that one of them has signed.
     let admin = mesh.admin(&near).await;
     eventually("the other node knows the operator", PATIENCE, async || {
         let operators = far.verb(["operator", "ls"]).await.ok();
@@ -148,7 +148,7 @@ async fn a_version_that_fails_each_call_is_seen_from_every_node() {
     for _ in 0..2 {
         near.call("bad/misbehave", "panic", "\"on purpose\"").await.unwrap_err();
     }
-    // What the caller did wrong is none of its failures.
+    // A caller's mistake does not count as a failure of the component.
     near.call("bad/misbehave", "nothing", "").await.unwrap_err();
     let apps = near.apps().await;
     let stats = &apps.component("bad/misbehave").unwrap().calls[far.id()];

@@ -1,6 +1,6 @@
-//! Whole nodes, as processes of their own, from outside: what a mesh of them does for the people who run it.
+//! End-to-end tests of node processes, from the user's point of view.
 //!
-//! One program, so that all of it is linked once, and its tests, which mostly wait, wait side by side.
+//! They are one binary, so that it is linked once, and so that the tests, which mostly wait, run concurrently.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,12 +1,11 @@
-//! What is wrong with a manifest is told by file, line and column, and nothing of it is applied.
+//! Manifest errors are reported with file, line and column, and nothing is applied.
 
 use std::path::Path;
 
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::{TestMesh, TestNode};
 
-/// Applies the counter's manifest with one change, and gives back what is said of it after the
-/// file's name.
+/// Applies the counter's manifest with one change, and returns the error after the file name.
 async fn refusal(mesh: &TestMesh, node: &TestNode, from: &str, to: &str) -> String {
     let manifest = ManifestText::of_example("counter").with(from, to).write(mesh, "app.toml").await;
     said_of(node, &manifest).await
@@ -31,7 +30,7 @@ async fn an_error_in_a_manifest_is_told_with_its_place_and_nothing_is_applied() 
         ("replicas = 1", "replica = 1", "6:1: ", "`replica`"),
         ("app = \"counter\"", "app = \"counter\"\nversion = 2", "3:1: ", "`version`"),
         ("path = \"/\"", "paths = \"/\"", "19:1: ", "`paths`"),
-        // A reference to nothing.
+        // A dangling reference.
         ("to = \"counts\"", "to = \"count\"", "15:6: ", "`counts`"),
         ("component = \"counter\"", "component = \"web\"", "18:13: ", "`counter`"),
         ("from = \"counter\"", "from = \"count\"", "13:8: ", "`counter`"),
@@ -40,18 +39,18 @@ async fn an_error_in_a_manifest_is_told_with_its_place_and_nothing_is_applied() 
         ("replicas = 1", "replicas = 0", "6:12: ", "from 1"),
         ("path = \"/\"", "path = \"x\"", "19:8: ", "starts with `/`"),
         ("contract = \"wasi:keyvalue\"", "contract = \"wasi:sql\"", "10:12: ", "wasi:keyvalue"),
-        // No TOML at all.
+        // Invalid TOML.
         ("[provider.counts]", "[provider.counts", "9:", ""),
     ];
     for (from, to, place, part) in cases {
         let said = refusal(&mesh, &node, from, to).await;
         assert!(said.starts_with(place), "`{to}` is at {place}, not {said}");
         assert!(said.contains(part), "no `{part}` in {said}");
-        // The line itself is shown, with a finger on the place.
+        // The error shows the line, with a caret at the position.
         assert!(said.contains(" | ") && said.contains('^'), "{said}");
     }
     assert!(node.apps().await.apps.is_empty());
-    // Nor was anything sent along.
+    // No artifact was uploaded either.
     let artifacts = std::fs::read_dir(node.data().join("artifacts")).unwrap();
     assert_eq!(artifacts.count(), 0);
 }
@@ -81,7 +80,7 @@ async fn what_a_manifest_names_must_be_a_component() {
     args.extend(["--key".into(), mesh.folder().join("publisher.key").into()]);
     wattle_tests::command::wattle(args).await.refused_in_one_line();
 
-    // One that is signed, and does not compile: its text is cut in the middle.
+    // A signed component that does not compile, because it is truncated.
     let whole = std::fs::read(wattle_tests::paths::guest("echo")).unwrap();
     let half = mesh.write("half.wasm", &whole[..whole.len() / 2]);
     let signed = mesh.folder().join("x.wasm");

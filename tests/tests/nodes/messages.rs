@@ -1,4 +1,4 @@
-//! Messages by subject: kept through partitions and crashes, refused where they can't be kept.
+//! Messages by subject: they survive partitions and crashes, and are refused if they can't be stored.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -15,7 +15,7 @@ use wattle_tests::{TestMesh, TestNode, Up};
 /// Long enough for a thousand messages, each of which waits for a disk several times.
 const LONG: Duration = Duration::from_secs(180);
 
-/// A publisher's node and a subscriber's, which can be cut off from each other.
+/// A publisher's node and a subscriber's, which can be partitioned from each other.
 struct Site {
     north: TestNode,
     south: TestNode,
@@ -46,7 +46,7 @@ impl Site {
         Self { north, south, south_wire, _north_wire: north_wire, network, _mesh: mesh }
     }
 
-    /// What the ledger has recorded, as sequence, subject and text.
+    /// The ledger's entries, as sequence, subject and text.
     async fn entries(&self) -> Result<Vec<(String, String, String)>, String> {
         let called = self.south.call("messages/ledger", "entries", "1, 5000").await;
         let text = called.map_err(|failure| failure.error)?;
@@ -60,7 +60,7 @@ impl Site {
         Ok(entries.filter_map(entry).collect())
     }
 
-    /// Waits until the ledger has so many entries.
+    /// Waits until the ledger has `count` entries.
     async fn written(&self, count: usize, within: Duration) -> Vec<(String, String, String)> {
         eventually(&format!("{count} messages are written down"), within, async || {
             let entries = self.entries().await?;
@@ -126,8 +126,8 @@ async fn a_thousand_messages_of_a_cut_and_a_killed_publisher_arrive_once_and_in_
     let mut acknowledged = publish_lines(&mut site.north, 1, 1000, 400).await;
     assert!(acknowledged.len() >= 400, "{}", acknowledged.len());
     site.north.restart().await;
-    // The one that was under way when the node was killed may be kept or not; it was promised to
-    // nobody, and the publisher finds out which.
+    // The message in flight at the kill may or may not be stored. It was not acknowledged, and the publisher
+    // can find out.
     let kept = site.waiting().await;
     let known = acknowledged.len() as u64;
     assert!(kept == known || kept == known + 1, "{kept} are kept of {known}");
@@ -173,8 +173,7 @@ async fn a_killed_subscriber_gets_what_it_missed_and_knows_what_it_had() {
 
     eventually("all is written down", LONG, async || {
         let entries = site.entries().await?;
-        // What was being handled at the moment of the crash may be there twice; by its sequence
-        // it is known.
+        // The message being handled at the crash may appear twice. Its sequence number identifies it.
         let once: BTreeMap<u64, String> = entries
             .iter()
             .map(|(sequence, _, text)| (sequence.parse().unwrap(), text.clone()))
@@ -208,7 +207,7 @@ async fn a_node_that_stops_ends_what_it_handles_and_begins_nothing_more() {
     assert!(begun.iter().map(|(_, _, text)| text.as_str()).eq(["begun 1"]), "{begun:?}");
     assert!(site.south.stop(PATIENCE).await.success());
 
-    // It starts with nobody to bring it anything: what is there now, it has handled before it went.
+    // It restarts without a reachable publisher, so all its entries were handled before it stopped.
     site.network.cut_off(&site.south_wire);
     site.south.restart().await;
     let texts = site.texts(2).await;
@@ -260,7 +259,7 @@ async fn a_full_outbox_and_bad_messages_are_refused_with_the_reason() {
     assert!(said.starts_with("err(\"full:") && said.contains("messages/messages"), "{said}");
     let said = publish("notes.a", "five").await.refused_in_one_line();
     assert!(said.contains("overloaded: the outbox of this node is full: 3 messages"), "{said}");
-    // What nobody subscribes to takes no room.
+    // A message without subscribers takes no space.
     publish("else.where", "six").await.ok();
     let metrics = site.north.metrics().await;
     assert_eq!(metrics.counter("messages_refused_full"), 2);

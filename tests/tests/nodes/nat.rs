@@ -1,6 +1,5 @@
-//! Nodes behind routers and firewalls that let nothing in: they join through a node that both
-//! reach, everything arrives, and where the routers permit it they soon reach each other by
-//! themselves. Needs root; without it, these tests say that they were left out.
+//! Nodes behind NATs and firewalls that block inbound traffic join through a node that both reach. All traffic
+//! arrives, and they connect directly if the routers permit it. These tests are skipped without root.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +36,7 @@ impl Site {
         Self::new(network, places).await
     }
 
-    /// Waits until each sees all others, by whatever way, and has heard from them.
+    /// Waits until each node sees all others, directly or by relay, and has their statements.
     async fn know_each_other(&self) {
         let all = [&self.public, &self.a, &self.b];
         for node in all {
@@ -55,8 +54,8 @@ impl Site {
         }
     }
 
-    /// Puts work on both, each of which needs the other: baskets of `a` ask for prices on `b`;
-    /// what is published on `a` is handled on `b`, which writes it down on `a`.
+    /// Deploys apps that make both nodes depend on each other. Baskets on `a` request prices from `b`.
+    /// Messages published on `a` are handled on `b`, which stores them on `a`.
     async fn share_work(&self) {
         let shop = ManifestText::of_example("shop").on("component.pricing", "b");
         let shop = shop.on("component.basket", "a").write(&self.mesh, "shop.toml").await;
@@ -66,7 +65,7 @@ impl Site {
         for manifest in [shop, messages] {
             self.a.apply(&manifest).await.ok();
         }
-        // Only where it was declared are the bytes of what `b` is to run.
+        // Only the declaring node has the artifacts that `b` must run.
         for node in [&self.a, &self.b] {
             node.sees_running("shop/pricing", &[&self.b]).await;
             node.sees_running("shop/basket", &[&self.a]).await;
@@ -80,7 +79,7 @@ impl Site {
         answer.map(drop).map_err(|error| format!("{error:?}"))
     }
 
-    /// Calls, messages and records arrive, in both directions. `what` tells one time from another.
+    /// Checks that calls, messages and records arrive in both directions. `what` distinguishes the rounds.
     async fn everything_arrives(&self, what: &str) {
         eventually("calls arrive", PATIENCE, async || self.ask().await).await;
         self.a.verb(["publish", "notes.a", what, "--durable"]).await.ok();
@@ -121,12 +120,12 @@ impl Site {
 }
 
 impl Site {
-    /// How often the two have dialled each other at the same moment.
+    /// Number of hole punching attempts between the two.
     async fn together(&self) -> u64 {
         self.a.metrics().await.counter("dials_together")
     }
 
-    /// Waits until several attempts to do without the node in between have come to nothing.
+    /// Waits until several attempts to connect without the relay have failed.
     async fn stay_with_the_one_in_between(&self) {
         // Most of them are made soon after the two have met, and may be over by now.
         eventually("attempts are made", 2 * PATIENCE, async || {
@@ -134,7 +133,7 @@ impl Site {
             holds(together >= 2, together)
         })
         .await;
-        // As long as a handshake may take.
+        // The handshake timeout.
         tokio::time::sleep(Duration::from_secs(6)).await;
         self.go_through(Some(&self.public)).await;
     }
@@ -163,7 +162,7 @@ async fn behind_nats_that_know_no_friends_everything_goes_through_the_node_that_
     site.stay_with_the_one_in_between().await;
     site.everything_arrives("still").await;
 
-    // Who leaves is known to have left by the one that it can't tell itself.
+    // A node's departure also reaches the peer that it can't contact directly.
     assert!(site.a.stop(PATIENCE).await.success());
     let begun = Instant::now();
     eventually("the goodbye arrives", PATIENCE, async || {
@@ -189,7 +188,7 @@ async fn when_the_node_in_between_dies_another_that_both_reach_takes_its_place()
     let join = join.iter().find(|address| address.contains("10.77.")).unwrap();
     let second = site.mesh.node("second").at(&place);
     let second = second.discovery(["--no-mdns", "--join", join]).start().await;
-    // Neither was told of it but by the mesh.
+    // Both learned of it only through the mesh.
     for node in [&site.a, &site.b] {
         eventually(&format!("{} meets the second", node.name()), PATIENCE, async || {
             let nodes = node.nodes().await;

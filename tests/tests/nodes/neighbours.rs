@@ -1,4 +1,4 @@
-//! An app that takes all it can leaves enough of a node for the others.
+//! An app that uses all the resources it can leaves enough for the others on its node.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

@@ -1,5 +1,4 @@
-//! Nodes on machines of their own: network namespaces on one bridge. Needs root; without it, these
-//! tests say that they were left out.
+//! Nodes on separate machines: network namespaces on one bridge. These tests are skipped without root.
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +10,11 @@ use wattle_tests::view::Nodes;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
-/// Both see both within so long. The issue says ten seconds; here nodes start within it, and each
-/// look is a process, on a machine that is busy with other tests.
+/// Timeout for both nodes to see each other. The target is ten seconds, but here it includes starting the
+/// nodes and a process per check, on a machine that is busy with other tests.
 const SOON: Duration = PATIENCE;
 
-/// What is left of it.
+/// The remainder of [`SOON`].
 fn rest(begun: Instant) -> Duration {
     SOON.saturating_sub(begun.elapsed())
 }
@@ -53,7 +52,7 @@ async fn two_machines_on_one_network_find_each_other_by_multicast() {
         holds(up(&here, &id) && up(&there, a.id()), (&here, &there))
     })
     .await;
-    // Nobody was phoned but the neighbours.
+    // The nodes contacted nothing but their neighbours.
     assert_eq!((here.strange_packets(), there.strange_packets()), (0, 0));
 }
 
@@ -73,7 +72,7 @@ async fn without_multicast_an_address_to_join_at_does_the_same() {
     let [mut a, mut b] = Up::start_all([a, b]).await;
     meet(&[&a, &b], rest(begun)).await;
 
-    // And it is not needed a second time, nor when the power was out for all.
+    // The join address is not needed again, even after all nodes lost power.
     b.discover(["--no-mdns", "--join", "off"]);
     for all in [false, true] {
         b.kill();
@@ -137,13 +136,13 @@ async fn calls_survive_a_pulled_cable_and_a_machine_that_is_heard_by_nobody() {
             "pulled" => there.unplug(),
             _ => there.mute(),
         }
-        // The first may still wait for an answer; each ends as what it is.
+        // The first calls may still await a response. Each ends with its own kind of error.
         eventually("callers are told", PATIENCE, async || match ask().await {
             Err(error) if error.kind == "unreachable" => Ok(()),
             other => Err(format!("{other:?}")),
         })
         .await;
-        // The node that is cut off knows it too: nothing comes back to it.
+        // The partitioned node notices too, since it gets no replies.
         eventually("both sides notice", PATIENCE, async || {
             let nodes = b.nodes().await;
             holds(!nodes.get(a.id()).is_some_and(|node| node.connected), nodes)

@@ -1,4 +1,4 @@
-//! No command cuts an app off from its data silently.
+//! No command silently separates an app from its data.
 
 use serde_json::Value;
 use wattle_tests::http::{get, served};

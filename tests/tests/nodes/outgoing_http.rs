@@ -1,5 +1,5 @@
-//! What a component asks of hosts outside of the mesh, and what it gets: the same wherever the provider runs that asks
-//! for it, and wherever the request came in that the component answers.
+//! Outgoing HTTP requests of components behave the same wherever the provider runs, and whichever gateway
+//! received the incoming request.
 
 mod echo;
 mod nginx;
@@ -26,17 +26,17 @@ use wattle_tests::{TestMesh, TestNode, Up};
 
 use peculiar::Peculiar;
 
-/// Time until an answer must begin, in seconds; bodies that move have more.
+/// Timeout for the start of a response, in seconds. A body that makes progress may take longer.
 const TIMEOUT: &str = "3";
 
-/// A component asks this way, and reports this.
+/// A request that the component makes, and its expected report.
 struct Case {
     host: String,
     method: &'static str,
     path: &'static str,
     /// See the guest `courier`.
     words: &'static str,
-    /// In parts with `|` between them, of which one is sent every 700 ms.
+    /// The body, in parts separated by `|`. One part is sent every 700 ms.
     body: &'static str,
     /// Parts of the report.
     says: Vec<&'static str>,
@@ -58,7 +58,7 @@ impl Case {
     }
 }
 
-/// What servers answer that do all as they should.
+/// Cases with well-behaved servers.
 fn good(echo: SocketAddr) -> Vec<Case> {
     let (get, post) = (("GET", "x"), ("POST", "x?a=%20b"));
     vec![
@@ -73,12 +73,12 @@ fn good(echo: SocketAddr) -> Vec<Case> {
         case(echo, get, "forward", &["GET", "transfer-encoding=chunked] 5 bytes"]).with("hello"),
         case(echo, ("HEAD", "x"), "te", &["status: 200", "body: 0 bytes"]),
         case(echo, ("DELETE", "x"), "", &["DELETE /x [host="]),
-        // A body that moves has as much time as it needs.
+        // A body that makes progress does not time out.
         case(echo, post, "forward", &["] 6 bytes ["]).with("s|l|o|w|l|y"),
     ]
 }
 
-/// What is unusual, and what fails.
+/// Unusual and failing cases.
 fn odd(odd: SocketAddr, closed: SocketAddr, full: SocketAddr) -> Vec<Case> {
     let name = "a".repeat(64) + ".example";
     let get = |path| ("GET", path);
@@ -212,7 +212,7 @@ async fn report(gateway: SocketAddr, version: Version, host: &str, case: &Case) 
     let target = format!("/{}/{}", case.host, case.path);
     let mut request = match version {
         Version::HTTP_2 => Request::post(format!("http://{host}{target}")).version(version),
-        // What HTTP/2 does by itself.
+        // HTTP/2 handles this by itself.
         _ => Request::post(target)
             .header("host", host)
             .header("trailer", "x-late")
@@ -253,7 +253,7 @@ async fn a_component_gets_the_same_from_hosts_outside_wherever_its_requests_leav
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let closed = listener.local_addr().unwrap();
     drop(listener);
-    // One that takes no more connections: its queue has room for one.
+    // A server that accepts no more connections: its backlog holds one.
     let full = TcpSocket::new_v4().unwrap();
     full.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let full = full.listen(0).unwrap();
@@ -284,19 +284,19 @@ async fn a_component_gets_the_same_from_hosts_outside_wherever_its_requests_leav
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
-    // What fails out there is no fault of the node that has asked.
+    // External failures don't count against the requesting node.
     let metrics = nodes[0].metrics().await;
     for fault in ["deadline", "internal", "overloaded", "unreachable"] {
         assert_eq!(metrics.counter(&format!("calls_out{{outcome=\"{fault}\"}}")), 0, "{fault}");
     }
 
-    // A server may have answered, and read on.
+    // A server may keep reading after it has responded.
     for _ in 0..4 {
         let read = within("the request is read", PATIENCE, hasty.seen.recv()).await;
         assert_eq!(read.as_deref(), Some("read /early"));
     }
 
-    // A host for whose answer nobody waits any more sees the connection close.
+    // If nobody waits for the response any more, the host sees the connection close.
     for (path, words) in [("silence?left", "leave=100"), ("half?left", "head")] {
         for host in ["near", "far"] {
             let case = case(peculiar.address, ("GET", path), words, &[]);

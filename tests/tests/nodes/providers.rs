@@ -1,4 +1,4 @@
-//! Providers that are components, and providers that are processes: each is killed while it is asked.
+//! Providers that are components or processes, each killed while it serves requests.
 
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
@@ -20,9 +20,9 @@ use wattle_tests::{TestMesh, TestNode, Up, paths, ports};
 
 use crate::{blobs, brokers};
 
-/// Somebody who counts on without a pause.
+/// A client that increments the counter continuously.
 struct Visitor {
-    /// How often that was answered with a number.
+    /// Number of successful responses.
     counted: Arc<AtomicU64>,
     done: Arc<AtomicBool>,
     task: JoinHandle<()>,
@@ -35,7 +35,7 @@ impl Visitor {
         let task = tokio::spawn(async move {
             while !until.load(Ordering::Relaxed) {
                 let answer = get(http, "a", "/").await;
-                // What was under way when the provider ended may fail.
+                // Requests in flight when the provider ended may fail.
                 if answer.status == 200 {
                     count.fetch_add(1, Ordering::Relaxed);
                 }
@@ -53,7 +53,7 @@ impl Visitor {
         .await;
     }
 
-    /// How often it was counted in all.
+    /// Stops the client, and returns its total count.
     async fn leave(self) -> u64 {
         self.done.store(true, Ordering::Relaxed);
         self.task.await.unwrap();
@@ -61,7 +61,7 @@ impl Visitor {
     }
 }
 
-/// Nothing that was answered is lost, and at most what was under way was counted without an answer.
+/// Checks that no acknowledged increment is lost, and that only requests in flight were counted without a response.
 async fn all_are_there(http: SocketAddr, answered: u64) {
     let stored = served(http, "a", "/peek").await.number();
     assert!((answered..=answered + 2).contains(&stored), "{answered} answered, {stored} stored");
@@ -96,7 +96,7 @@ async fn a_component_that_is_a_store_is_asked_on_another_node_when_one_ends() {
     visitor.counts_on().await;
     all_are_there(http, 1 + visitor.leave().await).await;
 
-    // What the link does not grant goes nowhere, as with every store.
+    // Operations that the link does not grant are refused, as with every store.
     let link = ["link", "put", "counter/counter", "wasi:keyvalue", "counter/cache"];
     front.verb(link.into_iter().chain(["--bucket", "others"])).await.ok();
     eventually("the bucket is refused", PATIENCE, async || {
@@ -108,7 +108,8 @@ async fn a_component_that_is_a_store_is_asked_on_another_node_when_one_ends() {
 
 /// Puts an example for Python beside the manifests, signed. Returns its publisher.
 async fn signed_example(mesh: &TestMesh, file: &str) -> String {
-    // A process of a node that runs as root is another user's, who must get through this folder.
+    // If the node runs as root, its provider processes run as another user, who must be able to traverse this
+    // folder.
     fs::set_permissions(mesh.folder(), Permissions::from_mode(0o711)).unwrap();
     let example = paths::in_repository(&format!("node/provider-sdk/python/{file}"));
     let program = mesh.write(file, fs::read(example).unwrap());
@@ -117,7 +118,7 @@ async fn signed_example(mesh: &TestMesh, file: &str) -> String {
     mesh.publisher().public().to_owned()
 }
 
-/// The process of a provider, as the log has it.
+/// The process id of a provider, from the log.
 async fn process(node: &TestNode, provider: &str) -> i32 {
     let log = node.verb(["logs", provider]).await.ok();
     let last = log.lines().rev().find_map(|line| line.split_once("started as process "));
@@ -131,7 +132,8 @@ async fn a_provider_in_python_is_started_again_with_its_data() {
         return;
     }
     let mesh = TestMesh::new().await;
-    // A process of a node that runs as root is another user's, who must get through this folder.
+    // If the node runs as root, its provider processes run as another user, who must be able to traverse this
+    // folder.
     fs::set_permissions(mesh.folder(), Permissions::from_mode(0o711)).unwrap();
     let publisher = mesh.publisher().public().to_owned();
     let store = mesh.node("store").args(["--allow-processes", &publisher]);
@@ -155,7 +157,7 @@ async fn a_provider_in_python_is_started_again_with_its_data() {
     let key = mesh.folder().join("publisher.key");
     wattle(["sign".as_ref(), program.as_os_str(), "--key".as_ref(), key.as_os_str()]).await.ok();
 
-    // Off, unless the node was told to.
+    // Provider processes are disabled unless the node enables them.
     let here = manifest("front").write(&mesh, "here.toml").await;
     front.apply(&here).await.ok();
     let http = front.http().await;
@@ -170,7 +172,7 @@ async fn a_provider_in_python_is_started_again_with_its_data() {
     let visitor = Visitor::start(http);
     visitor.counts_on().await;
     let first = process(&store, "counter/counts").await;
-    // Until its node has waited for it, the number is nobody else's.
+    // The process id is not reused until the node has waited for it.
     kill_process(Pid::from_raw(first).unwrap(), Signal::KILL).unwrap();
     visitor.counts_on().await;
     assert_ne!(process(&store, "counter/counts").await, first);

@@ -1,5 +1,5 @@
-//! A publisher's key is replaced as docs/security.md says: the new one is trusted too, the component
-//! is signed again and applied, and the old key is revoked. The app goes on all the while.
+//! Rotates a publisher's key as docs/security.md describes: trust the new key, sign and apply the component
+//! again, and revoke the old key. The app keeps running throughout.
 
 use std::cell::Cell;
 use std::ffi::OsStr;
@@ -50,7 +50,7 @@ async fn an_app_goes_on_while_the_key_of_its_publisher_is_replaced() {
             key.starts_with("revocation/") && key.contains(old.public())
         })
         .await;
-        // What was stopped for it would have been by now.
+        // If the revocation stopped the component, it would have done so by now.
         a.sees_running("echo/echo", &[&b]).await;
         is_over.set(true);
     };
@@ -58,7 +58,7 @@ async fn an_app_goes_on_while_the_key_of_its_publisher_is_replaced() {
     assert!(answered > 0);
     assert!(b.audit("component-forbidden").await.is_empty());
 
-    // The old key signs nothing any more that is taken, although the nodes were started with it.
+    // The old key's signatures are refused, although the nodes were started with it.
     old.sign(&paths::guest("echo"), &wasm).await;
     let said = a.apply(&manifest).await.refused();
     assert!(said.contains("was revoked"), "{said}");

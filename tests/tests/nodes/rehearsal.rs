@@ -1,4 +1,4 @@
-//! `wattle sim`, as a person runs it.
+//! `wattle sim`, as a user runs it.
 
 use serde_json::Value;
 use wattle_tests::command::wattle;

@@ -1,10 +1,9 @@
-//! One cut, once for real and once rehearsed: three processes in namespaces, and three simulated
-//! nodes, are told the same things in the same order, and in the end hold the same.
+//! Runs one partition for real and in the simulator. Three processes in namespaces and three simulated nodes
+//! get the same steps in the same order, and must end in the same state.
 //!
-//! Clocks and versions differ, so what is compared is what a user sees: what holds for each key
-//! on each node, what lost against it, how the node that is cut off stands, and which messages
-//! were handled, in which order. Which change is the later one is settled by the order of the
-//! steps: there is time between any two.
+//! Clocks and versions differ, so only user-visible state is compared: each key's current and superseded
+//! values on each node, the status of the partitioned node, and the order of handled messages. The steps are
+//! spaced out, so their order decides which change is later.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,12 +24,12 @@ use wattle_tests::{TestMesh, TestNode, Up};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 const KEYS: [&str; 7] = ["fought", "gone", "revived", "buried", "main", "far", "same"];
-/// The last one is cut off.
+/// The last node is the partitioned one.
 const FAR: usize = 2;
 /// The subscriber runs on the first.
 const LEDGER: usize = 0;
 
-/// Something that somebody does at one node.
+/// A user's action at one node.
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Put(usize, &'static str, &'static str),
@@ -39,7 +38,7 @@ enum Step {
 }
 use Step::{Delete, Publish, Put};
 
-/// While all are together.
+/// The steps before the partition.
 const BEFORE: [Step; 7] = [
     Put(0, "fought", "white"),
     Put(1, "gone", "here"),
@@ -50,7 +49,7 @@ const BEFORE: [Step; 7] = [
     Publish(2),
 ];
 
-/// While the last one is alone.
+/// The steps during the partition.
 const DURING: [Step; 20] = [
     Put(0, "fought", "blue"),
     Publish(2),
@@ -74,7 +73,7 @@ const DURING: [Step; 20] = [
     Publish(0),
 ];
 
-/// What is seen of a mesh: of each thing, in words.
+/// Named observations of a mesh, as text.
 type Seen = BTreeMap<String, String>;
 
 fn key_seen(current: String, lost: &[String]) -> String {
@@ -157,8 +156,8 @@ impl Real {
         }
     }
 
-    /// Waits until all that `node` reaches know this of `key`: the next change of it is then a
-    /// later one, and not one that was made at the same time.
+    /// Waits until all nodes that `node` reaches have this value of `key`, so that the next change is later
+    /// rather than concurrent.
     async fn is_known(&self, node: usize, key: &str, text: &str) {
         let reached = (0..3).filter(|other| !self.is_cut || (*other == FAR) == (node == FAR));
         for other in reached {
@@ -198,7 +197,7 @@ impl Real {
     }
 }
 
-/// Of each publisher, what was handled in which order.
+/// Records the order of each publisher's handled messages.
 fn handled(seen: &mut Seen, texts: &[String]) {
     for name in NODES {
         let own = texts.iter().filter(|text| text.starts_with(name));
@@ -295,7 +294,7 @@ impl Simulated {
         seen
     }
 
-    /// What the subscriber was given, by the names that the publishers' own order gives.
+    /// The messages that the subscriber received, named by their order at the publisher.
     fn handled(&self) -> Vec<String> {
         let published = |of: &SimEvent| match of {
             SimEvent::Published { id, .. } => Some(*id),
@@ -318,8 +317,8 @@ impl Simulated {
     }
 }
 
-/// What is seen before, during and after the simulated cut. On a thread of its own: a simulated
-/// node's gossip has a runtime with a clock of its own, and none can be run inside of another.
+/// The observations before, during and after the simulated partition. Needs its own thread: a simulated node's
+/// gossip has its own runtime, and runtimes can't be nested.
 fn rehearse(manifest: PathBuf) -> [Seen; 3] {
     let rehearsal = std::thread::spawn(move || {
         let mut simulated = Simulated::start(&manifest);
@@ -387,7 +386,7 @@ async fn a_cut_ends_as_it_was_rehearsed() {
     real.far.plug();
     same("healed", &real, &healed).await;
 
-    // And that is what it should be, not only the same twice.
+    // Check that the result is correct, not only equal on both sides.
     assert_eq!((&*cut["fought on a"], &*cut["fought on c"]), ("blue", "red"));
     assert_eq!(cut["messages of c"], "c1");
     for name in NODES {

@@ -47,24 +47,25 @@ impl Release {
     }
 }
 
-/// What a function answers to the operator with this key.
+/// Calls a function as the operator with this key, and returns the result.
 async fn call(node: &TestNode, key: &Path, words: [&str; 3]) -> String {
     let words = ["call"].into_iter().chain(words).chain(["--operator-key"]).map(OsStr::new);
     let answer = node.verb(words.chain([key.as_os_str()])).await;
     answer.stdout + &answer.stderr
 }
 
-/// Starts three nodes of `old`, replaces them one by one by `new`, and gives back how many requests failed meanwhile.
+/// Starts three nodes of `old`, replaces them one by one with `new`, and returns the number of requests that
+/// failed meanwhile.
 async fn replaced(release: Release, old: &Path, new: &Path) -> usize {
     let mesh = TestMesh::new().await;
     let names = ["a", "b", "c"];
-    // Where clients find them again.
+    // Fixed addresses, so that clients find the nodes again.
     let up = |name| mesh.node(name).program(old).args(["--http", &ports::tcp().to_string()]);
     let ups = names.map(up);
     let mut nodes = Up::start_all(ups).await;
     meet(&[&nodes[0], &nodes[1], &nodes[2]], PATIENCE).await;
 
-    // By the command line that was built with the tests, whatever the nodes are.
+    // Use the CLI built with the tests, whatever the nodes' version.
     let counter = ManifestText::of_example("counter")
         .with("replicas = 1", "replicas = 3")
         .on("provider.counts", "c")
@@ -85,7 +86,7 @@ async fn replaced(release: Release, old: &Path, new: &Path) -> usize {
         steady.is_open(at, false);
         assert!(nodes[at].stop(PATIENCE).await.success());
         if names[at] == "b" {
-            // Whom this is for is away.
+            // The subscriber's node is down.
             nodes[0].verb(["publish", "notes.a", "while b was replaced", "--durable"]).await.ok();
         }
         nodes[at].program(new);
@@ -115,7 +116,7 @@ async fn replaced(release: Release, old: &Path, new: &Path) -> usize {
     })
     .await;
 
-    // As long as no record needs more, there is a way back.
+    // A downgrade is possible until a record needs the newer version.
     nodes[1].stop(PATIENCE).await;
     nodes[1].program(old);
     nodes[1].restart().await;
@@ -171,8 +172,8 @@ async fn is_replaced_and_goes_back(release: Release, test: &str) {
     let now = replaced(release, &old, &paths::wattle()).await;
     let version = release.version;
     println!("failed requests: {before} with version {version} alone, {now} while it is replaced");
-    // Both are some of a few hundred, those that are under way when a node stops: chance and a busy machine make a
-    // difference, an upgrade that splits the mesh makes hundreds.
+    // Both counts are a few out of some hundred requests: those in flight when a node stops. Chance and load
+    // cause small differences, while an upgrade that splits the mesh fails hundreds.
     let most = 2 * before + 10;
     assert!(now <= most, "{now} requests failed, where {before} do with version {version} alone");
 }

@@ -1,4 +1,4 @@
-//! Certificates that run out, and who renews them while the mesh's key is in its drawer.
+//! Certificate expiry, and renewal while the mesh's key is offline.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -11,7 +11,7 @@ use wattle_tests::{TestMesh, TestNode, Up};
 /// Long enough to be renewed in time on a busy machine, short enough to wait for.
 const CERTIFICATE_LIFETIME: &str = "24s";
 
-/// What `by` knows of the certificate of `node`: until when it is valid, and who renewed it.
+/// The expiry and the renewer of the certificate of `node`, as known to `by`.
 async fn certificate(by: &TestNode, node: &TestNode) -> (u64, Option<String>) {
     let nodes: Value = by.verb(["nodes", "--json"]).await.json();
     let all = nodes["nodes"].as_array().unwrap();
@@ -37,8 +37,8 @@ async fn make_renewer(mesh: &TestMesh, node: &TestNode) {
     node.verb(args).await.ok();
 }
 
-/// Waits until the certificate of `node` is valid for longer than `before`, in its own eyes and in
-/// those of `other`. Gives back until when, and who renewed it.
+/// Waits until both `node` and `other` see the certificate of `node` expire after `before`. Returns the expiry
+/// and the renewer.
 async fn is_renewed(node: &TestNode, other: &TestNode, before: u64) -> (u64, String) {
     eventually(&format!("{} is renewed", node.name()), PATIENCE, async || {
         let (own, theirs) = (certificate(node, node).await, certificate(other, node).await);
@@ -72,12 +72,12 @@ async fn certificates_are_renewed_again_and_again_without_the_authority_while_no
         assert_eq!(metrics.counter("cut_off"), 0);
         assert_eq!(metrics.counter("papers_refused"), 0);
     }
-    // Where the one that did it is gone, the other does, as a partition would have it.
+    // If that renewer is gone, the other one takes over, as in a partition.
     let (gone, left) = if by == a.id() { (&mut a, &c) } else { (&mut c, &a) };
     gone.kill();
     let (_, by) = is_renewed(&b, left, until).await;
     assert_eq!(by, left.id());
-    // It is on the disk: what the node came with has run out by now, or soon will.
+    // The renewal is on disk: the original certificate has expired by now, or soon will.
     b.restart().await;
     eventually("it is back", PATIENCE, async || {
         let nodes = left.nodes().await;
@@ -126,17 +126,17 @@ async fn a_revoked_renewer_renews_nothing_and_a_revoked_node_is_not_renewed() {
         ];
         a.verb(args.map(OsString::from)).await.ok()
     };
-    // Before there is anybody who could renew it.
+    // Revoke it before there is any renewer.
     revoke(c.id()).await;
     let before = certificate(&b, &b).await.0;
     make_renewer(&mesh, &a).await;
     is_renewed(&b, &a, before).await;
     let renewed = a.verb(["history", &format!("renewed/{}", c.id())]).await.ok();
     assert!(renewed.contains("nothing is known"), "{renewed}");
-    // What it had renewed stays, where the revocation does not say otherwise.
+    // Its earlier renewals stay valid, unless the revocation says otherwise.
     let said = revoke(&format!("renewer/{}", a.id())).await;
     assert!(said.contains("1 certificates that it had renewed stay"), "{said}");
-    // It is in force at the node that was told of it; from here on nothing may be renewed.
+    // The revocation is in force on the node that received it, so nothing may be renewed from now on.
     let (until, _) = certificate(&a, &b).await;
     eventually("the other knows that it renews no more", PATIENCE, async || {
         let ls = b.verb(["operator", "ls"]).await.ok();

@@ -1,4 +1,4 @@
-//! The number of replicas follows the load: none while nobody calls, and one more where those that run are full.
+//! The number of replicas follows the load: none without calls, and one more when the running ones are saturated.
 
 use wattle_tests::http::{HttpConnection, Pieces, get};
 use wattle_tests::manifest::ManifestText;
@@ -39,7 +39,7 @@ async fn replicas_come_with_the_load_and_the_first_request_wakes_a_component() {
         tokio::join!(get(near_http, "a", "/bytes/3"), get(far_http, "a", "/events/0"));
     assert!(one.status == 200 || other.status == 200, "{one:?} {other:?}");
     for answer in [one, other] {
-        // It takes one request at once.
+        // It handles one request at a time.
         let refused = (503, Some("overloaded"));
         let got = (answer.status, answer.error.as_deref());
         assert!(got == (200, None) || got == refused, "{answer:?}");
@@ -53,7 +53,7 @@ async fn replicas_come_with_the_load_and_the_first_request_wakes_a_component() {
     assert_eq!(response.status(), 200);
     let replicas = async |wanted: std::ops::RangeInclusive<usize>| {
         eventually(&format!("it runs on {wanted:?} nodes"), PATIENCE, async || {
-            // Requests whose bodies rest are ended.
+            // Requests with idle bodies time out.
             let _ = body.try_send("x".into());
             let apps = near.apps().await;
             let running = apps.component("site/streamer").unwrap().running.len();

@@ -23,7 +23,7 @@ replicas = 2
 const FIRST: &str = "correct horse battery staple";
 const SECOND: &str = "Tr0ub4dor&3";
 
-/// What the component says of a secret: how long it is, and its FNV-1a hash.
+/// The component's fingerprint of a secret: its length and FNV-1a hash.
 fn fingerprint(secret: &str) -> String {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let hash = secret.bytes().fold(0xcbf2_9ce4_8422_2325, step);
@@ -91,7 +91,7 @@ async fn a_secret_is_opened_where_its_component_runs_and_follows_a_rotation() {
     put(&other, SECOND).await;
     says(&other, &fingerprint(SECOND)).await;
 
-    // A node that comes later is handed it by one that can open it.
+    // A node that joins later receives it from one that can decrypt it.
     let late = mesh.node("late").label("role", "vault").start().await;
     late.sees_running("vault/keeper", &[&late, &vault]).await;
     says(&late, &fingerprint(SECOND)).await;
@@ -101,7 +101,7 @@ async fn a_secret_is_opened_where_its_component_runs_and_follows_a_rotation() {
     assert_eq!((&handed["to"], &handed["name"]), (&late.id().into(), &"token".into()));
     late.written("secret-used", |entry| entry["component"] == "vault/keeper").await;
 
-    // It stands nowhere in the open: no file, no log, no answer.
+    // The plaintext appears in no file, log or response.
     for secret in [FIRST, SECOND] {
         assert_eq!(files_with(mesh.folder(), secret), Vec::<String>::new());
         for node in [&vault, &other, &late] {
@@ -132,7 +132,7 @@ async fn values_of_a_node_reach_the_apps_that_it_names_and_follow_their_files() 
     fs::write(values[0].join("bucket"), "first\n").unwrap();
     fs::write(values[0].join("vault-token"), format!("{FIRST}\n")).unwrap();
 
-    // A node runs what it has the values for, and says what it lacks for the rest.
+    // A node runs the components whose values it has, and reports the missing values of the others.
     let counter = ManifestText::of_example("counter")
         .with("\"visits\"", "{ from_node = \"bucket\" }")
         .with("replicas = 1", "replicas = 2");
@@ -168,7 +168,7 @@ async fn values_of_a_node_reach_the_apps_that_it_names_and_follow_their_files() 
     says(&one, &fingerprint(SECOND)).await;
     let listed = secrets(&other).await;
     assert_eq!(listed["secrets"][0]["from_node"], "vault-token", "{listed}");
-    // One that is put takes precedence.
+    // A secret set with `put` takes precedence.
     put(&one, FIRST).await;
     says(&one, &fingerprint(FIRST)).await;
     for secret in [FIRST, SECOND] {

@@ -7,7 +7,7 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, Up};
 
-/// Arguments of `total`, and what comes back.
+/// Arguments of `total`, and the expected results.
 const TOTALS: [(&str, &str); 6] = [
     (
         r#"[{sku: "tea", quantity: 3, discount: some(multi-buy((3, 2)))}]"#,
@@ -47,7 +47,7 @@ async fn components_call_each_other_wherever_they_run() {
         }
     }
 
-    // Asked on the basket's node and on the other one; pricing near and far.
+    // Call through the basket's node and the other one, with local and remote pricing.
     for (arguments, result) in TOTALS {
         for (asked, target) in [(&a, "near/basket"), (&a, "far/basket"), (&b, "far/basket")] {
             let answer = asked.call(target, "total", arguments).await.unwrap();
@@ -60,7 +60,7 @@ async fn components_call_each_other_wherever_they_run() {
         assert_eq!(cheapest.await.unwrap(), expected);
     }
 
-    // A trap far away is a trap here, is told at once, and ends nothing else.
+    // A remote trap is reported immediately as a trap, and affects nothing else.
     for (asked, target, pricing) in [
         (&a, "near/basket", "near/pricing"),
         (&a, "far/basket", "far/pricing"),
@@ -76,7 +76,7 @@ async fn components_call_each_other_wherever_they_run() {
         asked.call(target, "total", "[]").await.unwrap();
     }
 
-    // What a person got wrong is told with what there is.
+    // The error for a user's mistake lists the valid choices.
     for asked in [&a, &b] {
         let error = asked.call("far/basket", "sum", "[]").await.unwrap_err();
         assert_eq!(error.kind, "not-linked", "{error:?}");

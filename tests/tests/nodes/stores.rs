@@ -1,4 +1,4 @@
-//! Stores that move from one node to another, or are copied to another provider, with what is in them.
+//! Moving stores between nodes, and copying them to other providers, with their data.
 
 use serde_json::Value;
 use wattle_tests::http::{get, served};
@@ -14,7 +14,7 @@ use crate::backends::{Redis, put_password};
 
 const STORE: &str = "counter/counts";
 
-/// Where a store is, and in which state, as `node` says.
+/// The locations and states of a store, as reported by `node`.
 async fn places(node: &TestNode) -> Vec<(String, String)> {
     let rows: Vec<Value> = node.verb(["store", "ls", "--json"]).await.json();
     let text = |row: &Value, name: &str| row[name].as_str().unwrap().to_owned();
@@ -52,7 +52,7 @@ async fn a_store_moves_under_steady_writes_and_a_killed_node_on_the_way_costs_no
     }
 
     let steady = Steady::start(&[&gate]).await;
-    // The new home is killed when a part of the store has come, and is back at once.
+    // The new home is killed after it has received part of the store, and restarts immediately.
     let ids = [old.id().to_owned(), new.id().to_owned()];
     let moving = gate.verb(["store", "mv", STORE, "--to", &ids[1]]);
     let kill = async {
@@ -65,7 +65,7 @@ async fn a_store_moves_under_steady_writes_and_a_killed_node_on_the_way_costs_no
         new.restart().await;
     };
     let (said, ()) = tokio::join!(moving, kill);
-    // Mostly the move has ended then; if no message was on its way, it goes on.
+    // This usually aborts the move. If no message was in flight, the move continues.
     let is_moved = said.code == Some(0);
     assert!(is_moved || said.stderr.contains("stays where it is"), "{said:?}");
     meet(&[&gate, &old, &new], PATIENCE).await;
@@ -133,7 +133,7 @@ async fn a_former_home_serves_no_old_values_when_a_change_from_elsewhere_names_i
     network.cut_off(&far_wire);
     gate.verb(["store", "mv", STORE, "--to", new.id()]).await.ok();
     assert_eq!(served(http, "any.example", "/").await.number(), 2);
-    // On the far side nobody knows of the move, and the app is changed later than that.
+    // The far side does not know of the move, and changes the app afterwards.
     far.verb(["apply", "--wait", "0", path.to_str().unwrap()]).await.ok();
     network.heal();
     meet(&[&gate, &old, &new, &far], PATIENCE).await;

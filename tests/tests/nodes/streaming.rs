@@ -1,4 +1,4 @@
-//! Bodies that are larger than anybody wants to hold, through a node to a component on another.
+//! Streaming large bodies through a node to a component on another.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds, within};
 use wattle_tests::{TestMesh, TestNode, Up};
 
-/// No piece may take longer, there and back.
+/// Timeout of one chunk's round trip.
 const PIECE: Duration = Duration::from_secs(10);
 
 async fn site() -> (TestMesh, [TestNode; 2]) {
@@ -47,7 +47,7 @@ async fn bodies_pass_two_nodes_piece_by_piece() {
     let (_mesh, [edge, compute]) = site().await;
     let http = edge.http().await;
 
-    // Each piece must be back before the next is sent: nobody on the way waits for the whole.
+    // Each chunk must return before the next is sent, which shows that nothing buffers the whole body.
     const CHUNK: usize = 64 * 1024;
     const TOTAL: usize = 8 * 1024 * 1024;
     let mut connection = HttpConnection::open(http).await;
@@ -65,7 +65,7 @@ async fn bodies_pass_two_nodes_piece_by_piece() {
     drop(sender);
     assert!(body.frame().await.is_none());
 
-    // As fast as it goes, out of nothing.
+    // Generated bodies, at full speed.
     for count in [0, 1, 3_000_001] {
         let (sender, pieces) = Pieces::new();
         drop(sender);
@@ -85,7 +85,7 @@ async fn who_goes_away_in_the_middle_holds_nothing() {
     let (_mesh, [edge, compute]) = site().await;
     let http = edge.http().await;
 
-    // One who stops reading, one who stops sending, one whose connection is gone.
+    // Three clients: one stops reading, one stops sending, and one loses its connection.
     let (sender, pieces) = Pieces::new();
     drop(sender);
     let mut reader = HttpConnection::open(http).await;
@@ -140,7 +140,7 @@ async fn a_body_whose_node_dies_does_not_look_complete() {
     let (sender, pieces) = Pieces::new();
     drop(sender);
     let mut connection = HttpConnection::open(edge.http().await).await;
-    // Its length is not told, so that only its end says whether it is whole.
+    // Its length is not declared, so only its end shows whether it is complete.
     let (open, endless) = Pieces::new();
     open.send("before".into()).await.unwrap();
     let mut unknown = HttpConnection::open(edge.http().await).await;
@@ -167,7 +167,7 @@ async fn a_slow_reader_slows_the_component_down_and_not_its_neighbours() {
     let mut body = response.into_body();
     read_some(&mut body).await;
 
-    // While that one is not read any more, others are served, and nobody hoards what it would get.
+    // While that response is not read, others are served, and its data is not buffered.
     let mut quick = HttpConnection::open(http).await;
     let begun = Instant::now();
     for _ in 0..20 {
@@ -186,7 +186,7 @@ async fn read_some(body: &mut Incoming) {
     body.frame().await.unwrap().unwrap();
 }
 
-/// Waits until no call is under way on a node, in its own eyes.
+/// Waits until a node reports no call in progress.
 async fn idle(node: &TestNode) {
     eventually("nothing is under way", PATIENCE, async || {
         let nodes = node.nodes().await;
@@ -195,7 +195,7 @@ async fn idle(node: &TestNode) {
     .await;
 }
 
-/// What a node holds in memory (proc(5)).
+/// The resident memory of a node (proc(5)).
 fn resident_mib(node: &TestNode) -> u64 {
     let status = format!("/proc/{}/status", node.process().id());
     let status = std::fs::read_to_string(status).unwrap();

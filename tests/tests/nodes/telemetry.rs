@@ -1,4 +1,4 @@
-//! What a node tells of its work, as a collector and Prometheus get it.
+//! A node's telemetry, as received by a collector and by Prometheus.
 
 mod collector;
 mod rotel;

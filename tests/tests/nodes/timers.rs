@@ -1,4 +1,4 @@
-//! Timers: a component on two nodes is called by one of them, once for each time.
+//! Timers: only one of two nodes calls the component, once per scheduled time.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
-/// For what the component was called, in this order.
+/// The timer firings that the component received, in order.
 async fn entries(node: &TestNode) -> Result<Vec<String>, String> {
     let text = node.call("timers/diary", "entries", "").await.map_err(|failure| failure.error)?;
     let list = text.strip_prefix("ok([").and_then(|rest| rest.strip_suffix("])"));

@@ -1,4 +1,4 @@
-//! Whose components run, and who belongs to a mesh.
+//! Trust in publishers, and membership of a mesh.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -43,7 +43,7 @@ async fn only_what_a_trusted_publisher_signed_and_nobody_changed_is_taken() {
     let said = node.apply(&manifest).await.refused();
     assert!(said.contains("changed after it was signed") && said.contains(expected), "{said}");
 
-    // A foreign signature that calls itself the trusted one.
+    // A foreign signature that claims to be from the trusted publisher.
     foreign.sign(&paths::guest("echo"), &wasm).await;
     let mut forged = fs::read(&wasm).unwrap();
     let key = signer(&signed, &forged);
@@ -57,7 +57,7 @@ async fn only_what_a_trusted_publisher_signed_and_nobody_changed_is_taken() {
     node.run(&manifest, "echo/echo", &node).await;
 }
 
-/// Where the signer's key is: two files that differ in their signer alone differ first there.
+/// The position of the signer's key: the first difference between two files that differ only in their signer.
 fn signer(one: &[u8], other: &[u8]) -> std::ops::Range<usize> {
     let start = one.iter().zip(other).position(|(one, other)| one != other).unwrap();
     start..start + 32
@@ -70,7 +70,7 @@ async fn a_node_that_does_not_trust_the_publisher_does_not_run_what_is_placed_on
     let [a, mut b] = Up::start_all(nodes).await;
     meet(&[&a, &b], PATIENCE).await;
     let manifest = ManifestText::new(ECHO).on("component.echo", "b").write(&mesh, "app.toml").await;
-    // Who declares it is told, wherever that is.
+    // The error is reported on whichever node the app is declared.
     let said = a.apply(&manifest).await.refused_in_one_line();
     let publisher = mesh.publisher().public();
     assert!(said.contains("echo/echo") && said.contains(publisher), "{said}");
@@ -118,7 +118,7 @@ async fn a_node_with_the_certificate_of_another_mesh_is_not_admitted() {
         let nodes = node.nodes().await;
         assert_eq!(nodes.nodes.len(), 1, "{nodes:#?}");
     }
-    // Both say so where people look, and ours lets its own in as ever.
+    // Both nodes report it to their users, and ours still admits its own members.
     eventually("it says so", PATIENCE, async || {
         let log = node.process().log();
         holds(log.contains(stranger.id()) || log.contains("refused peer"), log)
@@ -128,7 +128,7 @@ async fn a_node_with_the_certificate_of_another_mesh_is_not_admitted() {
     meet(&[&node, &friend], PATIENCE).await;
 }
 
-/// Who is not let in because of a clock is told that it may be one.
+/// If a clock could be the cause of a refusal, the error says so.
 #[tokio::test]
 async fn certificates_and_invitations_out_of_their_time_are_refused_with_a_word_about_clocks() {
     let mesh = TestMesh::new().await;
@@ -175,7 +175,7 @@ async fn certificates_and_invitations_out_of_their_time_are_refused_with_a_word_
         assert!(said.contains("is the clock right?"), "{said}");
         (body.issued, body.expires) = (at(1), at(9));
     }
-    // With the clocks as they should be, the same node comes in.
+    // With correct clocks, the same node is admitted.
     let certificate = NodeCertificate::issue(&authority, id, at(0), Some(at(9))).unwrap();
     let file = mesh.write("node.paper", certificate.to_text().unwrap());
     let node = mesh.node("x").certificate(file).start().await;

@@ -18,7 +18,7 @@ use wattle_tests::paths;
 use wattle_tests::requirement::{left_out, networks};
 use wattle_tests::wait::eventually;
 
-/// Compilers of other people's languages are part of it.
+/// Includes the time for third-party compilers.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 #[tokio::test]
@@ -59,15 +59,15 @@ async fn is_built_without_network() -> bool {
     build.stdin(Stdio::null()).output().await.unwrap().status.success()
 }
 
-/// Where what new projects are made of stays compiled.
+/// The build cache for the dependencies of new projects.
 fn built() -> PathBuf {
     paths::in_repository("target/tutorial")
 }
 
-/// What the tests were compiled with, which is nothing to a person's project.
+/// The tests' build settings, which must not affect a user's project.
 const OF_TESTS: [&str; 3] = ["RUSTC_WORKSPACE_WRAPPER", "CLIPPY_ARGS", "RUSTFLAGS"];
 
-/// A place with a home of its own, in which somebody sits at terminals.
+/// A place with its own home folder and a user's terminals.
 struct Machine {
     name: char,
     home: TempDir,
@@ -80,25 +80,25 @@ struct Terminal {
     shell: Child,
     typed: ChildStdin,
     seen: PathBuf,
-    /// What marks the end of the command under way.
+    /// The marker that ends the running command's output.
     end: Option<String>,
 }
 
 impl Machine {
     fn new(name: char, place: Place) -> Self {
         let home = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
-        // What packages and root do is done: the program is there.
+        // Stands in for the package installation: the program is already in place.
         let bin = home.path().join("bin");
         fs::create_dir(&bin).unwrap();
         std::os::unix::fs::symlink(paths::wattle(), bin.join("wattle")).unwrap();
         fs::write(bin.join("sudo"), "#!/bin/sh\n").unwrap();
         fs::set_permissions(bin.join("sudo"), fs::Permissions::from_mode(0o755)).unwrap();
-        // It shows its progress wherever its answer goes to a file, as it does here and not at a terminal.
+        // curl shows progress when its output goes to a file, as it does here but not at a terminal.
         fs::write(home.path().join(".curlrc"), "silent\n").unwrap();
         Self { name, home, place, terminals: Vec::new() }
     }
 
-    /// Types a command where nothing runs, and waits for what the page shows.
+    /// Types a command into an idle terminal, and waits for the tutorial's output.
     async fn follow(&mut self, step: &Step, command: &str) -> String {
         let free = self.terminals.iter().position(|terminal| terminal.end.is_none());
         let at = free.unwrap_or_else(|| {
@@ -118,7 +118,7 @@ impl Machine {
                 None => (said, false),
             };
             let lines: Vec<&str> = said.lines().collect();
-            // What ends by itself has to: the next command is typed where nothing runs.
+            // A command that exits by itself must do so first, because the next one needs an idle terminal.
             let is_whole = ended || goes_on && said.ends_with('\n');
             match is_whole && is_shown(&step.output, &lines, ended) {
                 true => Ok((said, ended)),
@@ -153,7 +153,7 @@ impl Machine {
         let seen = home.join(format!("terminal-{}", self.terminals.len()));
         let screen = File::options().create(true).append(true).open(&seen).unwrap();
         let path = std::env::var("PATH").unwrap_or_default();
-        // Tools of the person who runs the tests are found by their own home.
+        // The user's tools are found through their real home folder.
         let own = PathBuf::from(std::env::var_os("HOME").unwrap_or_default());
         let mut shell: Command = self.place.command(Path::new("bash"));
         shell
@@ -184,7 +184,7 @@ impl Terminal {
         fs::read_to_string(&self.seen).unwrap()
     }
 
-    /// Ends what the shell runs, and not the shell.
+    /// Interrupts the shell's command, but not the shell.
     fn interrupt(&self) {
         let id = self.shell.id();
         let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap();
@@ -204,7 +204,7 @@ impl Drop for Machine {
             let _ = terminal.shell.kill();
             let _ = terminal.shell.wait();
         }
-        // The node that goes on in the background.
+        // Stop the background node.
         let mut leave = self.place.command(&paths::wattle());
         leave.args(["leave", "--data"]).arg(self.home.path().join(".local/share/wattle"));
         let _ = leave.stdin(Stdio::null()).output();

@@ -1,4 +1,4 @@
-//! The page of `wattle ui`, in a browser.
+//! The dashboard (`wattle ui`), in a browser.
 
 use serde_json::json;
 use wattle_tests::browser::{self, Browser};
@@ -17,7 +17,7 @@ wasm = "misbehave.wasm"
 on = { name = "far" }
 "#;
 
-/// Runs a script, where it is taken for markup.
+/// Runs a script if it is interpreted as markup.
 const MARKUP: &str = "<img src=x onerror=document.body.remove()>";
 
 #[tokio::test]
@@ -36,7 +36,7 @@ async fn the_page_tells_how_the_mesh_is_and_shows_what_others_wrote_as_text() {
     let (page, _) = link.split_once('#').unwrap();
     let address = page.trim_start_matches("http://").trim_end_matches('/');
 
-    // Of whoever comes without the link, and of names that were made to point here.
+    // Requests without the link, and from host names rebound to this address.
     let at = address.parse().unwrap();
     assert_eq!(get(at, address, "/summary").await.status, 401);
     assert_eq!(get(at, "evil.example", "/").await.status, 421);

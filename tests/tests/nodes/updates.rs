@@ -1,4 +1,4 @@
-//! Updates: a new version proves itself on one node after the other, under steady requests, or the mesh goes back.
+//! Updates: a new version is verified on one node after the other under steady requests, or the mesh rolls back.
 
 use std::ffi::OsStr;
 
@@ -8,7 +8,7 @@ use wattle_tests::steady::Steady;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
-/// The counter on each of three nodes. It gets at no other bucket than `visits`, and answers 503 without one.
+/// The counter on each of three nodes. It may only use the bucket `visits`, and responds with 503 otherwise.
 fn counter(version: u32, bucket: &str) -> ManifestText {
     let config = format!("{{ bucket = \"{bucket}\", version = \"{version}\" }}");
     ManifestText::of_example("counter")
@@ -18,7 +18,7 @@ fn counter(version: u32, bucket: &str) -> ManifestText {
         .and("\n[update]\nprobe = \"/peek\"\n")
 }
 
-/// How the update of the only app stands in the eyes of `node`.
+/// The state of the only app's update, as seen by `node`.
 async fn state(node: &TestNode) -> String {
     let apps = node.api("/v1/apps").await;
     apps["apps"][0]["update"]["state"].as_str().unwrap_or_default().to_owned()
@@ -32,7 +32,7 @@ async fn a_new_version_proves_itself_node_by_node_or_the_mesh_goes_back() {
     meet(&[&a, &b, &c], PATIENCE).await;
     a.apply(&counter(1, "visits").write(&mesh, "1.toml").await).await.ok();
     assert_eq!(state(&a).await, "", "nothing runs that could be replaced");
-    // What will fail is foreseen, as the real component is asked in a copy of this mesh.
+    // The failure is predicted by probing the real component in a simulated copy of this mesh.
     let bad = counter(3, "others").write(&mesh, "3.toml").await;
     let path = bad.display().to_string();
     let foreseen = b.verb(["plan", &path, "--rehearse", "--seeds", "1"]).await;
@@ -51,7 +51,7 @@ async fn a_new_version_proves_itself_node_by_node_or_the_mesh_goes_back() {
     a.sees_running("counter/counter", &[&a, &b, &c]).await;
     assert_eq!(state(&a).await, "done");
 
-    // The second version goes on wherever the third one fails.
+    // The second version keeps serving wherever the third one fails.
     let why = b.apply(&bad).await.refused();
     assert!(why.contains("rolled back") && why.contains("/peek was answered with 503"), "{why}");
     for node in [&a, &b, &c] {
@@ -68,7 +68,7 @@ async fn a_new_version_proves_itself_node_by_node_or_the_mesh_goes_back() {
     c.verb([OsStr::new("apply"), next.as_os_str(), OsStr::new("--pause")]).await.ok();
     let paused = &c.api("/v1/apps").await["apps"][0]["update"];
     assert_eq!((&paused["state"], &paused["proven"]), (&"paused".into(), &1.into()), "{paused}");
-    // What a node runs is gossiped apart from its verdict, and may come later.
+    // A node's running components are gossiped separately from its verdict, and may arrive later.
     eventually("two nodes are said to run the version before", PATIENCE, async || {
         let why = c.verb(["why", "counter/counter"]).await.ok();
         holds(why.contains("paused") && why.matches("runs the previous version").count() == 2, why)

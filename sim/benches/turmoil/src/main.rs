@@ -1,5 +1,5 @@
-//! Three nodes that ask each other every ten milliseconds, in turmoil: the yardstick of the same row
-//! of `sim/benches/simulated_mesh.rs`.
+//! Three nodes that call each other every ten milliseconds in turmoil: the baseline for the same row of
+//! `sim/benches/simulated_mesh.rs`.
 //!
 //! `cargo run --release --manifest-path sim/benches/turmoil/Cargo.toml`
 
@@ -39,7 +39,7 @@ async fn node(me: &'static str, answered: Arc<AtomicU64>) -> turmoil::Result {
     }
 }
 
-/// How many seconds of a core this process has used, to the hundredth.
+/// The CPU time of this process in seconds, accurate to a hundredth.
 fn worked() -> turmoil::Result<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();

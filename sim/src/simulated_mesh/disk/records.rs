@@ -18,7 +18,7 @@ pub(super) struct RecordDisk {
 }
 
 impl RecordDisk {
-    /// Makes a change.
+    /// Applies a write.
     pub(super) fn write(&mut self, write: &Write) {
         match write {
             Write::Current(record) => {
@@ -39,7 +39,8 @@ impl RecordDisk {
         }
     }
 
-    /// Whether each record in `message` is durable: a current one in this or a later version, a lost one now or in the past.
+    /// Whether each record in `message` is durable: a current one in this or a later version, a superseded one
+    /// now or in the past.
     pub(super) fn holds_all(&self, message: &RecordMessage) -> bool {
         let (RecordMessage::Push { current, lost } | RecordMessage::Differ { current, lost, .. }) =
             message
@@ -56,7 +57,7 @@ impl RecordDisk {
         current.iter().all(holds) && lost.iter().all(held_lost)
     }
 
-    /// Everything kept.
+    /// All stored records.
     pub(super) fn read(&self) -> Vec<Stored> {
         let stored = |record: &Arc<Record>, is_lost| Stored {
             record: Record::clone(record),

@@ -1,9 +1,8 @@
-//! Gossip by chitchat's own code, in the node's virtual time. As in `mesh::net::gossip`.
+//! Runs chitchat itself in the node's virtual time, as `mesh::net::gossip` does in real time.
 //!
-//! Its randomness is not its own here. With whom it gossips in a round, it may draw as it likes:
-//! its messages of a round say the same to everybody, and go to peers that the run's own source
-//! draws, by the same rule. What else is random in it shows in the order and choice of what is in
-//! a message: see [`message`].
+//! chitchat's own randomness must not affect a run. Its choice of peers is ignored: the messages of a round
+//! are the same for all peers, and go to peers drawn from the run's seed by the same rule. Its remaining
+//! randomness affects the order and selection of a message's contents: see [`message`].
 
 mod message;
 mod server;
@@ -40,10 +39,10 @@ pub(super) struct ChitchatNode {
     server: Option<Server>,
     gate: GossipFilter,
     reader: Reader,
-    /// What the node says of itself, by topic.
+    /// The node's own statements, by topic.
     own: BTreeMap<String, String>,
-    /// When chitchat was started, by the node's clock, and what its own clock showed then: so that
-    /// not all nodes have their rounds at once.
+    /// chitchat's start time on the node's clock. Its own clock starts with an offset, so that the nodes'
+    /// rounds don't coincide.
     began: Time,
     ahead: Duration,
 }
@@ -62,18 +61,18 @@ impl ChitchatNode {
         }
     }
 
-    /// What chitchat's clock shows now.
+    /// Reads chitchat's clock.
     fn clock(&self, now: Time) -> Duration {
         now.since(self.began) + self.ahead
     }
 
-    /// When the node's clock shows the time of the next round.
+    /// The time of the next round, on the node's clock.
     fn next_round(&self) -> Option<Time> {
         let next = self.server.as_ref()?.next_round();
         Some(self.began.plus(next.saturating_sub(self.ahead)))
     }
 
-    /// Whom a round's messages go to: drawn as chitchat draws, but from the run's own source.
+    /// Draws the recipients of a round by chitchat's rule, but from the run's random source.
     fn draw(&self, rng: &mut Seeded) -> Vec<NodeId> {
         let nodes = |server: &Server| {
             server.with(|chitchat| {
@@ -90,7 +89,7 @@ impl ChitchatNode {
         };
         let Some((from, dead)) = self.server.as_ref().and_then(nodes) else { return Vec::new() };
         let mut drawn = choose(&from, PEERS, rng);
-        // How many are live; none where chitchat takes whom it has only heard of.
+        // The number of live peers counts as zero when chitchat falls back to peers that it has only heard of.
         if !dead.is_empty() && rng.random_range(0..=from.len()) < dead.len() {
             drawn.extend(choose(&dead, 1, rng));
         }
@@ -105,7 +104,7 @@ fn choose(from: &BTreeSet<NodeId>, count: usize, rng: &mut Seeded) -> Vec<NodeId
 
 impl ChitchatNode {
     pub(super) fn publish(&mut self, statement: &SignedStatement) {
-        // A report on hundreds of nodes may be too long for chitchat: then it is not told.
+        // A report on hundreds of nodes may be too long for chitchat, and is then not published.
         let Ok(text) = text_of(statement) else { return };
         if let Some(server) = &self.server {
             server.with(|chitchat| chitchat.self_node_state().set(&statement.topic, &text));
@@ -144,7 +143,7 @@ impl ChitchatNode {
             let sent = server.round();
             let changes = server.with(|chitchat| self.reader.read(chitchat, &self.gate)).flatten();
             let Some(sent) = self.straighten(sent, io) else { return };
-            // Whatever chitchat has drawn, it says the same to all of them.
+            // chitchat sends the same message to all peers that it has drawn.
             if let Some(syn) = sent.first() {
                 for node in drawn {
                     if io.budget.begin(io.cx.now, syn.len()) {
@@ -221,7 +220,7 @@ fn read(
     ChitchatMessage::deserialize(&mut fitted.context("chitchat is busy")??.as_slice())
 }
 
-/// Sends a SYN, which says the same to everybody, to `node`, or to another peer if `node` is not connected.
+/// Sends a SYN, which is the same for all peers, to `node`, or to another peer if `node` is not connected.
 fn send_syn(node: NodeId, syn: Vec<u8>, io: &mut GossipIo<'_, '_>) {
     let peers = io.peers();
     let mut any = || peers.get(io.cx.rng.random_range(0..peers.len().max(1))).copied();

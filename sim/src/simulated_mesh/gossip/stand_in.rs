@@ -1,11 +1,10 @@
 //! A gossip protocol for meshes in which chitchat would be too slow.
 //!
-//! A stand-in, not chitchat's own code, which [`super::chitchat`] runs. It exchanges as
-//! chitchat does (a digest, what is newer, what is newer the other way: van
-//! Renesse, Dumitriu, Gough, Thomas, "Efficient reconciliation and flow control for anti-entropy
-//! protocols", 2008), with [`PEERS`] peers a round, and its failure detector has chitchat's rule
-//! and the parameters of a real node: silence of eight times the usual interval is taken for
-//! death (Hayashibara, Défago, Yared, Katayama, "The phi accrual failure detector", 2004).
+//! A substitute for chitchat, which [`super::chitchat`] runs. It uses chitchat's exchange (a digest, then a
+//! delta in each direction: van Renesse, Dumitriu, Gough, Thomas, "Efficient reconciliation and flow control
+//! for anti-entropy protocols", 2008) with [`PEERS`] peers per round. Its failure detector has chitchat's rule
+//! and a real node's parameters: a node is dead after eight times its usual interval of silence (Hayashibara,
+//! Défago, Yared, Katayama, "The phi accrual failure detector", 2004).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,24 +19,24 @@ use wattle_mesh_core::time::Time;
 use super::{GossipIo, PEERS};
 use crate::machine::Payload;
 
-/// Silence of so many usual intervals is taken for death.
+/// Number of usual intervals of silence after which a node is considered dead.
 const PHI: u128 = 8;
-/// So many intervals are remembered, and the first guess counts as so many.
+/// Number of intervals in the sampling window, and the weight of the initial guess.
 const SAMPLES: u128 = 50;
 const PRIOR: u128 = 5;
-/// What chitchat takes to name a node in a digest, in bytes.
+/// The size of a node's entry in a chitchat digest, in bytes.
 const NAME: usize = 106;
 
 /// A message of the stand-in.
 #[derive(Debug, Serialize)]
 pub(crate) enum StandInMessage {
     Digest(BTreeMap<NodeId, Beat>),
-    /// What is newer here, and what is wanted.
+    /// The newer statements of the sender, and a digest of those that it wants.
     Delta(Vec<Told>, BTreeMap<NodeId, Beat>),
     Rest(Vec<Told>),
 }
 
-/// Which life of a node, its heart, and how many statements it has made.
+/// A node's generation, heartbeat and number of statements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize)]
 pub(crate) struct Beat {
     life: u64,
@@ -73,10 +72,10 @@ pub(super) struct StandIn {
 #[derive(Debug, Default)]
 struct Known {
     beat: Beat,
-    /// By topic, each with the count at which it was told.
+    /// By topic, each with the statement count at its publication.
     statements: BTreeMap<String, (u64, Arc<SignedStatement>)>,
     heard: Option<Time>,
-    /// Of the intervals between heart beats: how many, and their sum in microseconds.
+    /// The number of heartbeat intervals, and their sum in microseconds.
     samples: u128,
     sum: u128,
 }
@@ -94,7 +93,7 @@ impl StandIn {
         known.map(|(node, known)| (*node, known.beat)).collect()
     }
 
-    /// What is newer here than in a digest.
+    /// The statements that are newer here than in a digest.
     fn newer(&self, theirs: &BTreeMap<NodeId, Beat>) -> Vec<Told> {
         let newer = |(node, known): (&NodeId, &Known)| {
             let has = theirs.get(node).copied().unwrap_or_default();
@@ -109,7 +108,7 @@ impl StandIn {
         self.known.iter().filter_map(newer).collect()
     }
 
-    /// Takes in what is newer. Gives back statements that may be news.
+    /// Merges newer statements, and returns those that may be new to the node.
     fn take(&mut self, now: Time, told: &[Told]) -> Vec<Arc<SignedStatement>> {
         let mut news = Vec::new();
         for Told { node, beat, statements } in told {
@@ -140,12 +139,12 @@ impl StandIn {
         news
     }
 
-    /// Makes up its mind who lives. True if that changed.
+    /// Updates the set of live nodes. Returns true if it changed.
     fn judge(&mut self, now: Time) -> bool {
         let (mut live, mut dead) = (BTreeSet::new(), BTreeSet::new());
         for (node, known) in self.known.iter().filter(|(node, _)| **node != self.me) {
             let Some(heard) = known.heard else { continue };
-            // chitchat believes in a heart once it has heard it twice.
+            // chitchat considers a node alive after two heartbeats.
             let is_live = known.samples > 0 && known.is_beating(now.since(heard), self.round * 2);
             if is_live {
                 live.insert(*node)
@@ -233,7 +232,7 @@ impl StandIn {
         }
     }
 
-    /// Takes in a delta, and passes its statements to the node.
+    /// Merges a delta, and passes its statements to the node.
     fn report(&mut self, told: &[Told], io: &mut GossipIo<'_, '_>) {
         let statements = self.take(io.cx.now, told);
         let statements = statements.iter().map(|statement| SignedStatement::clone(statement));

@@ -1,9 +1,8 @@
-//! How one node's connections are set up: its certificate, QUIC's knobs, and where its randomness
-//! comes from.
+//! The QUIC configuration of one node: its certificate, transport parameters and random source.
 //!
-//! A certificate is signed with the node's own Ed25519 key, so its length, and that of what is
-//! signed in a handshake, is always the same. The keys that rustls draws for a connection are
-//! random; no length and no time depends on them. What QUIC itself draws comes from a seed.
+//! A certificate is signed with the node's Ed25519 key, so its length and that of the handshake's signatures
+//! are constant. The connection keys that rustls generates are random, but affect no length or time. QUIC's
+//! own randomness comes from a seed.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,8 +27,7 @@ use wattle_mesh_net::Timing;
 
 use crate::rng::Seeded;
 
-/// As `mesh::net::transport` sets them: streams that a peer may have open, and bytes in flight on
-/// one stream and on all of a connection.
+/// The limits of `mesh::net::transport`: open streams per peer, and bytes in flight per stream and per connection.
 const MAX_STREAMS: u32 = 64;
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
@@ -39,7 +37,7 @@ const PKCS8: [u8; 16] = [48, 46, 2, 1, 0, 48, 5, 6, 3, 43, 101, 112, 4, 34, 4, 3
 /// An Ed25519 public key in a certificate (RFC 8410, section 4).
 const PUBLIC: [u8; 12] = [48, 42, 48, 5, 6, 3, 43, 101, 112, 3, 33, 0];
 
-/// What a node shows whom it is connected to, and how.
+/// A node's certificate and its TLS and QUIC configuration.
 pub(super) struct QuicCredentials {
     client: Arc<QuicClientConfig>,
     server: Arc<QuicServerConfig>,
@@ -81,7 +79,7 @@ impl QuicCredentials {
         })
     }
 
-    /// How this node dials.
+    /// The client configuration for dialling.
     pub(super) fn dialling(&self, seed: u64) -> ClientConfig {
         let mut config = ClientConfig::new(self.client.clone());
         config.transport_config(Arc::clone(&self.transport));
@@ -92,7 +90,7 @@ impl QuicCredentials {
         config
     }
 
-    /// The end of the network at this node, when it has just been started.
+    /// Creates the endpoint of a node that has just started.
     pub(super) fn endpoint(&self, rng: &mut Seeded) -> Endpoint {
         let salt = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]);
         let mut server =
@@ -101,7 +99,7 @@ impl QuicCredentials {
         let mut tokens = ValidationTokenConfig::default();
         tokens.sent(0);
         server.validation_token_config(tokens);
-        // As in libp2p, made from the node's key: who is back resets what it has forgotten.
+        // Derived from the node's key, as in libp2p, so that a restarted node can reset its old connections.
         let reset = hmac::Key::new(hmac::HMAC_SHA256, &self.secret);
         let mut config = EndpointConfig::new(Arc::new(reset));
         let (mut seed, ids) = ([0; 32], rng.next_u64());
@@ -137,7 +135,7 @@ pub(super) fn bearer(certificate: &CertificateDer<'_>) -> Option<NodeId> {
     Some(NodeId::from_bytes(*key))
 }
 
-/// Draws the ids by which an end knows its connections.
+/// Generates connection ids from a seed.
 struct Ids(Seeded);
 
 impl ConnectionIdGenerator for Ids {
@@ -154,8 +152,7 @@ impl ConnectionIdGenerator for Ids {
     }
 }
 
-/// Accepts every peer that has the key that belongs to the certificate: who that may be is asked
-/// later.
+/// Accepts every peer that holds its certificate's key. Its identity is checked later.
 #[derive(Debug)]
 struct Anybody(Arc<CryptoProvider>);
 

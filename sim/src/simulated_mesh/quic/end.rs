@@ -16,24 +16,24 @@ use wattle_mesh_core::time::Time;
 use super::credentials::bearer;
 use super::frame::Frame;
 
-/// More bytes than this do not wait for a connection that is stuck.
+/// Maximum number of bytes queued on a stalled connection.
 const MAX_WAITING: usize = 8 * 1024 * 1024;
 
-/// Which of its two streams an end says something on.
+/// One of the two streams on which an end sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
     Control,
     Calls,
 }
 
-/// What happened at an end.
+/// An event at one end of a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum News {
-    /// Both have shown their certificates.
+    /// Both ends have presented their certificates.
     Up,
-    /// Something came, in its order on its stream.
+    /// A frame has arrived, in the order of its stream.
     Came(Frame),
-    /// It is over; whether it had been up.
+    /// The connection has closed. `was_up` tells whether it had been established.
     Lost { was_up: bool },
 }
 
@@ -51,15 +51,15 @@ pub(super) struct End {
     connection: Connection,
     /// The other node, by number and by id.
     pub(super) peer: (usize, NodeId),
-    /// What was dialled, at the dialler's end.
+    /// The dialled target, at the dialler's end.
     pub(super) target: Option<Target>,
     stage: Stage,
     /// By lane.
     out: [Outgoing; 2],
     came: BTreeMap<StreamId, VecDeque<u8>>,
-    /// What came before the admission ended.
+    /// The frames that arrived before the admission ended.
     early: Vec<Frame>,
-    /// For when it is to be woken.
+    /// The time of its scheduled wake-up.
     pub(super) armed: Option<Time>,
     /// The ping that is not answered yet, and when it was sent.
     pub(super) pinged: Option<(u64, Time)>,
@@ -105,7 +105,7 @@ impl End {
         self.stage == Stage::Up
     }
 
-    /// Whether the handshake is still under way; else, whether the admission is.
+    /// Whether the QUIC handshake, which precedes the admission, is still in progress.
     pub(super) fn is_shaking_hands(&self) -> bool {
         self.stage == Stage::Handshake
     }
@@ -114,7 +114,7 @@ impl End {
         self.stage == Stage::Admission
     }
 
-    /// Nothing is left of it.
+    /// Whether the connection is closed and fully drained.
     pub(super) fn is_drained(&self) -> bool {
         self.connection.is_drained()
     }
@@ -123,12 +123,12 @@ impl End {
         self.connection.poll_timeout()
     }
 
-    /// Something for it came out of a datagram.
+    /// Handles an event from a received datagram.
     pub(super) fn take(&mut self, event: ConnectionEvent) {
         self.connection.handle_event(event);
     }
 
-    /// Says something. Nothing if too much waits already.
+    /// Queues a frame, or drops it if the queue is full.
     pub(super) fn say(&mut self, lane: Lane, frame: &Frame) {
         let [control, calls] = &mut self.out;
         let out = match lane {
@@ -140,13 +140,13 @@ impl End {
         }
     }
 
-    /// Ends it, and tells the other end.
+    /// Closes the connection, and notifies the other end.
     pub(super) fn close(&mut self, now: Instant) {
         self.stage = Stage::Over;
         self.connection.close(now, VarInt::from_u32(0), Default::default());
     }
 
-    /// Does everything that can be done by now.
+    /// Drives the connection until it can make no more progress.
     pub(super) fn pump(
         &mut self,
         now: Instant,
@@ -223,7 +223,7 @@ impl End {
             while let Ok(Some(chunk)) = chunks.next(usize::MAX) {
                 came.extend(chunk.bytes.iter());
             }
-            // What is to be sent for it, is sent with everything else.
+            // Any resulting frames are sent with the next transmit.
             let _ = chunks.finalize();
         }
         loop {
@@ -235,8 +235,8 @@ impl End {
         }
     }
 
-    /// The admission, as in `mesh::core::admission`: both prove the mesh's id, then both show their
-    /// certificates, the dialler first each time, and it says when that is all.
+    /// Runs the admission as in `mesh::core::admission`: both ends prove the mesh id, then present their
+    /// certificates. The dialler goes first each time, and confirms the end.
     fn on_frame(&mut self, frame: Frame, news: &mut Vec<News>) {
         let is_dialler = self.target.is_some();
         match (self.stage, frame) {
@@ -263,7 +263,7 @@ impl End {
         news.extend(std::mem::take(&mut self.early).into_iter().map(News::Came));
     }
 
-    /// Hands QUIC as much as it takes now.
+    /// Writes as much as QUIC currently accepts.
     fn flush(&mut self) {
         for out in &mut self.out {
             while !out.bytes.is_empty() {

@@ -1,37 +1,37 @@
-//! What the ends of a connection say to each other on a stream: each with its length before it.
+//! The length-prefixed frames on a stream.
 
 use std::collections::VecDeque;
 
-/// The version and a token: what a real proof weighs, in bytes.
+/// The size of a real proof (version and token), in bytes.
 const MESH_ID_PROOF_BYTES: usize = 36;
-/// A certificate and a cell: about what a real message weighs, in bytes.
+/// The approximate size of a real hello (certificate and cell), in bytes.
 const HELLO: usize = 300;
-/// A ping of libp2p, in bytes.
+/// The size of a libp2p ping, in bytes.
 const PING: usize = 32;
-/// The longest frame, in bytes: what a call may carry, and more.
+/// Maximum size of a frame, in bytes. Larger than any call.
 const MAX_FRAME: usize = 64 * 1024 * 1024;
 
 /// One frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// What a node says first in the admission.
+    /// The first frame of the admission.
     MeshIdProof,
-    /// What it shows there.
+    /// The node's certificate and cell.
     Hello,
-    /// The verdict on it.
+    /// The confirmation of the admission.
     Admitted,
     Ping(u64),
     Pong(u64),
     /// A control message, as `wire` encodes it.
     Control(Vec<u8>),
-    /// Something of so many bytes whose content is made up, and kept aside under this key.
+    /// Filler of the given size for a payload that is stored separately under this key.
     Aside {
         key: u64,
         bytes: usize,
     },
 }
 
-/// What came is no frame.
+/// The received bytes are not a valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Broken;
 
@@ -57,7 +57,7 @@ impl Frame {
         to.extend(body);
     }
 
-    /// Takes the first frame out of what came, once all of it is there.
+    /// Removes the first frame from the buffer, once it is complete.
     pub(super) fn take(from: &mut VecDeque<u8>) -> Result<Option<Self>, Broken> {
         let mut head = [0; 5];
         if from.len() < head.len() {

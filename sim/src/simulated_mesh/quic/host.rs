@@ -1,4 +1,4 @@
-//! One node's end of the network: its endpoint, and its ends of connections.
+//! One node's QUIC endpoint and its ends of connections.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,16 +10,16 @@ use wattle_mesh_core::redial::Target;
 
 use super::end::{End, News};
 
-/// What a node has of the network for as long as it is up.
+/// The network state of a running node.
 pub(super) struct Host {
-    /// Which life of the node it belongs to.
+    /// The incarnation of the node that it belongs to.
     pub(super) life: u64,
     endpoint: Endpoint,
     ends: BTreeMap<u64, End>,
     by_handle: BTreeMap<usize, u64>,
 }
 
-/// What came of letting an end do what it can.
+/// The output from driving one end of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Pumped {
     pub(super) news: Vec<News>,
@@ -47,7 +47,7 @@ impl Host {
         self.ends.iter().filter(|(_, end)| end.is_up()).map(|(id, _)| *id)
     }
 
-    /// Begins a connection. False if QUIC does not want to.
+    /// Starts a connection. Returns false if QUIC refuses.
     pub(super) fn dial(
         &mut self,
         id: u64,
@@ -57,7 +57,7 @@ impl Host {
         target: Target,
     ) -> bool {
         let remote = super::address_of(peer.0);
-        // libp2p dials everybody under this name.
+        // libp2p uses this server name for all peers.
         let Ok(connection) = self.endpoint.connect(now, config, remote, "l") else { return false };
         self.put(id, End::new(connection, peer, Some(target)));
         true
@@ -68,8 +68,7 @@ impl Host {
         self.ends.insert(id, end);
     }
 
-    /// Takes a datagram in. Gives back which connection it is for: a new one gets the id `new`;
-    /// or what the endpoint itself answers.
+    /// Handles a datagram. Returns the id of its connection (`new` for a new one), or the endpoint's own response.
     pub(super) fn take(
         &mut self,
         new: u64,
@@ -99,7 +98,7 @@ impl Host {
         }
     }
 
-    /// Lets an end do what it can by now.
+    /// Drives one end of a connection.
     pub(super) fn pump(&mut self, id: u64, now: Instant) -> Pumped {
         let mut pumped = Pumped::default();
         let Some(end) = self.ends.get_mut(&id) else { return pumped };

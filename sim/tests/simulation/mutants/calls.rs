@@ -106,7 +106,7 @@ impl Shop {
     }
 }
 
-/// Restarts the nodes `back` one after the other, in good order, at this second.
+/// Gracefully restarts the nodes `back` one after the other, at this second.
 fn restart(second: u32) -> String {
     format!("[[fault]]\nat = \"{second}s\"\nfor = \"4s\"\nleave = \"back\"\neach = \"20s\"\n")
 }

@@ -69,7 +69,7 @@ fault = [
 ]
 "#;
 
-/// The mesh is whole, and loses as many packets as it must tolerate.
+/// No partition, but the highest packet loss that the mesh must tolerate.
 const LOSS: &str = r#"
 run = "5min"
 app = [{ manifest = "shop.toml" }]

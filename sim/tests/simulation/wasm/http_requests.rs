@@ -1,4 +1,4 @@
-//! Requests over HTTP to real components.
+//! HTTP requests to real components.
 
 use http::Request;
 use wattle_sim::simulated_mesh::RequestPlan;
@@ -6,7 +6,7 @@ use wattle_sim::simulated_mesh::nodes::NodeSet;
 
 use super::*;
 
-/// What somebody outside got, and how long it took.
+/// The response that an external client received, and its latency.
 #[derive(Debug, PartialEq, Eq)]
 struct Got {
     status: u16,
@@ -20,7 +20,7 @@ impl Got {
     }
 }
 
-/// A request at the gateway of a node, which has ten seconds.
+/// Sends a request to a node's gateway, with a timeout of ten seconds.
 fn ask(mesh: &mut SimulatedMesh, node: usize, method: &str, target: &str, body: &[u8]) -> Got {
     let uri = format!("http://shop.example{target}");
     let request = Request::builder().method(method).uri(uri).body(body.to_vec()).unwrap();
@@ -39,7 +39,7 @@ fn ask(mesh: &mut SimulatedMesh, node: usize, method: &str, target: &str, body: 
     got.unwrap_or_else(|| panic!("nothing came of {method} {target}: {seen:#?}"))
 }
 
-/// Some nodes, 20 ms apart, with an app of the examples as it is.
+/// A scenario with `nodes` nodes, 20 ms apart, and an unmodified example app.
 fn example(name: &str, nodes: usize, more: &str) -> Scenario {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(name);
     let text = std::fs::read_to_string(file.join("app.toml")).unwrap();
@@ -64,7 +64,7 @@ fn the_counter_of_the_examples_counts_for_every_gateway_and_keeps_the_number() {
     assert!(ask(&mut mesh, 0, "GET", "/peek?x=y", b"").is(200, "6\n"));
     assert_eq!(ask(&mut mesh, 1, "DELETE", "/", b"").status, 405);
     assert!(ask(&mut mesh, 2, "POST", "/other", b"ignored").is(200, "1\n"));
-    // Whoever has the store has it on its disk.
+    // The store's home has the data on its disk.
     for node in 0..3 {
         mesh.kill(node);
         passes(&mut mesh, 2);
@@ -89,7 +89,7 @@ fn a_request_goes_by_host_and_path_and_one_that_nobody_answers_is_told_why() {
     }
     assert_eq!(ask(&mut mesh, 1, "GET", "/other", b"").status, 404);
 
-    // Behind a partition it can't be reached, and that shows by the deadline.
+    // Behind a partition it is unreachable, which is reported by the deadline.
     mesh.block(NodeSet::of([0]), NodeSet::of([1]));
     mesh.block(NodeSet::of([1]), NodeSet::of([0]));
     let got = ask(&mut mesh, 1, "GET", "/hello", b"");
@@ -107,12 +107,12 @@ fn bodies_travel_both_ways_as_fast_as_the_line_lets_them_and_have_an_end() {
     let long = pattern(500_000);
     let got = ask(&mut mesh, 1, "POST", "/", &long);
     assert!(got.is(200, &long), "{got:?}");
-    // Half a second there and as long back.
+    // Half a second in each direction.
     assert!((1_000_000..1_500_000).contains(&got.micros), "{got:?}");
     let got = ask(&mut mesh, 1, "GET", "/bytes/1000000", b"");
     assert!(got.is(200, pattern(1_000_000)), "{got:?}");
     assert!((1_000_000..1_500_000).contains(&got.micros), "{got:?}");
-    // What is more than is held of one is no answer, and neither is what never ends.
+    // A body above the size limit fails, and so does one that never ends.
     let got = ask(&mut mesh, 1, "GET", "/bytes/9000000", b"");
     assert_eq!(got.status, 500, "{got:?}");
     assert!(ask(&mut mesh, 1, "GET", "/bytes/3", b"").is(200, [0, 1, 2]));
@@ -142,7 +142,7 @@ fn a_component_asks_hosts_outside_which_are_made_up_and_others_are_out_of_reach(
     let asked_again = asked.clone();
     let got = asked();
     assert!(got[0].is(201, "paid"), "{got:?}");
-    // Over to the node of the provider and back, and what the bank takes.
+    // A round trip to the provider's node, plus the bank's response time.
     assert!((120_000..130_000).contains(&got[0].micros), "{got:?}");
     assert_eq!((got[1].status, got[1].micros), (504, 10_000_000), "{got:?}");
     assert!(got[2].is(502, "ErrorCode::DestinationUnavailable"), "{got:?}");
@@ -151,7 +151,7 @@ fn a_component_asks_hosts_outside_which_are_made_up_and_others_are_out_of_reach(
     assert_eq!(got, std::thread::spawn(asked_again).join().unwrap());
 }
 
-/// As on a real node: what is rehearsed with `*` would otherwise be refused when it is deployed.
+/// As on a real node. Otherwise a request that passes with `*` in a simulation would be refused after deployment.
 #[test]
 fn every_host_does_not_mean_the_provider_s_own_machine() {
     let app = format!(

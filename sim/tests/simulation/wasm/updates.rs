@@ -2,13 +2,13 @@
 
 use super::*;
 
-/// Where the guests are. Versions are told apart by the names of their files, so each has its own way to write it.
+/// The path of the guests. Versions are identified by file path, so each version spells it differently.
 fn guests(version: &str) -> String {
     let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target");
     target.join(version).join("guests").display().to_string()
 }
 
-/// Some nodes that go from one manifest to the next.
+/// A scenario that declares these manifests in turn.
 fn declaring(manifests: &[String], more: &str) -> Scenario {
     let app = |number: usize| {
         format!("[[app]]\nmanifest = \"{number}\"\nat = \"{}s\"\n", 10 + 20 * number)
@@ -22,8 +22,8 @@ fn declaring(manifests: &[String], more: &str) -> Scenario {
     Scenario::parse("s.toml", &text, &read).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Updates a guest on all nodes, with these settings of the component and the update: why that failed, if it did, and how
-/// many calls were executed.
+/// Updates a guest on all nodes with these component and update settings. Returns the failure, if any, and the
+/// number of executed calls.
 fn updated(guest: &str, component: &str, update: &str) -> (Option<String>, u64) {
     let manifest = |version: &str, component: &str, update: &str| {
         format!(
@@ -68,7 +68,7 @@ fn what_can_not_be_run_is_made_up_and_so_is_who_calls_it() {
     assert_eq!(told, ["a/basket: it calls `pricing`", "a/pricing: its file is not here"]);
     assert_eq!(format!("{code:?}"), "{\"a/echo\"}");
 
-    // A scenario that says so runs the others.
+    // A scenario that marks those as stubs runs the others.
     let made_up = impossible.keys().map(|id| format!("[component.\"{id}\"]\nmade-up = true\n"));
     let scenario = declaring(&manifests, &made_up.collect::<String>());
     assert_eq!(format!("{:?}", Code::load(&scenario).unwrap()), "{\"a/echo\"}");

@@ -1,4 +1,4 @@
-//! HTTP over TLS, written by hand: what the command line would not say.
+//! Handwritten HTTP over TLS, for requests that the CLI would not send.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use wattle_tests::wait::{PATIENCE, within};
 
-/// Somebody who believes whatever answers.
+/// A verifier that accepts any server certificate.
 #[derive(Debug)]
 struct Gullible;
 
@@ -51,7 +51,7 @@ impl ServerCertVerifier for Gullible {
     }
 }
 
-/// A connection to whoever answers at `at`.
+/// Opens a TLS connection to `at` without verifying the server.
 pub(crate) async fn tls(at: SocketAddr) -> TlsStream<TcpStream> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
@@ -65,7 +65,7 @@ pub(crate) async fn tls(at: SocketAddr) -> TlsStream<TcpStream> {
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.unwrap()
 }
 
-/// The status and the rest of an answer to a request with these lines.
+/// Sends a request with these lines, and returns the status and the rest of the response.
 pub(crate) async fn ask(at: SocketAddr, request: &str, headers: &[(&str, &str)]) -> (u16, String) {
     let mut stream = tls(at).await;
     let headers: String =
@@ -75,17 +75,17 @@ pub(crate) async fn ask(at: SocketAddr, request: &str, headers: &[(&str, &str)])
     answer(&mut stream).await
 }
 
-/// All that is answered.
+/// Reads the whole response.
 pub(crate) async fn answer(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> (u16, String) {
     let mut said = Vec::new();
-    // Whoever closes without a goodbye has said what there is all the same.
+    // The response is complete even if the server closes without a TLS `close_notify`.
     let _ = within("the answer", PATIENCE, stream.read_to_end(&mut said)).await;
     let said = String::from_utf8_lossy(&said).into_owned();
     let status = said.split(' ').nth(1).and_then(|status| status.parse().ok());
     (status.unwrap_or_else(|| panic!("no answer: {said:?}")), said)
 }
 
-/// The same with the header `Host` that is right, and a token.
+/// Like `ask`, with the correct `Host` header and a token.
 pub(crate) async fn ask_with(at: SocketAddr, request: &str, token: &str) -> (u16, String) {
     let (host, bearer) = (at.to_string(), format!("Bearer {token}"));
     ask(at, request, &[("host", &host), ("authorization", &bearer)]).await

@@ -43,7 +43,8 @@ impl Run {
         (response.status == 200).then(|| response.text.split(' ').map(Into::into).collect())
     }
 
-    /// The checks after every step: whoever can read the store finds every sale in it, and a pause lasts.
+    /// The checks after every step: each machine that can read the store finds every sale in it, and a pause
+    /// persists.
     pub(super) async fn check(&self) {
         let stored = join_all((0..MACHINES).map(|at| self.stored(at, TILL))).await;
         for (machine, stored) in self.machines.iter().zip(stored) {
@@ -92,7 +93,7 @@ impl Run {
         }
     }
 
-    /// Waits until every node takes every other for alive, and all have the same declaration of the till.
+    /// Waits until every node considers every other alive, and all have the same declaration of the till.
     pub(super) async fn await_agreement(&self) {
         eventually("the nodes agree", RECOVERY_TIMEOUT, async || {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! Plays a sequence, and keeps track of what must be true after each step.
+//! Runs a sequence, and tracks the expected state after each step.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -71,7 +71,7 @@ impl Run {
         for (number, turn) in sequence.turns.iter().enumerate() {
             run.note(format!("step {number} on {}: {:?}", NAMES[turn.machine], turn.step));
             run.take(turn).await;
-            // A request would wake what the next step is to find asleep.
+            // A request would wake the component that the next step expects to be idle.
             if turn.step != Step::Idle {
                 run.write(number, turn.machine).await;
                 run.check().await;
@@ -293,7 +293,8 @@ impl Run {
         self.backups[at] = Some(Backup { sales, handled, messages, moves: self.moves });
     }
 
-    /// Replaces the machine's disk. Only what that disk alone held, and the backup does not, may be missing afterwards.
+    /// Replaces the machine's disk. Only data that was on that disk alone, and not in the backup, may be
+    /// missing afterwards.
     async fn restore(&mut self, at: usize) {
         let may_be_home = self.homes.contains(&at);
         let is_outdated = |backup: &Backup| may_be_home && backup.moves != self.moves;

@@ -1,4 +1,4 @@
-//! A server that answers with what it was asked, trailers too.
+//! A server that echoes requests, including trailers.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

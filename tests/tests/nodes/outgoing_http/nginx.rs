@@ -1,4 +1,4 @@
-//! nginx, as Debian has it.
+//! Debian's nginx.
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -9,7 +9,7 @@ use wattle_tests::process::Process;
 use wattle_tests::wait::{PATIENCE, eventually};
 use wattle_tests::{ports, requirement};
 
-/// nginx with some pages; nothing where it is not installed.
+/// Starts nginx with some pages, or returns `None` if it is not installed.
 pub(super) async fn start(test: &str, mesh: &TestMesh) -> Option<(Process, SocketAddr)> {
     let version = Command::new("nginx").arg("-v").stderr(Stdio::null()).status();
     if version.is_err() {

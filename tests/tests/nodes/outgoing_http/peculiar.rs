@@ -1,4 +1,4 @@
-//! A server that answers by hand, well or badly, as the path of a request says.
+//! A server with handwritten valid and invalid responses, selected by the request's path.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,13 +7,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-/// Longer than any time-out that is tried.
+/// Longer than any timeout under test.
 const LONG: Duration = Duration::from_secs(20);
 
 pub(super) struct Peculiar {
     pub(super) address: SocketAddr,
-    /// What became of the bodies: `gone PATH` where nobody waits for the rest of an answer any more, `read PATH` where a
-    /// request was read to its end after it had been answered.
+    /// Events about bodies: `gone PATH` if the client abandoned a response, and `read PATH` if a request was
+    /// read to its end after the response.
     pub(super) seen: mpsc::UnboundedReceiver<String>,
 }
 
@@ -36,13 +36,13 @@ impl Peculiar {
     }
 }
 
-/// Answers one request, and gives back what is to be told of it.
+/// Responds to one request, and returns the event to report.
 async fn answer(mut stream: TcpStream) -> Option<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.ok()?);
         if head == [0x16] {
-            // The first byte of a handshake of TLS.
+            // The first byte of a TLS handshake.
             stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.ok()?;
             until_closed(&mut stream).await;
             return None;

@@ -10,7 +10,7 @@ use wattle_tests::{TestMesh, paths};
 
 use super::{Release, V0_1, V0_2};
 
-/// What the key-value store, the secret and the messages of the kept folders hold.
+/// The contents of the key-value store, the secret and the messages in the saved folders.
 const COUNTED: u64 = 5;
 const NOTES: [&str; 2] = ["kept for later", "and this"];
 
@@ -29,7 +29,7 @@ async fn a_data_folder_of_version_0_1_opens_whole() {
     let data = kept_folder(&mesh, V0_1);
     let publisher = "publisher:yG4MiDsFjvoZXUhV89Pq5v73sCXU1rohz7KfGx1ySzNWUnQuZ";
     let up = mesh.node("keeper").data(data.clone()).http().label("role", "later");
-    // Its publisher stands in the records.
+    // Its publisher is listed in the records.
     let mut node = up.trusting_nobody().admitted().start().await;
     assert_eq!(node.id(), "12D3KooWKxUG7TkcCB3aXzg7UoaaZvQFcrgCtYpyXAu8P2gs3JvE");
 

@@ -1,4 +1,4 @@
-//! A collector: an HTTP server that reads OTLP with the messages of the protocol, and keeps what it is sent.
+//! A collector: an HTTP server that decodes OTLP with the protocol's own message types, and stores the data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -24,7 +24,7 @@ use prost::Message as _;
 use tokio::net::TcpListener;
 use wattle_tests::wait::{PATIENCE, eventually};
 
-/// What it wants to be shown.
+/// The authorization that it requires.
 pub(super) const TOKEN: &str = "Bearer of the test";
 
 pub(super) struct Collector {
@@ -34,7 +34,7 @@ pub(super) struct Collector {
 
 #[derive(Debug, Default)]
 struct Taken {
-    /// Whether it was busy once, as collectors are.
+    /// Whether it has already responded once that it is busy, as collectors do.
     was_busy: bool,
     /// Each with the name of its node.
     spans: Vec<(String, Span)>,
@@ -81,8 +81,8 @@ impl Collector {
         format!("http://{}", self.address)
     }
 
-    /// Waits for spans of which each is the parent of the next, and which are all of their nodes. Returns the id of their
-    /// trace, which the first of them begins.
+    /// Waits for a chain of spans on the given nodes, each the parent of the next. Returns the id of their
+    /// trace, whose root is the first span.
     pub(super) async fn sees(&self, way: &[(&str, &str)]) -> String {
         eventually(&format!("there is a trace {way:?}"), PATIENCE, async || {
             let taken = self.taken();
@@ -112,7 +112,7 @@ impl Collector {
         self.taken().lines.clone()
     }
 
-    /// The names of nodes and of what they measure.
+    /// The names of nodes and their metrics.
     pub(super) fn metrics(&self) -> BTreeSet<(String, String)> {
         self.taken().metrics.clone()
     }

@@ -1,4 +1,4 @@
-//! Rotel, a collector that others have made: it prints the spans that it takes, as OpenTelemetry's own collector does.
+//! Rotel, a third-party collector. It prints the spans that it receives, as OpenTelemetry's own collector does.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,19 +13,19 @@ pub(super) struct Rotel {
     process: Process,
 }
 
-/// What it prints of a span.
+/// The printed fields of a span.
 #[derive(Debug)]
 pub(super) struct PrintedSpan {
     /// The `service.instance.id` of its resource.
     pub(super) instance: String,
     pub(super) trace: String,
     pub(super) id: String,
-    /// Empty where the trace begins.
+    /// Empty for the root span.
     pub(super) parent: String,
 }
 
 impl Rotel {
-    /// Its program, if this machine has one that starts. If not, it is said that `test` was left out.
+    /// The program, if this machine has one that starts. If not, reports `test` as skipped.
     pub(super) async fn program(test: &str) -> Option<PathBuf> {
         let mut programs = paths::tools().into_iter().map(|tool| tool.join("rotel/rotel-agent"));
         let Some(program) = programs.find(|program| program.is_file()) else {

@@ -1,9 +1,8 @@
-//! What of chitchat's randomness shows in its messages, taken out of them.
+//! Removes chitchat's randomness from its messages.
 //!
-//! Where several nodes are as far behind, chitchat draws in which order their values go into a
-//! message; and where not all fit, so which do. Its generator can't be handed in. So the order in
-//! an answer is put straight ([`straighten`]); and of a question whose answer would not hold
-//! everything, only so much is asked as fits, drawn from the run's own seed ([`fit`]).
+//! If several nodes are equally stale, chitchat shuffles their order in a message, which also decides whose
+//! values fit. Its generator can't be injected. So replies are sorted ([`straighten`]), and a request whose
+//! reply would overflow is reduced to a part that fits, drawn from the run's seed ([`fit`]).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +12,8 @@ use chitchat::{Chitchat, ChitchatId, Deserializable, NodeState, Serializable as 
 use rand::Rng;
 use zstd::zstd_safe::{CCtx, DCtx, get_error_name};
 
-/// The longest message, magic number and version, the kinds of messages, and how long a block is
-/// before it is compressed (chitchat 0.11: `lib.rs`, `message.rs`, `delta.rs`).
+/// The maximum message size, magic number and version, message kinds, and block size before compression
+/// (chitchat 0.11: `lib.rs`, `message.rs`, `delta.rs`).
 const MAX_MESSAGE: usize = 65_507;
 const PROLOGUE: usize = 3;
 const SYN: u8 = 0;
@@ -32,9 +31,9 @@ const NODE: u8 = 0;
 const VALUE: u8 = 1;
 const MAX_VERSION: u8 = 2;
 
-/// What chitchat may reckon for blocks and their ends.
+/// An allowance for the overhead of chitchat's blocks and their terminators.
 const BLOCKS: usize = 64;
-/// What an operation weighs beside the texts in it: its kind, lengths, a version, a state.
+/// The size of an operation without its strings: kind, lengths, version and state.
 const OPERATION: usize = 16;
 
 thread_local! {
@@ -47,8 +46,8 @@ thread_local! {
 type Entry = [u64; 3];
 type Digest = BTreeMap<ChitchatId, Entry>;
 
-/// The question that chitchat is asked in the place of `message`: as it came, if the answer holds
-/// everything that is newer here; else so that it holds as much as fits of what is most urgent.
+/// The request to give chitchat instead of `message`. It is unchanged if all newer values fit in the reply;
+/// otherwise it asks for as many of the most urgent ones as fit.
 pub(super) fn fit(
     message: Vec<u8>,
     chitchat: &Chitchat,
@@ -69,7 +68,7 @@ pub(super) fn fit(
     if total <= room {
         return Ok(message);
     }
-    // As chitchat orders them; only the draw among equals is our own.
+    // chitchat's order, with ties broken by the run's random source.
     let mut drawn: Vec<(Urgency, u64, Stale<'_>)> =
         stale.drain(..).map(|one| (one.urgency, rng.next_u64(), one)).collect();
     drawn.sort_by(|one, other| (one.0, one.1, one.2.id).cmp(&(other.0, other.1, other.2.id)));
@@ -80,7 +79,7 @@ pub(super) fn fit(
         is_full |= one.bytes > left && place > 0;
         left = left.saturating_sub(one.bytes);
         if is_full {
-            // As if it were known already.
+            // Pretend that the peer already has it.
             let [_, _, version] = asked.entry(one.id.clone()).or_default();
             *version = one.state.max_version();
         }
@@ -95,33 +94,33 @@ pub(super) fn fit(
     Ok(bytes)
 }
 
-/// How many bytes of values chitchat can answer with.
+/// The space for values in chitchat's reply, in bytes.
 fn room(kind: u8, chitchat: &Chitchat, digest: &Digest) -> usize {
     let room = MAX_MESSAGE - 1 - BLOCKS;
     if kind == SYN_ACK {
         return room;
     }
-    // Its own digest goes before: of all that it knows, whom it now hears of included.
+    // Its own digest comes first, and lists all known nodes, including those in this request.
     let known = chitchat.node_states();
     let new = digest.keys().filter(|id| !known.contains_key(id));
     let own: usize = known.keys().chain(new).map(|id| id.serialized_len() + 24).sum();
     room.saturating_sub(own + 2)
 }
 
-/// What chitchat sends first: of nodes that the other does not know, those with the lowest
-/// version; then those of which most is new.
+/// chitchat's sending priority: first nodes unknown to the peer, by lowest version; then the nodes with the
+/// most new values.
 type Urgency = (bool, u64);
 
 struct Stale<'a> {
     id: &'a ChitchatId,
     state: &'a NodeState,
     urgency: Urgency,
-    /// What all of it weighs before it is compressed, at most.
+    /// An upper bound of the uncompressed size.
     bytes: usize,
 }
 
 impl<'a> Stale<'a> {
-    /// What is newer here of a node, if anything is.
+    /// The values of a node that are newer here than at the peer, if any.
     fn new(id: &'a ChitchatId, state: &'a NodeState, theirs: Option<&Entry>) -> Option<Self> {
         let floor = theirs.map_or(0, |[_, _, version]| *version);
         if state.max_version() <= floor {
@@ -171,7 +170,7 @@ pub(super) fn decompressed(message: &[u8]) -> Option<Vec<u8>> {
     (bytes.len() <= MAX_MESSAGE).then_some(bytes)
 }
 
-/// The same message with the nodes in its delta in the order of their ids.
+/// Sorts the nodes in a message's delta by id.
 pub(super) fn straighten(message: Vec<u8>) -> anyhow::Result<Vec<u8>> {
     let Some((head, blocks)) = split_delta(&message)? else { return Ok(message) };
     let operations = unpack(blocks)?;
@@ -189,7 +188,7 @@ pub(super) fn straighten(message: Vec<u8>) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The operations of a delta: each node, and what follows on it.
+/// Splits the operations of a delta by node.
 fn by_node(operations: &[u8]) -> anyhow::Result<Vec<(ChitchatId, &[u8])>> {
     let mut found: Vec<(ChitchatId, usize)> = Vec::new();
     let mut rest = operations;
@@ -242,7 +241,7 @@ fn unpack(mut rest: &[u8]) -> anyhow::Result<Vec<u8>> {
     }
 }
 
-/// As chitchat packs a block: what would be longer compressed stays as it is.
+/// Packs a block as chitchat does: uncompressed if compression would make it longer.
 fn pack(block: &[u8], to: &mut Vec<u8>) -> anyhow::Result<()> {
     let mut room = vec![0; block.len()];
     match COMPRESSOR.with_borrow_mut(|zstd| zstd.compress(room.as_mut_slice(), block, 0)) {

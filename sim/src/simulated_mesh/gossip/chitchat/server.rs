@@ -1,4 +1,4 @@
-//! chitchat's own server, in a runtime of its own whose clock is the node's.
+//! Runs chitchat's server in a separate runtime that follows the node's clock.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -14,9 +14,9 @@ pub(super) struct Server {
     // Before the runtime, so that it is dropped first.
     handle: ChitchatHandle,
     wire: Wire,
-    /// With a clock that stands still until it is told to go on, and no thread.
+    /// Has a paused clock that is advanced manually, and no thread.
     runtime: Runtime,
-    /// What its clock shows, since it began.
+    /// The time on its clock since it started.
     clock: Duration,
     round: Duration,
     next_round: Duration,
@@ -27,8 +27,8 @@ pub(super) struct Server {
 pub(super) struct Stopped;
 
 impl Server {
-    /// Starts chitchat with the node's own values, and lets its first round be `ahead` ago: less
-    /// than a round.
+    /// Starts chitchat with the node's own values, as if its first round was `ahead` ago. `ahead` is less than
+    /// a round.
     pub(super) fn start(
         config: ChitchatConfig,
         own: Vec<(String, String)>,
@@ -47,19 +47,19 @@ impl Server {
         Ok(Self { handle, wire, runtime, clock: ahead, round, next_round: round })
     }
 
-    /// When the next round is due, by its own clock.
+    /// The time of the next round, on its own clock.
     pub(super) fn next_round(&self) -> Duration {
         self.next_round
     }
 
-    /// Does the round that is due. What chitchat sends in it.
+    /// Runs the round that is due, and returns the messages that chitchat sends.
     pub(super) fn round(&mut self) -> Result<Vec<Vec<u8>>, Stopped> {
         let due = self.next_round;
         self.next_round += self.round;
         self.turn(due, |_, _| ())
     }
 
-    /// A message comes at this time, before the next round is due. What chitchat answers.
+    /// Delivers a message at this time, before the next round, and returns chitchat's reply.
     pub(super) fn receive(
         &mut self,
         now: Duration,
@@ -69,7 +69,7 @@ impl Server {
         self.turn(now, |_, wire| wire.deliver(from, message))
     }
 
-    /// What chitchat says to a new peer at this time, before the next round is due.
+    /// Returns chitchat's messages to a new peer at this time, before the next round.
     pub(super) fn greet(
         &mut self,
         now: Duration,
@@ -78,16 +78,16 @@ impl Server {
         self.turn(now, |handle, _| drop(handle.gossip(peer)))
     }
 
-    /// Looks at what chitchat knows.
+    /// Gives access to chitchat's state.
     pub(super) fn with<T>(&self, look: impl FnOnce(&mut Chitchat) -> T) -> Option<T> {
-        // What time it is, it asks the runtime that it is called in.
+        // chitchat reads the time from the current runtime.
         let _inside = self.runtime.enter();
         let chitchat = self.handle.chitchat();
         let mut chitchat = chitchat.try_lock().ok()?;
         Some(look(&mut chitchat))
     }
 
-    /// Puts the clock to this time, lets one thing happen, and lets chitchat be through with it.
+    /// Advances the clock to this time, triggers one event, and waits until chitchat has processed it.
     fn turn(
         &mut self,
         now: Duration,
@@ -148,7 +148,7 @@ mod tests {
         let (at_a, at_b) = (synthetic(node(1)), synthetic(node(2)));
         let mut now = Duration::from_millis(10);
         for _ in 0..10 {
-            // At each of them first what is due.
+            // Run the due rounds of each server first.
             for server in [&mut a, &mut b] {
                 while server.next_round() <= now {
                     server.round().unwrap();
@@ -169,7 +169,7 @@ mod tests {
             })
         };
         assert_eq!(value(&a).unwrap(), value(&b).unwrap());
-        // Silence of eight times what was usual: at first that is guessed to be two rounds.
+        // Death takes eight times the usual interval, which is initially assumed to be two rounds.
         for rounds in 0..20 {
             a.round().unwrap();
             if live(&a) == 1 {

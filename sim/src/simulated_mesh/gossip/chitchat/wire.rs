@@ -1,7 +1,7 @@
-//! chitchat's transport here: one message at a time comes in, and what it sends is collected.
+//! The simulated transport of chitchat: delivers one message at a time, and collects its output.
 //!
-//! Which of two things chitchat's task does first is drawn by tokio. So it is given one thing to
-//! do at a time, and is known to be through with it when it asks for the next message.
+//! tokio picks randomly among ready branches of chitchat's task. So the task gets one event at a time, and has
+//! finished with it when it asks for the next message.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -11,19 +11,19 @@ use std::task::{Poll, Waker};
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Serializable as _};
 
-/// Turns of the scheduler after which a task that has not come back is taken to have ended. One
-/// that has something to do needs two or three.
+/// Number of scheduler turns after which an unresponsive task is assumed to have ended. A working task needs
+/// two or three.
 const MAX_POLLS: usize = 256;
 
 type Answer<'a, T> = Pin<Box<dyn Future<Output = anyhow::Result<T>> + Send + 'a>>;
 
-/// What connects one node's chitchat to the simulator.
+/// The channel between one node's chitchat and the simulator.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Wire(Arc<Mutex<Ends>>);
 
 #[derive(Debug, Default)]
 struct Ends {
-    /// How often chitchat has asked for a message.
+    /// Number of times that chitchat has asked for a message.
     asked: u64,
     inbox: Option<(SocketAddr, ChitchatMessage)>,
     waker: Option<Waker>,
@@ -35,7 +35,7 @@ impl Wire {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How often chitchat has asked for a message so far.
+    /// Number of times that chitchat has asked for a message.
     pub(super) fn asked(&self) -> u64 {
         self.ends().asked
     }
@@ -49,7 +49,7 @@ impl Wire {
         }
     }
 
-    /// Waits until chitchat has asked so often for a message. False if it has stopped.
+    /// Waits until chitchat has asked for a message `asked` times. Returns false if it has stopped.
     pub(super) async fn until(&self, asked: u64) -> bool {
         for _ in 0..MAX_POLLS {
             if self.asked() >= asked {
@@ -60,7 +60,7 @@ impl Wire {
         false
     }
 
-    /// What chitchat has sent, in its order, and never mind to whom.
+    /// Takes the messages that chitchat has sent, in order and without their recipients.
     pub(super) fn take_sent(&self) -> Vec<Vec<u8>> {
         std::mem::take(&mut self.ends().sent)
     }
@@ -85,7 +85,7 @@ impl Socket for Wire {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    // Not an `async fn`, whose body runs only once it is polled: that chitchat asks is what counts.
+    // Not an `async fn`, whose body runs only when polled: the call itself must be counted.
     fn recv<'a, 'b>(&'a mut self) -> Answer<'b, (SocketAddr, ChitchatMessage)>
     where
         'a: 'b,

@@ -22,7 +22,7 @@ fn server(number: u8) -> Server {
     Server::start(config, vec![("about".into(), "x".into())], Duration::ZERO).unwrap()
 }
 
-/// A server that knows so many nodes, each with a value of so many bytes that do not compress.
+/// A server that knows `nodes` nodes, each with an incompressible value of `bytes` bytes.
 fn knowing(nodes: u8, bytes: usize) -> Server {
     let server = server(200);
     for number in 0..nodes {
@@ -41,7 +41,7 @@ fn read(bytes: &[u8]) -> ChitchatMessage {
     ChitchatMessage::deserialize(&mut &*bytes).unwrap()
 }
 
-/// What a server that knows much answers to one that knows nothing, and whom it says it knows.
+/// The reply of a populated server to an empty one, and the number of nodes in its digest.
 fn answer(nodes: u8, bytes: usize, seed: u64) -> (Vec<u8>, usize) {
     let (mut knows, mut asks) = (knowing(nodes, bytes), server(201));
     let now = Duration::from_millis(100);
@@ -58,7 +58,7 @@ fn answer(nodes: u8, bytes: usize, seed: u64) -> (Vec<u8>, usize) {
 #[test]
 fn what_chitchat_draws_does_not_show_in_what_fits() {
     let (one, known) = answer(30, 200, 1);
-    // All thirty, the server's own node, and the one that asks.
+    // All thirty, the server's own node, and the requester.
     assert_eq!(known, 32);
     for _ in 0..5 {
         assert_eq!(answer(30, 200, 1).0, one);
