@@ -210,10 +210,7 @@ mod tests {
             for (puts, step, is_past) in steps {
                 for (doublings, more) in puts {
                     number += 1;
-                    let when = match is_past {
-                        true => now.saturating_sub(1 << doublings),
-                        false => now + (1 << doublings) + more,
-                    };
+                    let when = if is_past { now.saturating_sub(1 << doublings) } else { now + (1 << doublings) + more };
                     queue.put(at(when), number);
                     heap.push(Reverse((at(when), number)));
                 }

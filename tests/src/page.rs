@@ -71,10 +71,10 @@ fn is_like(shown: &str, said: &str) -> bool {
 fn without_numbers(line: &str) -> String {
     let mut text = String::new();
     for c in line.chars() {
-        match c.is_ascii_digit() {
-            true if text.ends_with('0') => {}
-            true => text.push('0'),
-            false => text.push(c),
+        if !c.is_ascii_digit() {
+            text.push(c);
+        } else if !text.ends_with('0') {
+            text.push('0');
         }
     }
     text

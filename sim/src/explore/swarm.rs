@@ -80,10 +80,13 @@ fn draw(scenario: &Scenario, kind: u8, room: Duration, rng: &mut Seeded) -> Faul
         4 => (FaultKind::Crash { each: Duration::ZERO, wipe: false }, "crash"),
         5 => (FaultKind::Leave { each: Duration::ZERO, upgrade: false }, "leave"),
         6 => (FaultKind::Slow(millis(rng, 20, 1500)), "slow"),
-        7 => match rng.random_bool(0.7) {
-            true => (FaultKind::SlowDisk(millis(rng, 20, 2000)), "slow disk of"),
-            false => (FaultKind::FullDisk, "full disk of"),
-        },
+        7 => {
+            if rng.random_bool(0.7) {
+                (FaultKind::SlowDisk(millis(rng, 20, 2000)), "slow disk of")
+            } else {
+                (FaultKind::FullDisk, "full disk of")
+            }
+        }
         _ => {
             let offset_millis = rng.random_range(-40_000..=40_000);
             let drift_ppm = rng.random_range(-500..=500);

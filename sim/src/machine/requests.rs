@@ -103,10 +103,13 @@ impl Machine {
         let response = response.body(there.body.clone().into_bytes());
         let response = response.map_err(|_| ErrorKind::Internal);
         let response = response.and_then(|whole| pack_response(&whole).map_err(|e| e.kind));
-        let (takes, result) = match draw(there.fails_ppm, cx.rng) {
-            _ if there.takes > header.time_left => (header.time_left, Err(ErrorKind::Deadline)),
-            true => (there.takes, Err(ErrorKind::Unreachable)),
-            false => (there.takes, response),
+        let fails = draw(there.fails_ppm, cx.rng);
+        let (takes, result) = if there.takes > header.time_left {
+            (header.time_left, Err(ErrorKind::Deadline))
+        } else if fails {
+            (there.takes, Err(ErrorKind::Unreachable))
+        } else {
+            (there.takes, response)
         };
         self.set_result(serve, result);
         cx.wake(cx.now.plus(takes), Wake::Serve(serve));

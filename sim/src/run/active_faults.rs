@@ -121,10 +121,13 @@ fn set(mesh: &mut SimulatedMesh, number: usize, what: &FaultKind, begins: bool) 
             mesh.set_disk_time(number, if begins { *by } else { Duration::from_millis(2) });
         }
         FaultKind::FullDisk => mesh.set_disk_full(number, begins),
-        FaultKind::Clock { offset_millis, drift_ppm } => match begins {
-            true => mesh.set_clock(number, *offset_millis, *drift_ppm),
-            false => mesh.set_clock(number, 0, 0),
-        },
+        FaultKind::Clock { offset_millis, drift_ppm } => {
+            if begins {
+                mesh.set_clock(number, *offset_millis, *drift_ppm)
+            } else {
+                mesh.set_clock(number, 0, 0)
+            }
+        }
         FaultKind::Hostile => mesh.set_hostile(number, begins),
         FaultKind::Cut { .. }
         | FaultKind::Degrade { .. }

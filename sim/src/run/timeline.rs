@@ -141,10 +141,8 @@ pub(super) fn do_load(mesh: &mut SimulatedMesh, load: &Load) {
             let deletes = mesh.rng().random_range(0..1_000_000u32) < *deletes_ppm;
             let value = format!("{}", mesh.rng().random::<u64>());
             let Ok(config) = format!("rehearsal/load/k{key}").parse() else { return };
-            let body = match deletes {
-                true => RecordBody::Tombstone,
-                false => RecordBody::Config(Config { value }),
-            };
+            let body =
+                if deletes { RecordBody::Tombstone } else { RecordBody::Config(Config { value }) };
             mesh.edit(number, RecordKey::Config(config), body);
         }
     }

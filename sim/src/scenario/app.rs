@@ -67,12 +67,13 @@ pub(super) fn declared(manifest: Manifest, nodes: &[Plan]) -> Result<App, AppErr
             kind if kind.is_blob_store() => ProviderKind::embedded(kind.contract()).unwrap_or(kind),
             kind => kind,
         };
-        let node = match kind.is_stateful() {
-            false => None,
-            true => Some(
+        let node = if kind.is_stateful() {
+            Some(
                 choose_home(&id, &provider.on, &candidates)
                     .ok_or_else(|| AppError::NoHome(id.clone()))?,
-            ),
+            )
+        } else {
+            None
         };
         providers.insert(name, ProviderSpec { kind, node, on: provider.on });
     }
@@ -103,8 +104,5 @@ pub(super) fn set_node_value(
             is_read = true;
         }
     }
-    match is_read {
-        true => Ok(()),
-        false => Err(AppError::UnusedValue(app.name.clone(), name.clone())),
-    }
+    if is_read { Ok(()) } else { Err(AppError::UnusedValue(app.name.clone(), name.clone())) }
 }

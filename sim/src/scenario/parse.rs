@@ -195,9 +195,10 @@ impl Names<'_> {
             names.map(|name| format!("`{}/{name}`", declared.app.name))
         });
         let all: Vec<String> = all.collect();
-        let message = match all.is_empty() {
-            true => format!("nothing is called `{id}`: the scenario declares no [[app]]"),
-            false => format!("nothing is called `{id}`; the apps have {}", all.join(", ")),
+        let message = if all.is_empty() {
+            format!("nothing is called `{id}`: the scenario declares no [[app]]")
+        } else {
+            format!("nothing is called `{id}`; the apps have {}", all.join(", "))
         };
         Err(self.at.error(text.span(), message))
     }

@@ -97,9 +97,10 @@ fn no_route<'a>(
         })
     });
     let all: Vec<String> = routes.collect();
-    let has = match all.is_empty() {
-        true => "no app of this scenario has an [[http]] route".into(),
-        false => format!("the apps have {}", all.join(", ")),
+    let has = if all.is_empty() {
+        "no app of this scenario has an [[http]] route".into()
+    } else {
+        format!("the apps have {}", all.join(", "))
     };
     let (host, path) = (uri.host().unwrap_or(""), uri.path());
     at.error(place, format!("no route is for `{path}` at `{host}`: {has}"))

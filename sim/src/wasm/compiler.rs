@@ -53,11 +53,10 @@ impl Compiler {
     ) -> Result<Component, CodeError> {
         let read = |file: &PathBuf| {
             let failed = |error| CodeError::Read { id: id.clone(), file: file.clone(), error };
-            match file.is_dir() {
-                true => wattle_runtime::pack_folder(file).map_err(failed),
-                false => File::open(file)
-                    .and_then(|file| read_limited(file, MAX_ARTIFACT))
-                    .map_err(failed),
+            if file.is_dir() {
+                wattle_runtime::pack_folder(file).map_err(failed)
+            } else {
+                File::open(file).and_then(|file| read_limited(file, MAX_ARTIFACT)).map_err(failed)
             }
         };
         let file = declared.files.get(&id.name).cloned().unwrap_or_default();

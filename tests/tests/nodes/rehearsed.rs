@@ -77,10 +77,7 @@ const DURING: [Step; 20] = [
 type Seen = BTreeMap<String, String>;
 
 fn key_seen(current: String, lost: &[String]) -> String {
-    match lost.is_empty() {
-        true => current,
-        false => format!("{current} (lost: {})", lost.join(", ")),
-    }
+    if lost.is_empty() { current } else { format!("{current} (lost: {})", lost.join(", ")) }
 }
 
 /// `wattle history KEY --json`.

@@ -120,11 +120,10 @@ impl Machine {
             let lines: Vec<&str> = said.lines().collect();
             // A command that exits by itself must do so first, because the next one needs an idle terminal.
             let is_whole = ended || goes_on && said.ends_with('\n');
-            match is_whole && is_shown(&step.output, &lines, ended) {
-                true => Ok((said, ended)),
-                false => {
-                    Err(format!("the page shows\n{}\nand there is\n{said}", step.output.join("\n")))
-                }
+            if is_whole && is_shown(&step.output, &lines, ended) {
+                Ok((said, ended))
+            } else {
+                Err(format!("the page shows\n{}\nand there is\n{said}", step.output.join("\n")))
             }
         })
         .await;
