@@ -210,7 +210,11 @@ mod tests {
             for (puts, step, is_past) in steps {
                 for (doublings, more) in puts {
                     number += 1;
-                    let when = if is_past { now.saturating_sub(1 << doublings) } else { now + (1 << doublings) + more };
+                    let when = if is_past {
+                        now.saturating_sub(1 << doublings)
+                    } else {
+                        now + (1 << doublings) + more
+                    };
                     queue.put(at(when), number);
                     heap.push(Reverse((at(when), number)));
                 }

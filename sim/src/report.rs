@@ -16,14 +16,14 @@ pub fn html(scenario: &Scenario, outcome: &Outcome) -> String {
     let mut body = String::new();
     let broken: usize = outcome.verdicts.iter().filter(|v| !v.breaches.is_empty()).count();
     let verdict = match broken {
-        0 => "<p class=\"good\">Every promise that was put to the test held.</p>".to_string(),
-        1 => "<p class=\"bad\">1 promise was broken.</p>".to_string(),
-        count => format!("<p class=\"bad\">{count} promises were broken.</p>"),
+        0 => "<p class=\"good\">All checked invariants held.</p>".to_string(),
+        1 => "<p class=\"bad\">1 invariant was violated.</p>".to_string(),
+        count => format!("<p class=\"bad\">{count} invariants were violated.</p>"),
     };
     let _ = write!(
         body,
-        "<h1>{}</h1><p class=\"about\">{}</p>{verdict}<p class=\"small\">A rehearsal in virtual time: \
-         {} nodes, {} of a mesh's life, seed {}. The same scenario and seed give the same run, with \
+        "<h1>{}</h1><p class=\"about\">{}</p>{verdict}<p class=\"small\">A simulation in virtual time: \
+         {} nodes, {} simulated, seed {}. The same scenario and seed give the same run, with \
          trace <code>{}</code>.</p>",
         text(&outcome.scenario),
         text(&scenario.about),
@@ -32,13 +32,13 @@ pub fn html(scenario: &Scenario, outcome: &Outcome) -> String {
         outcome.seed,
         text(&outcome.trace)
     );
-    section(&mut body, "What was promised", &verdicts(outcome));
-    section(&mut body, "Who is where", &topology::svg(scenario));
-    section(&mut body, "What happened", &curve::all(outcome));
-    section(&mut body, "Who thought what of whom", &status_timeline::svg(outcome));
-    section(&mut body, "What was sent", &sent(outcome));
+    section(&mut body, "Invariants", &verdicts(outcome));
+    section(&mut body, "Topology", &topology::svg(scenario));
+    section(&mut body, "Timeline", &curve::all(outcome));
+    section(&mut body, "Node status", &status_timeline::svg(outcome));
+    section(&mut body, "Traffic", &sent(outcome));
     if !outcome.around.is_empty() {
-        section(&mut body, "Before the first broken promise", &around(outcome));
+        section(&mut body, "Before the first violation", &around(outcome));
     }
     page::whole(&outcome.scenario, &body)
 }
@@ -51,8 +51,8 @@ fn verdicts(outcome: &Outcome) -> String {
     let mut rows = String::new();
     for verdict in &outcome.verdicts {
         let (class, word) = match (verdict.checked, verdict.breaches.len()) {
-            (_, 1..) => ("bad", "broken"),
-            (0, _) => ("", "not put to the test"),
+            (_, 1..) => ("bad", "violated"),
+            (0, _) => ("", "not checked"),
             _ => ("good", "held"),
         };
         let _ = write!(
@@ -73,7 +73,7 @@ fn verdicts(outcome: &Outcome) -> String {
         }
     }
     format!(
-        "<table><thead><tr><th>Result</th><th>Promise</th><th class=\"n\">Times checked</th><th>Oracle\
+        "<table><thead><tr><th>Result</th><th>Invariant</th><th class=\"n\">Times checked</th><th>Oracle\
          </th></tr></thead><tbody>{rows}</tbody></table>"
     )
 }
@@ -83,10 +83,10 @@ fn sent(outcome: &Outcome) -> String {
     let nodes = outcome.nodes.len().max(1) as f64;
     let bytes = &outcome.bytes;
     let kinds = [
-        ("Gossip: what nodes say of themselves", bytes.gossip),
-        ("Records: what people declare", bytes.records),
+        ("Gossip (node state)", bytes.gossip),
+        ("Records (declarations)", bytes.records),
         ("Calls, and messages for components", bytes.calls),
-        ("Questions whether somebody is there, and addresses", bytes.other),
+        ("Liveness probes and addresses", bytes.other),
     ];
     let mut rows = String::new();
     for (name, amount) in kinds {
@@ -120,8 +120,8 @@ fn sent(outcome: &Outcome) -> String {
         left => format!("<p class=\"small\">And {left} more nodes.</p>"),
     };
     format!(
-        "<table><thead><tr><th>What</th><th class=\"n\">MB by all nodes</th><th class=\"n\">B/s per node\
-         </th></tr></thead><tbody>{rows}</tbody></table><h3>By each node, on average over the run</h3>\
+        "<table><thead><tr><th>Kind</th><th class=\"n\">MB by all nodes</th><th class=\"n\">B/s per node\
+         </th></tr></thead><tbody>{rows}</tbody></table><h3>Average per node</h3>\
          <svg viewBox=\"0 0 760 {height}\" role=\"img\" aria-label=\"Bytes per second by node\">{bars}\
          </svg>{more}"
     )
@@ -142,8 +142,8 @@ fn around(outcome: &Outcome) -> String {
     let views: String =
         outcome.views.iter().map(|view| format!("<li>{}</li>", text(view))).collect();
     format!(
-        "<table><thead><tr><th class=\"n\">When</th><th>Node</th><th>What</th></tr></thead><tbody>{rows}\
-         </tbody></table><h3>What these nodes held and thought then</h3><ul>{views}</ul>"
+        "<table><thead><tr><th class=\"n\">Time</th><th>Node</th><th>Event</th></tr></thead><tbody>{rows}\
+         </tbody></table><h3>State of these nodes at that time</h3><ul>{views}</ul>"
     )
 }
 

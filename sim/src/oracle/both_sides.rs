@@ -15,14 +15,14 @@ impl Oracle for BothSides {
     }
 
     fn promise(&self, _: &Scenario) -> String {
-        "every node that is up takes changes, and shows what it has taken at once".into()
+        "every running node accepts changes, and shows them immediately".into()
     }
 
     fn see(&mut self, event: &TimedEvent, scene: &mut Scene<'_>) {
         let node = event.node;
         match &event.what {
             SimEvent::EditRefused { why, by_disk: false } => {
-                let text = format!("{} takes no change: {why}", scene.mesh.name_of(node));
+                let text = format!("{} refuses a change: {why}", scene.mesh.name_of(node));
                 self.findings.breach(event.at, node, None, text);
             }
             SimEvent::Acknowledged { key, version, .. } if scene.mesh.has_records(node) => {
@@ -30,7 +30,7 @@ impl Oracle for BothSides {
                 let shown = scene.mesh.record(node, key).map(|record| record.version);
                 if shown < Some(*version) {
                     let name = scene.mesh.name_of(node);
-                    let text = format!("{name} has taken a change of {key}, and does not show it");
+                    let text = format!("{name} accepted a change of {key}, but does not show it");
                     self.findings.breach(event.at, node, None, text);
                 }
             }

@@ -19,7 +19,7 @@ impl Oracle for CallsOnce {
     }
 
     fn promise(&self, _: &Scenario) -> String {
-        "no call is executed twice whose link does not allow it".into()
+        "no call is executed twice unless its link allows it".into()
     }
 
     fn see(&mut self, event: &TimedEvent, scene: &mut Scene<'_>) {

@@ -63,8 +63,7 @@ impl Oracle for Converge {
                     let name = scene.mesh.name_of(*lacks);
                     let writer = scene.mesh.name_of(*by);
                     let text = format!(
-                        "{name} does not hold {key} as {writer} wrote it at {:?}, {within:?} after \
-                         all was well",
+                        "{name} does not hold {key} as {writer} wrote it at {:?}, {within:?} after the last fault",
                         at.elapsed()
                     );
                     self.findings.breach(now, *lacks, Some(*by), text);
@@ -89,7 +88,7 @@ impl Oracle for Converge {
             self.findings.checked();
             if root != known {
                 let text = format!(
-                    "{} and {} do not hold the same in the end",
+                    "{} and {} have different records at the end",
                     scene.mesh.name_of(number),
                     scene.mesh.name_of(other)
                 );

@@ -23,7 +23,7 @@ impl Oracle for DeletesStay {
     }
 
     fn promise(&self, _: &Scenario) -> String {
-        "no record comes back that was deleted".into()
+        "no deleted record reappears".into()
     }
 
     fn see(&mut self, event: &TimedEvent, scene: &mut Scene<'_>) {
@@ -62,7 +62,7 @@ impl Oracle for DeletesStay {
                 self.findings.checked();
                 if !record.is_tombstone() && record.version < *deleted {
                     let name = scene.mesh.name_of(node);
-                    let text = format!("{name} still has {key} in the end, which was deleted");
+                    let text = format!("{name} still has the deleted {key} at the end");
                     self.findings.breach(scene.mesh.now(), node, None, text);
                 }
             }

@@ -40,7 +40,7 @@ impl Oracle for MessagesKept {
                 if was_open && *how == "handled" {
                     let name = scene.mesh.name_of(event.node);
                     let text = format!(
-                        "{name} is done with message {} for {group}, which nobody has handled",
+                        "{name} settled message {} for {group}, which nobody has handled",
                         id.sequence
                     );
                     self.findings.breach(event.at, event.node, None, text);
@@ -66,7 +66,7 @@ impl Oracle for MessagesKept {
                 && now >= calm.max(up).max(*at).plus(within)
             {
                 let text = format!(
-                    "message {} of {name} for {group} is not handled {within:?} after all was well",
+                    "message {} of {name} for {group} is not handled {within:?} after the last fault",
                     id.sequence
                 );
                 self.findings.breach(now, *publisher, None, text);

@@ -23,7 +23,7 @@ impl Oracle for MessagesOnce {
     }
 
     fn promise(&self, _: &Scenario) -> String {
-        "no node handles a message again that it has handled".into()
+        "no node handles the same message twice".into()
     }
 
     fn see(&mut self, event: &TimedEvent, scene: &mut Scene<'_>) {

@@ -25,7 +25,7 @@ impl Oracle for NoFalseDeath {
     fn promise(&self, scenario: &Scenario) -> String {
         let (whole, part) = (scenario.expect.loss_ppm / 10_000, scenario.expect.loss_ppm % 10_000);
         let share = if part == 0 { format!("{whole} %") } else { format!("{whole}.{part:04} %") };
-        format!("with at most {share} of packets lost, nobody is taken for dead who is not")
+        format!("with at most {share} packet loss, no live node is considered dead")
     }
 
     fn see(&mut self, event: &TimedEvent, scene: &mut Scene<'_>) {
@@ -48,7 +48,7 @@ impl Oracle for NoFalseDeath {
         self.findings.checked();
         if matches!(to, NodeStatus::Unreachable | NodeStatus::Left) {
             let (one, two) = (scene.mesh.name_of(event.node), scene.mesh.name_of(other));
-            let text = format!("{one} thinks {two} {}, and it is not", to.name());
+            let text = format!("{one} wrongly considers {two} {}", to.name());
             self.findings.breach(event.at, event.node, Some(other), text);
         }
     }

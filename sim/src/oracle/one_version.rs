@@ -47,7 +47,7 @@ impl Oracle for OneVersion {
                 self.findings.checked();
                 if let Some((other, _)) = versions.iter().find(|(_, version)| version != first) {
                     let text = format!(
-                        "{id} runs in another version on {} than on {}, {within:?} after all was well",
+                        "{id} runs in another version on {} than on {}, {within:?} after the last fault",
                         scene.mesh.name_of(*other),
                         scene.mesh.name_of(*one)
                     );

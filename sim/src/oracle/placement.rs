@@ -65,7 +65,7 @@ impl Oracle for Placement {
                         if least == most { least.to_string() } else { format!("{least}..{most}") };
                     let names: Vec<&str> = on.iter().map(|n| scene.mesh.name_of(*n)).collect();
                     let text = format!(
-                        "{id} runs on {} of {wanted} nodes ({}) {within:?} after all was well",
+                        "{id} runs on {} of {wanted} nodes ({}) {within:?} after the last fault",
                         on.len(),
                         names.join(", ")
                     );

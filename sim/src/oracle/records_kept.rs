@@ -72,7 +72,7 @@ impl RecordsKept {
             let held = scene.mesh.record(node, key).map(|record| record.version);
             if held < Some(*version) {
                 let name = scene.mesh.name_of(node);
-                let text = format!("{name} said that it has a change of {key}, and has lost it");
+                let text = format!("{name} acknowledged a change of {key}, but lost it");
                 self.findings.breach(scene.mesh.now(), node, None, text);
             }
         }

@@ -28,7 +28,7 @@ impl Oracle for TimersOnce {
     }
 
     fn promise(&self, _: &Scenario) -> String {
-        let promise = "while nodes see each other, a timer runs once for each time";
+        let promise = "while nodes see each other, a timer runs once per scheduled time";
         format!("{promise}; with `majority`, always")
     }
 

@@ -85,7 +85,7 @@ pub(super) fn all(outcome: &Outcome) -> String {
         (
             "Agreement",
             "nodes",
-            vec![("up", count(|s| s.up)), ("hold the very same records", count(|s| s.agree))],
+            vec![("up", count(|s| s.up)), ("have identical records", count(|s| s.agree))],
         ),
         (
             "Durable messages, for all groups together",
@@ -112,7 +112,7 @@ fn faults(outcome: &Outcome) -> String {
     let axis = Axis::of(outcome);
     let spans = spans(outcome);
     if spans.is_empty() {
-        return "<p>Nothing goes wrong in this run.</p>".into();
+        return "<p>This run has no faults.</p>".into();
     }
     let shown = spans.iter().take(40);
     let mut rows = String::new();
@@ -138,7 +138,7 @@ fn faults(outcome: &Outcome) -> String {
     };
     format!(
         "<figure><svg viewBox=\"0 0 {WIDTH} {:.0}\" role=\"img\" aria-label=\"Faults over time\">{rows}\
-         {}</svg><figcaption>What goes wrong, and how long.{more} Below, the same times are shaded. \
+         {}</svg><figcaption>Faults and their durations.{more} Below, the same times are shaded. \
          Time is virtual time since the start, {} in all.</figcaption></figure>",
         y + 22.0,
         axis.ticks(y),

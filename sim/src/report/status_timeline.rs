@@ -47,9 +47,7 @@ pub(super) fn svg(outcome: &Outcome) -> String {
         left => format!(" {left} more nodes are not drawn."),
     };
     format!(
-        "<figure><svg viewBox=\"0 0 760 {:.0}\" role=\"img\" aria-label=\"For each node, when others did \
-         not hold it for alive\">{rows}{}</svg><figcaption>For each node, when others took it for \
-         suspect, unreachable or gone: the fuller the colour, the more of them.{more}</figcaption>\
+        "<figure><svg viewBox=\"0 0 760 {:.0}\" role=\"img\" aria-label=\"For each node, when others did not consider it alive\">{rows}{}</svg><figcaption>For each node, when others considered it suspect, unreachable or gone: the stronger the colour, the more of them.{more}</figcaption>\
          </figure>{}",
         height + 22.0,
         axis.ticks(height),
@@ -93,8 +91,8 @@ fn list(outcome: &Outcome) -> String {
         );
     }
     format!(
-        "<details><summary>The first {MAX_LISTED_CHANGES} changes of mind, of {}</summary><table><thead><tr><th \
-         class=\"n\">When</th><th>Who</th><th>Of whom</th><th>Thinks it</th></tr></thead><tbody>{rows}\
+        "<details><summary>The first {MAX_LISTED_CHANGES} status changes of {}</summary><table><thead><tr><th \
+         class=\"n\">Time</th><th>Observer</th><th>Node</th><th>Status</th></tr></thead><tbody>{rows}\
          </tbody></table></details>",
         outcome.status_changes.len()
     )

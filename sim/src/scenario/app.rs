@@ -14,11 +14,11 @@ use crate::simulated_mesh::{Plan, SimulatedMesh};
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AppError {
     /// No node can be the home of this store.
-    #[error("no node of this scenario carries the labels that `{0}` must be on")]
+    #[error("no node of this scenario has the labels that `{0}` requires")]
     NoHome(ComponentId),
     /// No component of this app reads this node value.
     #[error(
-        "no component of `{0}` has `{1}` of its node as its configuration; secrets are their own names here"
+        "no component of `{0}` has `{1}` as a node value in its configuration; simulated secrets equal their names"
     )]
     UnusedValue(AppName, NodeValueName),
 }

@@ -133,7 +133,7 @@ pub(super) fn read(
     let [(kind, whom)] = named.as_slice() else {
         let all: Vec<&str> = kinds.iter().map(|(kind, _)| *kind).collect();
         let message =
-            format!("expected exactly one of {}, with the nodes that it meets", all.join(", "));
+            format!("expected exactly one of {}, with the affected nodes", all.join(", "));
         let place = named.get(1).map_or(raw.at.span(), |(_, text)| text.span());
         return Err(at.error(place, message));
     };
@@ -211,7 +211,7 @@ fn cut(at: Text<'_>, raw: &RawFault, others: NodeSet) -> Result<FaultKind, Scena
             "out" => (true, false),
             "in" => (false, true),
             _ => {
-                let message = "expected \"out\", where what the nodes send is held up, or \"in\"";
+                let message = "expected \"out\" to block outgoing packets, or \"in\"";
                 return Err(at.error(text.span(), message));
             }
         },
@@ -223,7 +223,10 @@ fn cut(at: Text<'_>, raw: &RawFault, others: NodeSet) -> Result<FaultKind, Scena
             let open = raw.open.as_ref().map_or(Ok(500_000), |text| share(at, text))?;
             let open = both.mul_f64(f64::from(open) / 1e6);
             if open.is_zero() || open >= both {
-                return Err(at.error(text.span(), "a cut that flaps is open for a share of it"));
+                return Err(at.error(
+                    text.span(),
+                    "a flapping partition must be open for only part of its period",
+                ));
             }
             Some((both - open, open))
         }

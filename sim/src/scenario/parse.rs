@@ -45,8 +45,7 @@ pub(super) fn scenario(file: &str, text: &str, read: &Read<'_>) -> Result<Scenar
     let quiet = expect.deliver.max(expect.converge);
     let Some(until) = run.checked_sub(quiet).filter(|until| *until > LOAD_FROM) else {
         let message = format!(
-            "expected a run longer than {:?}: the load takes the first part, and what must hold in \
-             the end the last {quiet:?}",
+            "expected a run longer than {:?}: the load runs first, and the final checks need the last {quiet:?}",
             quiet + LOAD_FROM
         );
         return Err(at.error(raw.run.span(), message));
@@ -84,7 +83,7 @@ pub(super) fn scenario(file: &str, text: &str, read: &Read<'_>) -> Result<Scenar
     let faults = faults.collect::<Result<_, _>>()?;
     let pace = raw.mesh.pace.as_ref();
     if let Some(pace) = pace.filter(|pace| !(1..=1000).contains(pace.get_ref())) {
-        return Err(at.error(pace.span(), "expected a pace from 1, as a real node, to 1000"));
+        return Err(at.error(pace.span(), "expected a pace from 1 (a real node) to 1000"));
     }
     Ok(Scenario {
         name: raw.name.get_ref().clone(),
@@ -158,7 +157,7 @@ fn expect(at: Text<'_>, raw: &RawExpect) -> Result<Expect, ScenarioError> {
     for name in &raw.off {
         if !oracle::NAMES.contains(&name.get_ref().as_str()) {
             let all = oracle::NAMES.join(", ");
-            return Err(at.error(name.span(), format!("no oracle is called so; there are {all}")));
+            return Err(at.error(name.span(), format!("unknown oracle; expected one of {all}")));
         }
     }
     Ok(Expect {
@@ -196,9 +195,9 @@ impl Names<'_> {
         });
         let all: Vec<String> = all.collect();
         let message = if all.is_empty() {
-            format!("nothing is called `{id}`: the scenario declares no [[app]]")
+            format!("`{id}` not found: the scenario declares no [[app]]")
         } else {
-            format!("nothing is called `{id}`; the apps have {}", all.join(", "))
+            format!("`{id}` not found; the apps have {}", all.join(", "))
         };
         Err(self.at.error(text.span(), message))
     }

@@ -43,7 +43,10 @@ pub(super) fn offset(at: Text<'_>, text: &Written) -> Result<i64, ScenarioError>
     let time = quantity::duration(amount).ok().filter(|time| *time <= MAX_TIME);
     let millis = time.and_then(|time| i64::try_from(time.as_millis()).ok());
     millis.map(|millis| sign * millis).ok_or_else(|| {
-        at.error(text.span(), "expected a time such as \"90s\" or, for behind, \"-1h\"")
+        at.error(
+            text.span(),
+            "expected a time such as \"90s\" or, for a clock that is behind, \"-1h\"",
+        )
     })
 }
 

@@ -103,7 +103,7 @@ fn no_route<'a>(
         format!("the apps have {}", all.join(", "))
     };
     let (host, path) = (uri.host().unwrap_or(""), uri.path());
-    at.error(place, format!("no route is for `{path}` at `{host}`: {has}"))
+    at.error(place, format!("no route matches `{path}` at `{host}`: {has}"))
 }
 
 /// Parses the external hosts, by name.

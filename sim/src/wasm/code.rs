@@ -177,7 +177,7 @@ impl Code {
                 };
                 if is_http(&plan.contract) {
                     return wrong(
-                        "with --wasm a request over HTTP is written as [[request]]".into(),
+                        "with --wasm an HTTP request must be written as [[request]]".into(),
                     );
                 }
                 let Some((_, function)) = export(component, &plan.contract, &plan.function) else {

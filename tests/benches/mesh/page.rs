@@ -36,9 +36,9 @@ const FRAME: &str = "(async () => {
 })()";
 
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
-    eprintln!("the page");
+    eprintln!("the dashboard");
     if !is_there(browser::PROGRAM) {
-        report.print("the page", "not measured: this machine has no chromium");
+        report.print("the dashboard", "not measured: this machine has no chromium");
         return Ok(());
     }
     let mesh = TestMesh::new().await;
@@ -54,16 +54,17 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         painted.push(browser.value(PAINTED).await.as_f64().context("nothing was painted")?);
         if round == rounds {
             let sent = browser.value(SENT).await.as_f64().context("nothing was sent")?;
-            report.print("the page of three nodes at rest", format!("{sent:.0} bytes a second"));
+            report
+                .print("the dashboard of three nodes at rest", format!("{sent:.0} bytes a second"));
             browser.pretend_many_nodes().await;
             let frame = browser.value(FRAME).await.as_f64().context("there was no frame")?;
-            let what = "the page of 200 nodes and 1,000 components, from frame to frame";
+            let what = "the dashboard of 200 nodes and 1,000 components, from frame to frame";
             report.print(what, format!("p99 {frame:.0} ms"));
         }
         browser.close().await;
     }
     report.print(
-        "the page in a new browser, until it shows the mesh",
+        "the dashboard in a new browser, until it shows the mesh",
         format!("{:.0} ms", median(&painted)),
     );
     ui.stop().await;
