@@ -46,7 +46,7 @@ impl Oracle for Converge {
     fn look(&mut self, scene: &mut Scene<'_>) {
         let within = scene.scenario.expect.converge;
         let (now, Some(calm)) = (scene.mesh.now(), scene.calm) else { return };
-        self.grow_up(now, calm, within);
+        self.mark_due(now, calm, within);
         let nodes = scene.steady(within);
         for (key, (version, at, by)) in &self.due {
             if self.found.get(key) == Some(&(*version, calm)) {
@@ -104,7 +104,7 @@ impl Oracle for Converge {
 
 impl Converge {
     /// Marks the changes whose propagation time has passed as due.
-    fn grow_up(&mut self, now: Time, calm: Time, within: Duration) {
+    fn mark_due(&mut self, now: Time, calm: Time, within: Duration) {
         for (key, young) in &mut self.young {
             while let Some((version, at, by)) = young.front().copied() {
                 // A record with a future timestamp is held back until the clocks reach it.

@@ -32,7 +32,7 @@ use crate::machine::Payload;
 /// The port of every node.
 const PORT: u16 = 4433;
 /// The lifetime of a NAT mapping.
-const NAT_REMEMBERS: Duration = Duration::from_secs(120);
+const NAT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of idle timeouts after which an unclaimed payload is dropped.
 const KEPT_ASIDE: u32 = 24;
 
@@ -133,12 +133,12 @@ impl SimulatedMesh {
         if !host.dial(id, now, config, peer, target.clone()) {
             return self.plan(self.now, from, ForNode::DialFailed(target));
         }
-        self.be_patient(from, id);
+        self.schedule_timeout(from, id);
         self.pump(from, id);
     }
 
     /// Schedules the timeout of a handshake, or of the admission after it.
-    fn be_patient(&mut self, node: usize, end: u64) {
+    fn schedule_timeout(&mut self, node: usize, end: u64) {
         let at = self.now.plus(self.settings.timing.admission);
         let life = self.life_of(node);
         self.queue.put(at, Event::Quic(Due::Patience { node, life, end }));
@@ -152,7 +152,7 @@ impl SimulatedMesh {
         };
         let frame = match payload {
             Payload::Control(control) => wire::encode(&control).ok().map(Frame::Control),
-            made_up => self.put_aside(made_up).map(|key| Frame::Aside { key, bytes }),
+            made_up => self.store_payload(made_up).map(|key| Frame::Aside { key, bytes }),
         };
         let end = self.host(number).and_then(|host| host.end(id));
         if let (Some(end), Some(frame)) = (end, frame) {
@@ -162,7 +162,7 @@ impl SimulatedMesh {
     }
 
     /// Stores a payload that has no encoding until it arrives.
-    fn put_aside(&mut self, payload: Payload) -> Option<u64> {
+    fn store_payload(&mut self, payload: Payload) -> Option<u64> {
         let forgets = self.settings.timing.idle_timeout * KEPT_ASIDE;
         let net = self.quic.as_mut()?;
         while let Some(first) = net.aside.first_entry()
@@ -252,7 +252,7 @@ impl SimulatedMesh {
             Ok(id) => {
                 if id == new {
                     self.next_pipe = new;
-                    self.be_patient(to, id);
+                    self.schedule_timeout(to, id);
                 }
                 self.pump(to, id);
             }
@@ -264,7 +264,7 @@ impl SimulatedMesh {
     /// Whether the NATs admit a datagram: the node inside must have sent one out first.
     fn is_admitted(&self, from: usize, to: usize) -> bool {
         let sent = self.quic.as_ref().and_then(|net| net.sent.get(&(to, from)));
-        let lately = sent.is_some_and(|at| self.now.since(*at) < NAT_REMEMBERS);
+        let lately = sent.is_some_and(|at| self.now.since(*at) < NAT_TIMEOUT);
         lately || self.fabric.may_dial(from, to)
     }
 

@@ -84,7 +84,7 @@ fn next_caller(
             let why = if is_made_up(&id(&link.to)) {
                 format!("it calls `{}`", link.to)
             } else {
-                unsimulated_store(app, link, stores).or_else(|| why_made_up(scenario, app, link))?
+                unsimulated_store(app, link, stores).or_else(|| stub_reason(scenario, app, link))?
             };
             (!is_made_up(&caller)).then_some((caller, why))
         })
@@ -92,7 +92,7 @@ fn next_caller(
 }
 
 /// The reason why a link's provider is a stub, if it is one.
-fn why_made_up(scenario: &Scenario, app: &App, link: &LinkSpec) -> Option<String> {
+fn stub_reason(scenario: &Scenario, app: &App, link: &LinkSpec) -> Option<String> {
     let kind = &app.providers.get(&link.to)?.kind;
     let is_rehearsed = match kind {
         ProviderKind::KeyValue | ProviderKind::Messaging { .. } => true,
