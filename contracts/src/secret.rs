@@ -49,7 +49,7 @@ pub enum SecretError {
     #[error("the system's random source is unavailable")]
     NoRandomness,
     /// A node's id is not a valid public key.
-    #[error("nothing can be sealed to node {0}: its id is not a point of the curve")]
+    #[error("can't encrypt a secret for node {0}: its id is not a valid public key")]
     BadNode(NodeId),
     /// It is not sealed to this node.
     #[error("it is not sealed to this node")]

@@ -74,7 +74,7 @@ pub enum LoadError {
     )]
     Module,
     /// It is not WebAssembly.
-    #[error("this is not a WebAssembly component: it does not start with the magic bytes of one")]
+    #[error("this is not a WebAssembly component: the magic bytes are missing")]
     NotWasm,
     /// It exceeds the size limit.
     #[error("the component has {size} bytes, more than the {MAX_SIZE} that are accepted")]

@@ -55,7 +55,7 @@ pub enum HttpBodyError {
     #[error("the end of an HTTP body: {0}")]
     End(#[from] WireError),
     /// The end record is of a kind that only later versions know.
-    #[error("the end of an HTTP body is of a kind that this version does not know")]
+    #[error("the end of an HTTP body has a kind that this version does not support")]
     UnknownEnd,
 }
 

@@ -43,7 +43,7 @@ pub enum RequestError {
     )]
     ObjectName(String),
     /// A range of bytes ends before it starts.
-    #[error("`{object}` has no bytes from {start} to {end}")]
+    #[error("the range {start} to {end} is outside of `{object}`")]
     Range {
         /// The name of the object.
         object: String,
@@ -53,6 +53,6 @@ pub enum RequestError {
         end: u64,
     },
     /// The request deletes too many objects.
-    #[error("it deletes more than {} objects at once", BlobRequest::MAX_OBJECTS)]
+    #[error("at most {} objects can be deleted at once", BlobRequest::MAX_OBJECTS)]
     TooManyObjects,
 }

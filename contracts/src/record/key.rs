@@ -102,7 +102,7 @@ impl fmt::Display for RecordKey {
 
 /// An error from parsing a record key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is not the key of a record: {why}")]
+#[error("`{text}` is not a valid record key: {why}")]
 pub struct RecordKeyError {
     text: String,
     why: String,

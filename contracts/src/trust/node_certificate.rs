@@ -68,7 +68,7 @@ pub enum NodeCertificateError {
         ours: MeshId,
     },
     /// Its bearer is not the node it names.
-    #[error("the certificate names node {named}, its bearer is {bearer}")]
+    #[error("the certificate belongs to node {named}, but was presented by {bearer}")]
     OtherNode {
         /// The node that the certificate names.
         named: NodeId,

@@ -37,10 +37,10 @@ pub enum RateLimited {
     #[error("too many connections from this address are waiting for admission")]
     TooManyPending,
     /// This address connects too often.
-    #[error("this address connects too often")]
+    #[error("this address has exceeded its connection rate")]
     TooOften,
     /// Too many addresses connect.
-    #[error("too many addresses connect at once")]
+    #[error("too many addresses are connecting at once")]
     Full,
 }
 

@@ -96,7 +96,7 @@ impl Rotate {
         if missed.is_empty() {
             Ok(())
         } else {
-            bail!("no new certificate for these:\n  {}", missed.join("\n  "))
+            bail!("can't renew the certificates of these nodes:\n  {}", missed.join("\n  "))
         }
     }
 

@@ -137,7 +137,7 @@ async fn a_signed_model_goes_along_with_its_app_to_the_node_that_runs_it() {
         .with("localhost:11434", &server.to_string())
         .and(BOTH);
     let applied = compute.apply(&text.write(&mesh, "library.toml").await).await;
-    if applied.stderr.contains("no back end `onnx`") {
+    if applied.stderr.contains("does not include the backend `onnx`") {
         return requirement::left_out(test, "this binary was built without `onnx`");
     }
     applied.ok();

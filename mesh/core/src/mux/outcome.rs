@@ -51,7 +51,7 @@ pub enum ReplyError {
         limit: usize,
     },
     /// The peer is not reading earlier replies. The call is still open: fail it.
-    #[error("{waiting} bytes of earlier results wait to be read by the caller")]
+    #[error("the caller has not read {waiting} bytes of earlier results")]
     Full {
         /// The size of the queued replies, in bytes.
         waiting: usize,

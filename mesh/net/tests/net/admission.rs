@@ -89,7 +89,7 @@ async fn bad_certificates_are_refused_and_nothing_else_is_exchanged() {
     is_refused(&mesh, &secrets, hello(expired), "expired").await;
 
     let somebodys = certificate(&world.authority, Raw::id(8), now(), None);
-    is_refused(&mesh, &secrets, hello(somebodys), "its bearer is").await;
+    is_refused(&mesh, &secrets, hello(somebodys), "but was presented by").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -67,7 +67,7 @@ async fn a_handshake_that_was_listened_to_is_worth_nothing_to_anybody_else() {
     say(&mut stream, &AdmissionMessage::Admitted).await.unwrap();
     eventually("it is in", || mesh.metrics().connections_opened == 1).await;
     for overheard in [honest, *answered] {
-        is_refused(9, &mesh, &overheard, "its bearer is").await;
+        is_refused(9, &mesh, &overheard, "but was presented by").await;
     }
     assert_eq!(mesh.metrics().connections_opened, 1);
 }

@@ -67,7 +67,7 @@ impl DemoNode {
     pub(super) async fn http(&mut self) -> Result<SocketAddr> {
         let nodes = self.nodes().await?.context("the node no longer responds")?;
         let me = nodes.nodes.into_iter().find(|node| node.is_self);
-        me.and_then(|me| me.http?.parse().ok()).context("the node serves no HTTP")
+        me.and_then(|me| me.http?.parse().ok()).context("the node has no HTTP gateway")
     }
 
     /// Asks the node to stop, and waits until it has.

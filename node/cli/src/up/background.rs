@@ -84,7 +84,8 @@ impl Background {
             }
             Self::User => {
                 let unit = user_unit()?;
-                let folder = unit.parent().context("a unit has a folder")?;
+                let folder =
+                    unit.parent().context("the systemd unit's path has no parent folder")?;
                 fs::create_dir_all(folder)
                     .with_context(|| format!("can't create the folder {}", folder.display()))?;
                 fs::write(&unit, unit_text(&std::env::current_exe()?, data)?)
@@ -248,7 +249,8 @@ fn unit_text(program: &Path, data: &Path) -> Result<String> {
 /// A path as one word of a command in a unit (systemd.service(5), "Command lines").
 fn quoted(path: &Path) -> Result<String> {
     let text = path.to_str().filter(|text| !text.contains('\n'));
-    let text = text.with_context(|| format!("a unit can't name {}", path.display()))?;
+    let text =
+        text.with_context(|| format!("{} can't be used in a systemd unit", path.display()))?;
     let escaped =
         text.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$");
     Ok(format!("\"{escaped}\""))

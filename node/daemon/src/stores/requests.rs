@@ -56,7 +56,7 @@ impl StoreAdmin {
                     "`{store}` was switched to `{to}`, which has its data: there is nothing to move"
                 )
             }
-            Some(_) => bail!("`{store}` is being moved already"),
+            Some(_) => bail!("`{store}` is already being moved"),
         };
         let record = match &request.record {
             Some(record) => record.read()?,

@@ -19,8 +19,9 @@ pub(super) enum Failure {
     )]
     NotCreated { bucket: String, replicas: usize, error: Error },
     #[error(
-        "the bucket keeps {history} values of each key, among which a listing would find deleted ones: nats stream edit \
-         {stream} --max-msgs-per-subject=1 makes it keep the last one"
+        "the bucket keeps {history} values for each key, so a listing would include \
+         deleted keys; to keep one, run: nats stream edit {stream} \
+         --max-msgs-per-subject=1"
     )]
     History { stream: String, history: i64 },
     #[error("the bucket is a read-only mirror: set `bucket` and `domain` to those of its origin")]

@@ -49,7 +49,7 @@ pub(super) enum Failure {
     /// The message is that of [`KeyValueRequest::check_values`].
     #[error("{0}")]
     ValuesTooLarge(String),
-    #[error("`{0}` would pass the largest number of Redis, 63 bits")]
+    #[error("`{0}` would overflow the 63-bit range of Redis counters")]
     Overflow(String),
     #[error("`{key}` was negative, which a counter can't be; it is now {sum}")]
     Negative { key: String, sum: i64 },

@@ -88,7 +88,7 @@ pub enum StoreAway {
 /// Why a node does not take a copy, or does not give it back.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HandoffError {
-    #[error("it is the store's home already")]
+    #[error("it is already the store's home")]
     IsHome,
     #[error(
         "it has other data of this store, perhaps from an earlier time; if that is not needed, \
@@ -97,7 +97,7 @@ pub enum HandoffError {
     HasData,
     #[error("no such transfer of this store is in progress")]
     NotReceiving,
-    #[error("it has served the store already")]
+    #[error("it has already served the store")]
     Adopted,
 }
 

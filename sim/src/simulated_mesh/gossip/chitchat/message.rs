@@ -225,7 +225,7 @@ fn unpack(mut rest: &[u8]) -> anyhow::Result<Vec<u8>> {
             return Ok(bytes);
         }
         let length = usize::from(u16::deserialize(&mut rest)?);
-        let block = rest.get(..length).context("a block that is cut short")?;
+        let block = rest.get(..length).context("a truncated block")?;
         rest = rest.get(length..).unwrap_or_default();
         match kind {
             COMPRESSED => {
