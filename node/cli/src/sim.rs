@@ -25,9 +25,9 @@ use super::output::{print, print_json, table};
 
 #[derive(Subcommand)]
 pub(super) enum SimVerb {
-    /// Run a scenario, and report which of the mesh's promises held. The same seed gives the same run.
+    /// Run a scenario, and report which of the mesh's invariants held. The same seed gives the same run.
     Run(Run),
-    /// Run a scenario with many seeds and additional random faults, until a promise is broken.
+    /// Run a scenario with many seeds and additional random faults, until an invariant is violated.
     Explore(Explore),
     /// Create a scenario from a running mesh: its nodes, measured latencies and apps.
     FromMesh(from_mesh::FromMesh),
@@ -218,7 +218,7 @@ impl Explore {
         } else {
             let each = took.as_secs_f64() / self.seeds as f64;
             print(&format!(
-                "{}: every promise held with seeds {} to {} ({:.1} s, {each:.2} s each)\n",
+                "{}: every invariant held with seeds {} to {} ({:.1} s, {each:.2} s each)\n",
                 scenario.name,
                 self.first,
                 self.first + self.seeds - 1,
@@ -254,7 +254,7 @@ fn outcome_text(outcome: &Outcome, took: Duration) -> String {
         .map(|verdict| {
             let found = match (verdict.checked, verdict.breaches.len()) {
                 (_, 1..) => "BROKEN",
-                (0, _) => "not put to the test",
+                (0, _) => "not checked",
                 _ => "held",
             };
             let (checked, promise) = (verdict.checked.to_string(), verdict.promise.clone());

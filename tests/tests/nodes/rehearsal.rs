@@ -57,7 +57,7 @@ async fn many_seeds_are_explored() {
     let file = scenario("bad-radio.toml");
     let args = ["sim", "explore", &file, "--seeds", "2", "--jobs", "2"];
     let said = wattle(args).await.ok();
-    assert!(said.contains("every promise held with seeds 1 to 2"), "{said}");
+    assert!(said.contains("every invariant held with seeds 1 to 2"), "{said}");
 }
 
 #[tokio::test]

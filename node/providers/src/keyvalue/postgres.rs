@@ -188,7 +188,7 @@ impl Postgres {
                 return Err(Failure::Refused(why));
             };
             if old.checked_add(delta).is_none() {
-                let why = format!("`{key}` would pass the largest number of 64 bits");
+                let why = format!("`{key}` would overflow the 64-bit range of counters");
                 return Err(Failure::Refused(why));
             }
         }

@@ -54,7 +54,7 @@ async fn postgresql_answers_as_every_store_does() {
     let add = || Op::Increment("large".into(), 1);
     ask(&*postgres, set("large", "18446744073709551614")).await;
     assert_eq!(ask(&*postgres, add()).await, KeyValueReply::Number(u64::MAX));
-    assert!(failed(ask(&*postgres, add()).await).contains("largest number"));
+    assert!(failed(ask(&*postgres, add()).await).contains("would overflow"));
     assert_eq!(
         ask(&*postgres, get("large")).await,
         KeyValueReply::Value(Some(largest.into_bytes()))

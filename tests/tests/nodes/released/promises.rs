@@ -1,4 +1,4 @@
-//! The promises of `docs/install.md` to the command lines and data folders of released versions.
+//! The promises of `docs/upgrade.md` to the command lines and data folders of released versions.
 
 use std::ffi::OsStr;
 use std::path::Path;

@@ -35,8 +35,8 @@ const FAULT_MILLIS: RangeInclusive<u64> = 2_000..=90_000;
 /// ended everywhere, and the result is checked.
 const RUN: Duration = Duration::from_secs(285);
 
-/// The promises that an update must keep. The others are about load, and a rehearsal has none.
-const PROMISES: [&str; 3] = ["converge", "records-kept", "one-version"];
+/// The invariants that an update must keep. The others are about load, and a rehearsal has none.
+const INVARIANTS: [&str; 3] = ["converge", "records-kept", "one-version"];
 /// The scenario's file.
 const SCENARIO: &str = "mesh.toml";
 
@@ -49,7 +49,7 @@ pub(super) struct Script {
     text: String,
     manifests: BTreeMap<String, String>,
     /// The components that are stubs, with the reason if the operator should see it.
-    made_up: BTreeMap<ComponentId, Option<String>>,
+    stubs: BTreeMap<ComponentId, Option<String>>,
 }
 
 impl Script {
@@ -62,7 +62,7 @@ impl Script {
             "name = {name}\nabout = \"Written by `wattle plan --rehearse`.\"\nrun = \"{run}s\"\n{nodes}\n[expect]\n{}",
             expected()
         );
-        Self { text, manifests: BTreeMap::new(), made_up: BTreeMap::new() }
+        Self { text, manifests: BTreeMap::new(), stubs: BTreeMap::new() }
     }
 
     /// Declares an app, at the default time if none is given. The last one is the new version.
@@ -74,7 +74,7 @@ impl Script {
 
     /// Replaces all versions of a component with a stub.
     pub(super) fn make_up(&mut self, component: ComponentId, why: Option<String>) {
-        self.made_up.insert(component, why);
+        self.stubs.insert(component, why);
     }
 
     /// Runs once without faults, so that only the new version can fail, and then with faults for each seed.
@@ -118,23 +118,23 @@ impl Script {
         let loaded = apart(|| Code::load_possible(&scenario, stores::create));
         spinner.finish_and_clear();
         let (code, impossible) = loaded?;
-        self.made_up.extend(impossible.into_iter().map(|(id, why)| (id, Some(why))));
+        self.stubs.extend(impossible.into_iter().map(|(id, why)| (id, Some(why))));
         Ok((!code.is_empty()).then_some(code))
     }
 
     /// The differences from the real mesh. `new` is the new version, if real components run.
     fn notes(&self, new: Option<&Declared>) -> Vec<String> {
-        let made_up = self.made_up.iter().filter_map(|(id, why)| Some((id, why.as_ref()?)));
-        let made_up: Vec<String> = made_up.map(|(id, why)| format!("`{id}` ({why})")).collect();
-        let made_up = (!made_up.is_empty()).then(|| format!("stubs: {}", made_up.join(", ")));
+        let stubs = self.stubs.iter().filter_map(|(id, why)| Some((id, why.as_ref()?)));
+        let stubs: Vec<String> = stubs.map(|(id, why)| format!("`{id}` ({why})")).collect();
+        let stubs = (!stubs.is_empty()).then(|| format!("stubs: {}", stubs.join(", ")));
         let is_asked = |new: &Declared| new.update.probe.is_some() || new.app.http.is_empty();
         let unasked = new
             .filter(|new| !is_asked(new))
             .map(|_| "the new version was started, but not probed: [update] has no `probe`".into());
-        made_up.into_iter().chain(unasked).collect()
+        stubs.into_iter().chain(unasked).collect()
     }
 
-    /// Searches for a seed that breaks a promise. `failure` is the reason why the new version fails anyway, if it
+    /// Searches for a seed that violates an invariant. `failure` is the reason why the new version fails anyway, if it
     /// does.
     fn explore(
         &self,
@@ -181,9 +181,9 @@ impl Script {
     }
 
     fn text_with(&self, faults: &str) -> String {
-        let made_up = self.made_up.keys().map(|id| quoted(&id.to_string()));
-        let made_up = made_up.map(|id| format!("\n[component.{id}]\nmade-up = true\n"));
-        self.text.clone() + &made_up.collect::<String>() + faults
+        let stubs = self.stubs.keys().map(|id| quoted(&id.to_string()));
+        let stubs = stubs.map(|id| format!("\n[component.{id}]\nmade-up = true\n"));
+        self.text.clone() + &stubs.collect::<String>() + faults
     }
 
     /// Writes the scenario with these faults into a new folder, which is kept.
@@ -203,7 +203,7 @@ impl Script {
 
 /// The expectations and their deadlines, in the syntax of a scenario.
 fn expected() -> String {
-    let off = oracle::NAMES.iter().filter(|name| !PROMISES.contains(name));
+    let off = oracle::NAMES.iter().filter(|name| !INVARIANTS.contains(name));
     let off: Vec<String> = off.map(|name| quoted(name)).collect();
     format!("converge = \"60s\"\nplace = \"60s\"\noff = [{}]\n", off.join(", "))
 }
@@ -255,7 +255,7 @@ fn draw(scenario: &Scenario, seed: u64) -> [String; 2] {
     [fault("cut", &parts), fault("crash", &nodes)]
 }
 
-/// The events up to and including the first broken promise.
+/// The events up to and including the first violation.
 fn sequence(found: &Found) -> Vec<String> {
     let faults = found.faults.iter().map(|fault| {
         (fault.at, format!("{} for {:?}", fault.text, fault.lasts.unwrap_or_default()))
@@ -277,8 +277,8 @@ mod tests {
     fn script(expect: &str, files: [&str; 2], update: &str) -> Script {
         let text = "name = \"s\"\nrun = \"285s\"\nmesh.gossip = \"stand-in\"\n[[nodes]]\ngroup = \"a\"\ncount = 2\n\
                     [[nodes]]\ngroup = \"b\"\n[expect]\n";
-        let (manifests, made_up) = (BTreeMap::new(), BTreeMap::new());
-        let mut script = Script { text: format!("{text}{expect}\n"), manifests, made_up };
+        let (manifests, stubs) = (BTreeMap::new(), BTreeMap::new());
+        let mut script = Script { text: format!("{text}{expect}\n"), manifests, stubs };
         let [old, new] = files;
         for (name, file, at) in [("old", old, None), ("new", new, Some(DECLARED_AT))] {
             let text = format!(
@@ -297,7 +297,7 @@ mod tests {
         let said = script(&expected(), files, "").rehearse(Some(2)).unwrap().to_string();
         let verdict = "inconclusive: none of the app's code ran\nin 2 rehearsals, each with a ";
         assert!(said.starts_with(verdict) && !said.contains("safe"), "{said}");
-        assert!(said.ends_with("note: made up: `shop/web` (its file is not here)\n"), "{said}");
+        assert!(said.ends_with("note: stubs: `shop/web` (its file is not here)\n"), "{said}");
 
         // No node can be as quiet as this.
         let found = script("bytes = \"1B/s\"", files, "").rehearse(Some(2)).unwrap();

@@ -229,7 +229,7 @@ impl Bucket {
                 None => 0,
             };
             let sum = old.checked_add(delta).ok_or_else(|| {
-                Failure::Refused(format!("`{key}` would pass the largest number of 64 bits"))
+                Failure::Refused(format!("`{key}` would overflow the 64-bit range of counters"))
             })?;
             match self.write(subject, sum.to_string().as_bytes(), Some(revision)).await {
                 // Another client won the race, so retry. One of the competing increments always succeeds.
