@@ -40,7 +40,7 @@ pub(crate) fn cargo_for_tests() -> Command {
 /// Wraps `command` in `nice`, so that it leaves the processor to the tests that have deadlines.
 pub(crate) fn at_low_priority(command: &Command) -> Command {
     let mut nice = Command::new("nice");
-    nice.args(["-n", "10"]).arg(command.get_program()).args(command.get_args());
+    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
             Some(value) => nice.env(name, value),
