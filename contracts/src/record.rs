@@ -43,7 +43,7 @@ pub use bounds_error::BoundsError;
 pub use bridge::{BridgeDirection, BridgeSpec, Outlet};
 pub use causal_context::CausalContext;
 pub use clock_correction::ClockCorrection;
-pub use config::{Config, ConfigKey};
+pub use config::{ConfigKey, ConfigRecord};
 pub use from_node::FromNode;
 pub use grant::{
     AccessRequest, Denial, Grant, GrantError, Rule, host_matches, hosts_allow, is_local_address,
@@ -137,7 +137,7 @@ pub enum RecordBody {
     /// A link override.
     Link(Box<Link>),
     /// A configuration value.
-    Config(Config),
+    Config(ConfigRecord),
     /// The summary of a cell's nodes.
     Cell(Summary),
     /// A sealed secret.
@@ -286,7 +286,9 @@ impl Record {
         let in_bounds = match (&self.key, &self.body) {
             (RecordKey::App(name), RecordBody::App(app)) if *name == app.name => app.check_plain(),
             (RecordKey::Link(_), RecordBody::Link(link)) => link.options.check(),
-            (RecordKey::Config(_), RecordBody::Config(config)) => Config::check(&config.value),
+            (RecordKey::Config(_), RecordBody::Config(config)) => {
+                ConfigRecord::check(&config.value)
+            }
             (RecordKey::Secret(_), RecordBody::Secret(secret)) => secret.check(),
             (RecordKey::Cell(_), RecordBody::Cell(summary)) => summary.check(self.version.writer),
             (RecordKey::Publisher(_), RecordBody::Publisher(publisher)) => publisher.check(),
@@ -441,7 +443,7 @@ mod tests {
             let options = LinkOptions { weight, ..LinkOptions::default() };
             RecordBody::Link(Box::new(Link { to: "shop/pricing".parse().unwrap(), options }))
         };
-        let config = |length| RecordBody::Config(Config { value: "x".repeat(length) });
+        let config = |length| RecordBody::Config(ConfigRecord { value: "x".repeat(length) });
         for (about, body) in [(&link_key, link(5)), (&config_key, config(10))] {
             let record = Record::sign(&key(), about.clone(), AT, body).unwrap();
             let read: Record = wire::decode(&wire::encode(&record).unwrap()).unwrap();

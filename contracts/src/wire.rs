@@ -15,7 +15,7 @@ mod routes;
 
 pub use admission::{AdmissionMessage, Hello, MAX_HELLO_BYTES, MAX_PROOF_BYTES, MeshIdProof};
 pub use codec::{WireError, decode, decode_first, decode_known, decode_large, encode};
-pub use frame::{Frame, FrameDecoder, FrameEncoder, FrameHead, Head, MAX_FRAME, Side};
+pub use frame::{Frame, FrameDecoder, FrameEncoder, FrameHead, GenericFrameHead, MAX_FRAME, Side};
 
 /// The oldest supported protocol version, that of Wattle 0.1. Nodes use it as long as any member of
 /// their mesh supports no other ([`MeshIdProof::version`]). Its encoding never changes.

@@ -9,13 +9,13 @@ use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 use crate::IfEvent;
 
 /// The interface index of an address, and the peer address on a point-to-point link.
-type Place = (u32, Option<IpAddr>);
+type AddressBinding = (u32, Option<IpAddr>);
 
 /// This machine's addresses, and the changes that have not been reported yet.
 #[derive(Debug, Default)]
 pub(crate) struct Addresses {
     /// Several interfaces may share an address. It stays up until the last of them drops it.
-    places: BTreeMap<IpAddr, Vec<Place>>,
+    places: BTreeMap<IpAddr, Vec<AddressBinding>>,
     events: VecDeque<IfEvent>,
 }
 
@@ -50,7 +50,7 @@ impl Addresses {
 
 /// Extracts the local address. On a point-to-point link it is `Local`, and `Address` is the peer's.
 /// IPv6 sets `Local` only on such links.
-fn read(message: &AddressMessage) -> Option<(IpNet, Place)> {
+fn read(message: &AddressMessage) -> Option<(IpNet, AddressBinding)> {
     let attributes = || message.attributes.iter();
     let address = attributes().find_map(|attribute| match attribute {
         AddressAttribute::Address(address) => Some(*address),

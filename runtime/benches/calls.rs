@@ -22,7 +22,7 @@ use wasmtime_wasi_http::{
     Error, RequestOptions, WasiBody, WasiHttpCtx, WasiHttpCtxView, WasiHttpHooks, WasiHttpView,
 };
 use wattle_contracts::id::Digest;
-use wattle_runtime::value::{Shape, Signature};
+use wattle_runtime::value::{FunctionSignature, Shape};
 use wattle_runtime::{Adapter, Engine, EngineConfig, HttpBody, Val};
 
 use crate::common::wat::{bytes_echo, bytes_relay, composed};
@@ -74,7 +74,7 @@ fn components(criterion: &mut Criterion) {
     let echo_contract = contract("bench:echo/echo");
     let relay_contract = contract("bench:relay/relay");
     // As a call arrives from another node: encoded.
-    let signature = Signature::new([Shape::Bytes], [Shape::Bytes]);
+    let signature = FunctionSignature::new([Shape::Bytes], [Shape::Bytes]);
     for size in [100, 65_536] {
         let payload = [Val::List(vec![Val::U8(7); size])];
         let payload = signature.encode_arguments(&payload).unwrap();

@@ -35,7 +35,7 @@ pub use self::latency::LatencyHistogram;
 pub(crate) use self::shared::Shared;
 pub use self::sql::ComponentTransaction;
 pub use self::stats::{CallStats, FailedCall, Measures};
-use crate::bind::{self, BindError, Import};
+use crate::bind::{self, BindError, ImportedFunction};
 use crate::component::Component;
 use crate::host_services::{CallContext, HostServices, LocalSpan};
 use crate::limits::Limits;
@@ -219,7 +219,7 @@ impl Actor {
         &self,
         caller: &Shared,
         context: CallContext,
-        import: &Import,
+        import: &ImportedFunction,
         arguments: &[Val],
         results: &mut [Val],
     ) -> Result<(), CallError> {
@@ -233,7 +233,7 @@ impl Actor {
         &self,
         caller: &Shared,
         context: CallContext,
-        import: &Import,
+        import: &ImportedFunction,
         arguments: P,
     ) -> Result<R, CallError> {
         let (export, context, end) = self.admit(caller, context, import)?;
@@ -263,7 +263,7 @@ impl Actor {
         &self,
         caller: &Shared,
         mut context: CallContext,
-        import: &Import,
+        import: &ImportedFunction,
     ) -> Result<(&Export, CallContext, Option<EndOfSpan>), CallError> {
         let (contract, function) = (&import.contract, &import.function);
         let export = self.export(Some(contract), function)?;

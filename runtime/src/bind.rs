@@ -17,10 +17,10 @@ use crate::adapters::{adapted, instead_of};
 use crate::component::Component;
 use crate::host::{HostInterface, INTERFACES};
 use crate::state::State;
-use crate::value::{ShapeError, Signature};
+use crate::value::{FunctionSignature, ShapeError};
 
-pub(crate) use self::known::Known;
-pub(crate) use self::out::Import;
+pub(crate) use self::known::KnownSignature;
+pub(crate) use self::out::ImportedFunction;
 
 /// Why a component can't be run with these settings.
 #[derive(Debug, thiserror::Error)]
@@ -164,11 +164,11 @@ fn dynamic(
     for (function, item) in instance.exports(engine) {
         match &item.ty {
             ComponentItem::ComponentFunc(ty) => {
-                let signature = Signature::of(ty)
+                let signature = FunctionSignature::of(ty)
                     .map_err(|why: ShapeError| refused(function, why.to_string()))?;
-                let import = Import::new(contract.clone(), function, signature);
-                let define: fn(&mut LinkerInstance<'_, State>, Arc<Import>) -> _ =
-                    match Known::find(&import.signature) {
+                let import = ImportedFunction::new(contract.clone(), function, signature);
+                let define: fn(&mut LinkerInstance<'_, State>, Arc<ImportedFunction>) -> _ =
+                    match KnownSignature::find(&import.signature) {
                         #[cfg(feature = "wasi-0-3")]
                         _ if ty.async_() => out::define_async,
                         Some(known) => known.define,

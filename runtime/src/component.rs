@@ -277,7 +277,7 @@ fn interface(engine: &wasmtime::Engine, name: &str, item: &ComponentItem) -> Opt
         match &item.ty {
             ComponentItem::Resource(_) => resources = true,
             ComponentItem::ComponentFunc(ty) => {
-                resources |= value::Signature::of(ty).is_err();
+                resources |= value::FunctionSignature::of(ty).is_err();
                 functions.push(function(name, ty));
             }
             _ => {}

@@ -21,7 +21,7 @@ pub(crate) struct Files {
     /// The digest of the signed file that contained them.
     digest: Digest,
     /// The first entry is the root folder.
-    entries: Vec<Entry>,
+    entries: Vec<FileEntry>,
 }
 
 /// The index of a file or folder in its [`Files`].
@@ -29,7 +29,7 @@ pub(crate) struct Files {
 pub(crate) struct EntryId(pub(crate) usize);
 
 #[derive(Debug)]
-pub(crate) enum Entry {
+pub(crate) enum FileEntry {
     File(Bytes),
     Folder(BTreeMap<String, EntryId>),
 }
@@ -67,7 +67,7 @@ impl Files {
         if all.len() > MAX_FILES {
             return Err(FilesError::TooMany(all.len()));
         }
-        let mut files = Self { digest, entries: vec![Entry::Folder(BTreeMap::new())] };
+        let mut files = Self { digest, entries: vec![FileEntry::Folder(BTreeMap::new())] };
         for (path, content) in all {
             let added = files.add(path, content);
             added.ok_or_else(|| FilesError::Path((*path).into()))?;
@@ -79,15 +79,15 @@ impl Files {
         &self.digest
     }
 
-    pub(crate) fn entry(&self, id: EntryId) -> Result<&Entry, NotFound> {
+    pub(crate) fn entry(&self, id: EntryId) -> Result<&FileEntry, NotFound> {
         self.entries.get(id.0).ok_or(NotFound::Missing)
     }
 
     /// The entries of the folder `id`.
     pub(crate) fn folder(&self, id: EntryId) -> Result<&BTreeMap<String, EntryId>, NotFound> {
         match self.entry(id)? {
-            Entry::Folder(names) => Ok(names),
-            Entry::File(_) => Err(NotFound::NoFolder),
+            FileEntry::Folder(names) => Ok(names),
+            FileEntry::File(_) => Err(NotFound::NoFolder),
         }
     }
 
@@ -121,16 +121,16 @@ impl Files {
         for name in folders {
             at = match self.folder(at).ok()?.get(*name).copied() {
                 Some(known) => known,
-                None => self.insert(at, name, Entry::Folder(BTreeMap::new()))?,
+                None => self.insert(at, name, FileEntry::Folder(BTreeMap::new()))?,
             };
         }
-        self.insert(at, file, Entry::File(Bytes::copy_from_slice(content))).map(drop)
+        self.insert(at, file, FileEntry::File(Bytes::copy_from_slice(content))).map(drop)
     }
 
     /// Adds an entry. `None` if `folder` is a file, or already has this name.
-    fn insert(&mut self, folder: EntryId, name: &str, entry: Entry) -> Option<EntryId> {
+    fn insert(&mut self, folder: EntryId, name: &str, entry: FileEntry) -> Option<EntryId> {
         let id = EntryId(self.entries.len());
-        let Entry::Folder(names) = self.entries.get_mut(folder.0)? else { return None };
+        let FileEntry::Folder(names) = self.entries.get_mut(folder.0)? else { return None };
         if names.insert(name.to_owned(), id).is_some() {
             return None;
         }
@@ -152,8 +152,8 @@ mod tests {
 
     fn read(files: &Files, from: EntryId, path: &str) -> Result<String, NotFound> {
         Ok(match files.entry(files.find(from, path)?)? {
-            Entry::File(content) => String::from_utf8(content.to_vec()).unwrap(),
-            Entry::Folder(names) => format!("{:?}", names.keys()),
+            FileEntry::File(content) => String::from_utf8(content.to_vec()).unwrap(),
+            FileEntry::Folder(names) => format!("{:?}", names.keys()),
         })
     }
 

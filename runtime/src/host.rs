@@ -25,7 +25,7 @@ use wasmtime_wasi_http::p2::bindings as wasi_http;
 use wasmtime_wasi_http::{WasiHttp, WasiHttpView as _};
 use wattle_contracts::id::ContractId;
 
-pub(crate) use self::clock::Clock;
+pub(crate) use self::clock::InstanceClock;
 #[cfg(feature = "wasi-0-3")]
 pub(crate) use self::http::SERVICE;
 pub(crate) use self::http::{REQUEST_HANDLER, takes_requests};

@@ -16,7 +16,7 @@ use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use crate::actor::{Command, Shared};
 use crate::deadline::{Deadline, MovingDeadline};
 use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
-use crate::host::{Clock, CommandOutput, CurrentTrace};
+use crate::host::{CommandOutput, CurrentTrace, InstanceClock};
 use crate::host_services::CallContext;
 
 /// Maximum number of host resources (streams, pollables, headers, buckets …) per instance. They are
@@ -28,7 +28,7 @@ pub(crate) const MAX_RESOURCES: usize = 1_000;
 const MAX_FIELDS: usize = 64 << 10;
 
 /// The current call and its remaining budgets.
-pub(crate) struct Call {
+pub(crate) struct ActiveCall {
     pub(crate) actor: Arc<Shared>,
     pub(crate) deadline: Deadline,
     trace: TraceContext,
@@ -44,7 +44,7 @@ pub(crate) struct Call {
     pub(crate) bodies: u32,
 }
 
-impl Call {
+impl ActiveCall {
     pub(crate) fn new(actor: Arc<Shared>, context: CallContext, begun: Instant) -> Self {
         let CallContext { deadline, trace, hops, depth, .. } = context;
         Self {
@@ -92,7 +92,7 @@ impl Call {
 /// The data of a store. It is created for each call, so it is kept cheap: the WASI context is
 /// created on first use.
 pub(crate) struct State {
-    call: Call,
+    call: ActiveCall,
     table: ResourceTable,
     wasi: Option<Box<WasiCtx>>,
     /// The trace for the WASI context's log streams.
@@ -105,7 +105,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn new(call: Call) -> Self {
+    pub(crate) fn new(call: ActiveCall) -> Self {
         let limits = &call.actor.limits;
         let mut table = ResourceTable::new();
         table.set_max_capacity(MAX_RESOURCES);
@@ -124,7 +124,7 @@ impl State {
     }
 
     /// Starts another call. The instance keeps its resources and its memory.
-    pub(crate) fn begin(&mut self, call: Call) {
+    pub(crate) fn begin(&mut self, call: ActiveCall) {
         if let Some(current) = &self.current_trace {
             *current.lock().unwrap_or_else(PoisonError::into_inner) = call.trace;
         }
@@ -166,7 +166,7 @@ impl State {
     /// The error if the call exceeds its rate of host calls, allowing a burst of one second's
     /// worth. Checked on each tick, so that the host calls themselves stay cheap.
     pub(crate) fn flood(&self) -> Option<CallError> {
-        let Call { actor, begun, host_calls, .. } = &self.call;
+        let ActiveCall { actor, begun, host_calls, .. } = &self.call;
         let rate = actor.limits.host_calls;
         let seconds = begun.elapsed() + Duration::from_secs(1);
         if u128::from(*host_calls) * 1000 <= u128::from(rate) * seconds.as_millis() {
@@ -186,12 +186,12 @@ impl State {
         self.call.host_calls += 1;
     }
 
-    /// See [`Call::under_way`].
+    /// See [`ActiveCall::under_way`].
     pub(crate) fn under_way(&self) -> Option<Arc<()>> {
         self.call.under_way()
     }
 
-    /// See [`Call::outbound`].
+    /// See [`ActiveCall::outbound`].
     pub(crate) fn outbound(&mut self) -> Result<CallContext, CallError> {
         self.call.host_calls += 1;
         self.call.outbound()
@@ -206,16 +206,16 @@ impl Drop for State {
 }
 
 impl State {
-    pub(crate) fn clock(&mut self) -> Clock<'_> {
+    pub(crate) fn clock(&mut self) -> InstanceClock<'_> {
         let kept = self.actor().host_services.clock_and_random();
-        Clock { machine: self.clocks(), kept }
+        InstanceClock { machine: self.clocks(), kept }
     }
 }
 
 impl WasiView for State {
     fn ctx(&mut self) -> WasiCtxView<'_> {
         self.call.host_calls += 1;
-        let Call { actor, trace, .. } = &self.call;
+        let ActiveCall { actor, trace, .. } = &self.call;
         let ctx = self.wasi.get_or_insert_with(|| {
             let current = self.current_trace.insert(Arc::new(Mutex::new(*trace)));
             context::for_call(actor, current)

@@ -8,8 +8,8 @@
 
 use std::time::{Duration, Instant};
 
-use wattle_contracts::record::{Config, RecordBody, RecordKey};
-use wattle_sim::simulated_mesh::Plan;
+use wattle_contracts::record::{ConfigRecord, RecordBody, RecordKey};
+use wattle_sim::simulated_mesh::NodePlan;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::{Fidelity, GossipBy, Settings, SimulatedMesh};
 
@@ -33,8 +33,8 @@ fn bench(
     fidelity: Fidelity,
     target: f64,
 ) {
-    let plan = |n: usize| Plan { name: format!("n{n}"), join: vec![0], ..Plan::default() };
-    let plans: Vec<Plan> = (0..nodes).map(plan).collect();
+    let plan = |n: usize| NodePlan { name: format!("n{n}"), join: vec![0], ..NodePlan::default() };
+    let plans: Vec<NodePlan> = (0..nodes).map(plan).collect();
     let settings = Settings { gossip_by, fidelity, ..Settings::default() };
     let quality = Quality { loss_ppm: 5_000, ..Quality::default() };
     let mut mesh = SimulatedMesh::new(1, &plans, quality, settings);
@@ -51,7 +51,7 @@ fn bench(
     for second in 0..seconds {
         if second % 10 == 0 {
             let key = RecordKey::Config(format!("bench/load/k{second}").parse().unwrap());
-            mesh.edit(1, key, RecordBody::Config(Config { value: second.to_string() }));
+            mesh.edit(1, key, RecordBody::Config(ConfigRecord { value: second.to_string() }));
         }
         if second % 60 == 30 {
             mesh.kill(nodes - 1);

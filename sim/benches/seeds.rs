@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use wattle_sim::Scenario;
-use wattle_sim::explore::{Plan, explore, swarm};
+use wattle_sim::explore::{ExplorationPlan, explore, swarm};
 
 /// The allocator of the `wattle` binary, and so of `wattle sim`.
 #[global_allocator]
@@ -96,7 +96,8 @@ fn one(name: &str, scenario: &Scenario, first: u64, count: u64) -> Tally {
     let (begun, end) = (Instant::now(), first + count);
     let (mut at, mut tally) = (first, Tally::default());
     while at < end && tally.found < ENOUGH {
-        let plan = Plan { first: at, seeds: end - at, jobs: 1, code: None, broken: None };
+        let plan =
+            ExplorationPlan { first: at, seeds: end - at, jobs: 1, code: None, broken: None };
         let found = explore(scenario, &plan, |_| {});
         let next = found.as_ref().map_or(end, |found| found.seed + 1);
         tally.seeds += next - at;

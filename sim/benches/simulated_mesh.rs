@@ -15,7 +15,7 @@
 use std::time::{Duration, Instant};
 
 use rand::Rng as _;
-use wattle_contracts::record::{Config, RecordBody, RecordKey};
+use wattle_contracts::record::{ConfigRecord, RecordBody, RecordKey};
 use wattle_mesh_core::time::Time;
 use wattle_sim::simulated_mesh::CallPlan;
 use wattle_sim::simulated_mesh::event::SimEvent;
@@ -150,7 +150,7 @@ fn mild(nodes: usize, seconds: u64, target: f64) {
         let writer = mesh.rng().random_range(0..nodes);
         let key = mesh.rng().random_range(0..50);
         if second % 10 == 0 {
-            let body = RecordBody::Config(Config { value: second.to_string() });
+            let body = RecordBody::Config(ConfigRecord { value: second.to_string() });
             let key = RecordKey::Config(format!("bench/load/k{key}").parse().unwrap());
             mesh.edit(writer, key, body);
         }

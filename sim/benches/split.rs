@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rand::seq::index;
-use wattle_contracts::record::{Config, RecordBody, RecordKey};
+use wattle_contracts::record::{ConfigRecord, RecordBody, RecordKey};
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_sim::rng::Seeded;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
-use wattle_sim::simulated_mesh::{Plan, Traffic};
+use wattle_sim::simulated_mesh::{NodePlan, Traffic};
 use wattle_sim::{Settings, SimulatedMesh};
 
 const NODES: usize = 1_000;
@@ -198,12 +198,12 @@ fn form(seed: u64) -> (SimulatedMesh, Vec<BTreeSet<usize>>) {
             peers[other].insert(number);
         }
     }
-    let plan = |(number, peers): (usize, &BTreeSet<usize>)| Plan {
+    let plan = |(number, peers): (usize, &BTreeSet<usize>)| NodePlan {
         name: format!("n{number}"),
         known_peers: Some(peers.iter().copied().collect()),
-        ..Plan::default()
+        ..NodePlan::default()
     };
-    let plans: Vec<Plan> = peers.iter().enumerate().map(plan).collect();
+    let plans: Vec<NodePlan> = peers.iter().enumerate().map(plan).collect();
     let millis = Duration::from_millis;
     let usual = Quality { latency: millis(10), jitter: millis(20), ..Quality::default() };
     // Gossip stays within a cell, and is not measured here.
@@ -223,7 +223,7 @@ fn form(seed: u64) -> (SimulatedMesh, Vec<BTreeSet<usize>>) {
 
 fn put(mesh: &mut SimulatedMesh, node: usize, name: &str) {
     let key = RecordKey::Config(format!("bench/split/{name}").parse().unwrap());
-    assert!(mesh.edit(node, key, RecordBody::Config(Config { value: node.to_string() })));
+    assert!(mesh.edit(node, key, RecordBody::Config(ConfigRecord { value: node.to_string() })));
 }
 
 fn all_alive(mesh: &SimulatedMesh, peers: &[BTreeSet<usize>]) -> bool {

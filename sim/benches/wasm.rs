@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use wattle_sim::wasm::Code;
-use wattle_sim::{Options, Outcome, Scenario, run};
+use wattle_sim::{Options, RunOutcome, Scenario, run};
 
 const SCENARIO: &str = r#"
 name = "a hundred nodes with real components"
@@ -50,7 +50,7 @@ fn main() {
         let outcome = run(&scenario, &Options { code, ..Options::default() }, |_| {});
         let took = begun.elapsed().as_secs_f64();
         assert!(outcome.is_good(), "{:?}", outcome.first_breach());
-        let Outcome { virtual_seconds: seconds, counts, .. } = outcome;
+        let RunOutcome { virtual_seconds: seconds, counts, .. } = outcome;
         assert_eq!((seconds, counts.executed > 0), (600, is_real));
         println!(
             "{what}: 100 nodes, one app, 10 virtual minutes: {took:.1} s, {:.1} times real time; {} \

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use self::swarm::swarm;
 use crate::machine::Fidelity;
-use crate::run::{Options, Outcome, run};
+use crate::run::{Options, RunOutcome, run};
 use crate::scenario::{Fault, Scenario};
 
 /// The parameters of an exploration.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct ExplorationPlan {
     /// The first seed.
     pub first: u64,
     /// Number of seeds.
@@ -30,11 +30,11 @@ pub struct Plan {
 
 /// A seed that violates an invariant.
 #[derive(Debug)]
-pub struct Found {
+pub struct FailingSeed {
     /// The seed.
     pub seed: u64,
     /// The outcome of the run with the remaining random faults.
-    pub outcome: Outcome,
+    pub outcome: RunOutcome,
     /// Number of random faults before shrinking.
     pub before: usize,
     /// The positions of the remaining faults, counted from 1.
@@ -45,17 +45,21 @@ pub struct Found {
 
 /// Runs seeds until one violates an invariant. Returns the lowest failing seed among those started, with its
 /// faults shrunk. Calls `done` with the number of finished runs after each one.
-pub fn explore(scenario: &Scenario, plan: &Plan, done: impl Fn(u64) + Sync) -> Option<Found> {
+pub fn explore(
+    scenario: &Scenario,
+    plan: &ExplorationPlan,
+    done: impl Fn(u64) + Sync,
+) -> Option<FailingSeed> {
     explore_faults(scenario, plan, |seed| swarm(scenario, seed), done)
 }
 
 /// Like [`explore`], but takes each seed's faults from `draw` instead of [`swarm`].
 pub fn explore_faults(
     scenario: &Scenario,
-    plan: &Plan,
+    plan: &ExplorationPlan,
     draw: impl Fn(u64) -> Vec<Fault> + Sync,
     done: impl Fn(u64) + Sync,
-) -> Option<Found> {
+) -> Option<FailingSeed> {
     let (next, count) = (AtomicU64::new(0), AtomicU64::new(0));
     let bad = Mutex::new(BTreeSet::new());
     let is_over = || !bad.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
@@ -82,11 +86,11 @@ pub fn explore_faults(
 
 fn attempt(
     scenario: &Scenario,
-    plan: &Plan,
+    plan: &ExplorationPlan,
     seed: u64,
     faults: Vec<Fault>,
     stop_early: bool,
-) -> Outcome {
+) -> RunOutcome {
     let (code, broken, fidelity) = (plan.code.clone(), plan.broken, Fidelity::Pipes);
     let options = Options { seed: Some(seed), faults, code, broken, fidelity, stop_early };
     run(scenario, &options, |_| {})
@@ -94,7 +98,7 @@ fn attempt(
 
 /// Removes ever smaller parts of a schedule that are not needed for the violation (Zeller and Hildebrandt,
 /// "Simplifying and Isolating Failure-Inducing Input", 2002).
-fn shrink(scenario: &Scenario, plan: &Plan, seed: u64, all: &[Fault]) -> Found {
+fn shrink(scenario: &Scenario, plan: &ExplorationPlan, seed: u64, all: &[Fault]) -> FailingSeed {
     let take = |kept: &[usize]| -> Vec<Fault> {
         kept.iter().filter_map(|index| all.get(*index).cloned()).collect()
     };
@@ -117,7 +121,7 @@ fn shrink(scenario: &Scenario, plan: &Plan, seed: u64, all: &[Fault]) -> Found {
     let faults = take(&kept);
     let outcome = attempt(scenario, plan, seed, faults.clone(), false);
     let kept = kept.into_iter().map(|index| index + 1).collect();
-    Found { seed, outcome, before: all.len(), kept, faults }
+    FailingSeed { seed, outcome, before: all.len(), kept, faults }
 }
 
 #[cfg(test)]
@@ -138,7 +142,7 @@ mod tests {
     fn a_broken_rule_is_found_and_what_is_left_of_its_schedule_still_breaks_it() {
         let scenario = small();
         let broken = Some(Mutant::NoRedial);
-        let plan = Plan { first: 1, seeds: 40, jobs: 2, code: None, broken };
+        let plan = ExplorationPlan { first: 1, seeds: 40, jobs: 2, code: None, broken };
         let done = AtomicU64::new(0);
         let count = |all| _ = done.fetch_max(all, Ordering::Relaxed);
         let found = explore(&scenario, &plan, count).unwrap();
@@ -155,7 +159,7 @@ mod tests {
 
     #[test]
     fn nothing_is_found_where_nothing_is_broken() {
-        let plan = Plan { first: 1, seeds: 12, jobs: 2, code: None, broken: None };
+        let plan = ExplorationPlan { first: 1, seeds: 12, jobs: 2, code: None, broken: None };
         let found = explore(&small(), &plan, |_| {});
         assert!(found.is_none(), "{found:#?}");
     }

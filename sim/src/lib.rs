@@ -22,6 +22,6 @@ pub mod trace;
 pub mod wasm;
 
 pub use machine::{Behaviour, Fidelity, GossipBy, OutsideHost, Settings};
-pub use run::{Options, Outcome, run};
+pub use run::{Options, RunOutcome, run};
 pub use scenario::Scenario;
 pub use simulated_mesh::SimulatedMesh;

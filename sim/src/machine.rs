@@ -36,21 +36,21 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::grants::Meters;
 use wattle_mesh_core::membership::sequence::Sequence;
-use wattle_mesh_core::node::{Config, Node};
+use wattle_mesh_core::node::{Config, MeshNode};
 use wattle_mesh_core::outbox;
-use wattle_mesh_core::redial::{Source, Target};
+use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::replicator::Replicator;
 use wattle_mesh_core::time::Time;
 
 use crate::mutant::Mutant;
 use crate::rng::Seeded;
-use crate::simulated_mesh::disk::{Kept, Op};
+use crate::simulated_mesh::disk::{DiskContents, Op};
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::gossip::{GossipTransport, StandInMessage};
 use crate::simulated_mesh::ticks::Ticks;
 use crate::wasm::{Guests, StoreServer};
 pub(crate) use calls::Calling;
-pub(crate) use frame::{Frame, answer_size};
+pub(crate) use frame::{SimFrame, answer_size};
 pub(crate) use requests::Asking;
 pub use requests::OutsideHost;
 pub use settings::{Behaviour, Fidelity, GossipBy, Settings};
@@ -64,7 +64,7 @@ pub(crate) struct Cx<'a> {
     /// The clock of its outbox.
     pub(crate) age: outbox::OutboxTime,
     /// The durable contents of its disk.
-    pub(crate) disk: &'a Kept,
+    pub(crate) disk: &'a DiskContents,
     pub(crate) rng: &'a mut Seeded,
     pub(crate) out: &'a mut Vec<Effect>,
 }
@@ -87,7 +87,7 @@ pub(crate) enum Effect {
         payload: Payload,
     },
     Dial {
-        target: Target,
+        target: DialTarget,
         addresses: Vec<String>,
     },
     /// Dials a node that dials this one at the same moment.
@@ -118,7 +118,7 @@ pub(crate) enum Effect {
 pub(crate) enum Payload {
     Control(wattle_contracts::control::Control),
     Gossip(Arc<StandInMessage>),
-    Call(Box<Frame>),
+    Call(Box<SimFrame>),
 }
 
 /// The continuation of a disk write.
@@ -165,7 +165,7 @@ pub(crate) struct Machine {
     /// The peers that this node may know, or `None` for all.
     known_peers: Option<Arc<BTreeSet<NodeId>>>,
     /// The node's state machine, as in a real node.
-    pub(crate) node: Node<u64>,
+    pub(crate) node: MeshNode<u64>,
     /// All members of the mesh, which a real node recognises by their certificates.
     members: Arc<BTreeSet<NodeId>>,
     labels: Arc<Labels>,
@@ -173,7 +173,7 @@ pub(crate) struct Machine {
     /// The sequence numbers of this node's statements.
     sequence: Sequence,
     /// The targets dialled so far, if redialling is disabled.
-    dialled: BTreeSet<Target>,
+    dialled: BTreeSet<DialTarget>,
     gossip: GossipTransport,
     is_bridge: bool,
     /// Number of times that it has become a bridge of its cell.
@@ -226,7 +226,7 @@ impl Machine {
         let Identity { id, key, members, labels, cell, known_peers, reads } = identity;
         let (kept, tick) = (cx.disk, settings.timing.tick);
         let first = cx.now.plus(cx.rng.up_to(tick));
-        let node = Node::new(
+        let node = MeshNode::new(
             Config {
                 id,
                 cell: cell.clone(),
@@ -277,7 +277,12 @@ impl Machine {
         };
         machine.load_records(cx);
         for address in hints {
-            machine.node.add_hint(cx.now, Target::Address(address.clone()), [], Source::Flag);
+            machine.node.add_hint(
+                cx.now,
+                DialTarget::Address(address.clone()),
+                [],
+                HintSource::Flag,
+            );
         }
         machine.publish_about(cx);
         cx.wake(first, Wake::Tick(0));

@@ -91,13 +91,13 @@ pub struct Breach {
 
 /// The findings of an oracle.
 #[derive(Debug, Default)]
-pub(crate) struct Findings {
+pub(crate) struct OracleFindings {
     /// Number of times that the invariant was checked.
     checked: u64,
     breaches: Vec<(Time, usize, Option<usize>, String)>,
 }
 
-impl Findings {
+impl OracleFindings {
     fn checked(&mut self) {
         self.checked += 1;
     }
@@ -127,12 +127,12 @@ pub(crate) trait Oracle {
     /// Runs the final checks at the end of the run.
     fn end(&mut self, _scene: &mut Scene<'_>) {}
 
-    fn findings(&self) -> &Findings;
+    fn findings(&self) -> &OracleFindings;
 }
 
 /// The result of one oracle.
 #[derive(Debug, Clone, Serialize)]
-pub struct Verdict {
+pub struct RuleVerdict {
     /// The oracle.
     pub oracle: &'static str,
     /// The invariant, as a sentence.
@@ -186,7 +186,7 @@ impl Jury {
         self.0.iter().map(|oracle| oracle.findings().breaches.len()).sum()
     }
 
-    pub(crate) fn verdicts(&self, scenario: &Scenario) -> Vec<Verdict> {
+    pub(crate) fn verdicts(&self, scenario: &Scenario) -> Vec<RuleVerdict> {
         let verdict = |oracle: &dyn Oracle| {
             let breach = |(at, node, other, text): &(Time, usize, Option<usize>, String)| Breach {
                 oracle: oracle.name(),
@@ -196,7 +196,7 @@ impl Jury {
                 text: text.clone(),
             };
             let findings = oracle.findings();
-            Verdict {
+            RuleVerdict {
                 oracle: oracle.name(),
                 promise: oracle.promise(scenario),
                 checked: findings.checked,

@@ -8,11 +8,11 @@ mod topology;
 
 use std::fmt::Write as _;
 
-use crate::run::Outcome;
+use crate::run::RunOutcome;
 use crate::scenario::Scenario;
 
 /// Renders the report.
-pub fn html(scenario: &Scenario, outcome: &Outcome) -> String {
+pub fn html(scenario: &Scenario, outcome: &RunOutcome) -> String {
     let mut body = String::new();
     let broken: usize = outcome.verdicts.iter().filter(|v| !v.breaches.is_empty()).count();
     let verdict = match broken {
@@ -47,7 +47,7 @@ fn section(body: &mut String, title: &str, inside: &str) {
     let _ = write!(body, "<section><h2>{title}</h2>{inside}</section>");
 }
 
-fn verdicts(outcome: &Outcome) -> String {
+fn verdicts(outcome: &RunOutcome) -> String {
     let mut rows = String::new();
     for verdict in &outcome.verdicts {
         let (class, word) = match (verdict.checked, verdict.breaches.len()) {
@@ -78,7 +78,7 @@ fn verdicts(outcome: &Outcome) -> String {
     )
 }
 
-fn sent(outcome: &Outcome) -> String {
+fn sent(outcome: &RunOutcome) -> String {
     let seconds = outcome.virtual_seconds.max(1) as f64;
     let nodes = outcome.nodes.len().max(1) as f64;
     let bytes = &outcome.bytes;
@@ -127,7 +127,7 @@ fn sent(outcome: &Outcome) -> String {
     )
 }
 
-fn around(outcome: &Outcome) -> String {
+fn around(outcome: &RunOutcome) -> String {
     let mut rows = String::new();
     for line in &outcome.around {
         let name = outcome.nodes.get(line.node).map_or("?", String::as_str);

@@ -13,11 +13,11 @@ use wattle_mesh_core::time::Time;
 
 use self::active_faults::ActiveFaults;
 use self::record::Recorder;
-pub use self::record::{Line, Sample, SingleResponse, StatusChange};
+pub use self::record::{Line, MeshSample, SingleResponse, StatusChange};
 use self::timeline::{Act, Timeline};
 use crate::machine::{Fidelity, Settings};
 use crate::mutant::Mutant;
-use crate::oracle::{Jury, Scene, Verdict};
+use crate::oracle::{Jury, RuleVerdict, Scene};
 use crate::scenario::{Fault, Scenario};
 use crate::simulated_mesh::SimulatedMesh;
 use crate::simulated_mesh::event::SimEvent;
@@ -45,7 +45,7 @@ pub struct Options {
 
 /// The outcome of a run.
 #[derive(Debug, Clone, Serialize)]
-pub struct Outcome {
+pub struct RunOutcome {
     /// The scenario.
     pub scenario: String,
     /// The seed.
@@ -57,7 +57,7 @@ pub struct Outcome {
     /// The duration of the run, in virtual seconds.
     pub virtual_seconds: u64,
     /// The result of each oracle.
-    pub verdicts: Vec<Verdict>,
+    pub verdicts: Vec<RuleVerdict>,
     /// The names of the nodes.
     pub nodes: Vec<String>,
     /// The bytes sent by all nodes.
@@ -79,7 +79,7 @@ pub struct Outcome {
     /// The apps whose new version has failed, each with the reason.
     pub failed_updates: BTreeMap<String, String>,
     /// Periodic samples of the mesh's state.
-    pub samples: Vec<Sample>,
+    pub samples: Vec<MeshSample>,
     /// Changes in the nodes' views of each other's status.
     #[serde(rename = "thoughts")]
     pub status_changes: Vec<StatusChange>,
@@ -125,7 +125,7 @@ pub struct Counts {
     pub refused: u64,
 }
 
-impl Outcome {
+impl RunOutcome {
     /// Whether every invariant held.
     pub fn is_good(&self) -> bool {
         self.verdicts.iter().all(|verdict| verdict.breaches.is_empty())
@@ -139,7 +139,11 @@ impl Outcome {
 }
 
 /// Runs a scenario. Calls `progress` periodically with the virtual time.
-pub fn run(scenario: &Scenario, options: &Options, mut progress: impl FnMut(Duration)) -> Outcome {
+pub fn run(
+    scenario: &Scenario,
+    options: &Options,
+    mut progress: impl FnMut(Duration),
+) -> RunOutcome {
     let seed = options.seed.unwrap_or(scenario.seed);
     let mut run = Run::new(scenario, seed, options);
     while let Some((at, act)) = run.timeline.next() {
@@ -366,7 +370,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn outcome(self, seed: u64) -> Outcome {
+    fn outcome(self, seed: u64) -> RunOutcome {
         let traffic = self.mesh.traffic();
         let nodes = (0..self.mesh.len()).map(|n| self.mesh.name_of(n).to_string());
         let bytes = Bytes {
@@ -375,7 +379,7 @@ impl<'a> Run<'a> {
             calls: traffic.calls,
             other: traffic.other,
         };
-        Outcome {
+        RunOutcome {
             scenario: self.scenario.name.clone(),
             seed,
             trace: self.mesh.trace().to_string(),

@@ -21,9 +21,9 @@ use wattle_contracts::record::{App, UpdatePolicy};
 
 pub use self::fault::{Fault, FaultKind};
 use crate::machine::{Behaviour, GossipBy, OutsideHost};
-use crate::simulated_mesh::fabric::{Link, Quality};
+use crate::simulated_mesh::fabric::{NetworkLink, Quality};
 use crate::simulated_mesh::nodes::NodeSet;
-use crate::simulated_mesh::{CallPlan, Plan, RequestPlan};
+use crate::simulated_mesh::{CallPlan, NodePlan, RequestPlan};
 
 /// Returns the name and text of a file that a scenario refers to, or the reason why it can't be read.
 pub type Read<'a> = dyn Fn(&str) -> Result<(String, String), String> + 'a;
@@ -46,7 +46,7 @@ pub struct Scenario {
     /// The gossip implementation.
     pub gossip_by: GossipBy,
     /// The nodes.
-    pub nodes: Vec<Plan>,
+    pub nodes: Vec<NodePlan>,
     /// The start time of each node.
     pub starts: Vec<Duration>,
     /// The groups that they belong to, by name.
@@ -56,7 +56,7 @@ pub struct Scenario {
     /// The default link quality.
     pub usual: Quality,
     /// Links with a different quality.
-    pub links: Vec<Link>,
+    pub links: Vec<NetworkLink>,
     /// The app declarations, each with its time and node.
     pub apps: Vec<Declared>,
     /// The behaviour of stub components.
@@ -66,7 +66,7 @@ pub struct Scenario {
     /// The external hosts that components may call, by name.
     pub outside: BTreeMap<String, OutsideHost>,
     /// The workload.
-    pub load: Vec<Load>,
+    pub load: Vec<ScheduledLoad>,
     /// The faults.
     pub faults: Vec<Fault>,
     /// The expectations.
@@ -94,7 +94,7 @@ pub struct Declared {
 
 /// An action that is done once or repeatedly, each time on one of some nodes.
 #[derive(Debug, Clone)]
-pub struct Load {
+pub struct ScheduledLoad {
     /// The candidate nodes, of which one is used.
     pub on: NodeSet,
     /// The average interval, or `None` for a single action at `start`.
@@ -168,7 +168,7 @@ impl Default for Expect {
 /// An error from loading a scenario.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum LoadError {
+pub enum ScenarioFileError {
     /// A file can't be read.
     #[error("can't read the scenario {file}: {error}")]
     Read {
@@ -184,11 +184,11 @@ pub enum LoadError {
 
 impl Scenario {
     /// Reads a scenario, and the manifests that it names, relative to its folder.
-    pub fn load(path: &Path) -> Result<Self, LoadError> {
+    pub fn load(path: &Path) -> Result<Self, ScenarioFileError> {
         let file = path.display().to_string();
         let read_file = |path: &Path| read_limited(std::fs::File::open(path)?, MAX_TEXT_FILE);
         let bytes = read_file(path);
-        let bytes = bytes.map_err(|error| LoadError::Read { file: file.clone(), error })?;
+        let bytes = bytes.map_err(|error| ScenarioFileError::Read { file: file.clone(), error })?;
         let text = decode(&file, &bytes)?;
         let folder = path.parent().unwrap_or(Path::new("."));
         let read = |name: &str| {

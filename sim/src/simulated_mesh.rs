@@ -32,7 +32,7 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::key::remembered::Remembered;
 use wattle_contracts::record::{App, RecordBody, RecordKey, UpdatePolicy};
 use wattle_contracts::wire;
-use wattle_mesh_core::redial::Target;
+use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
 use self::clock::Clocks;
@@ -40,7 +40,7 @@ use self::disk::Disk;
 use self::event::{SimEvent, TimedEvent};
 use self::fabric::{Fabric, Quality};
 use self::pipes::{Pipe, Side};
-pub use self::plan::{CallPlan, Plan};
+pub use self::plan::{CallPlan, NodePlan};
 pub use self::request::RequestPlan;
 use self::slots::Slots;
 use crate::machine::{
@@ -59,7 +59,7 @@ pub struct SimulatedMesh {
     rng: Seeded,
     fabric: Fabric,
     settings: Arc<Settings>,
-    nodes: Vec<Node>,
+    nodes: Vec<SimulatedNode>,
     /// Whether the nodes began with several versions.
     is_mixed: bool,
     numbers: BTreeMap<NodeId, usize>,
@@ -109,7 +109,7 @@ pub struct Traffic {
 }
 
 #[derive(Debug)]
-struct Node {
+struct SimulatedNode {
     id: NodeId,
     key: Arc<SigningKey>,
     name: String,
@@ -146,7 +146,7 @@ enum Event {
     Idle { pipe: u64, side: Side },
     Closed { pipe: u64, side: Side },
     Quic(quic::Due),
-    Established { from: (usize, u64), to: (usize, u64), target: Target },
+    Established { from: (usize, u64), to: (usize, u64), target: DialTarget },
 }
 
 /// A scheduled event for one node. It is dropped if the node has restarted since.
@@ -159,7 +159,7 @@ enum ForNode {
         then: Then,
         is_done: bool,
     },
-    DialFailed(Target),
+    DialFailed(DialTarget),
     InboundHandshake(NodeId),
     Hostile,
     Stop {
@@ -175,15 +175,15 @@ pub(crate) fn address(node: NodeId) -> String {
 
 impl SimulatedMesh {
     /// Creates a mesh of these nodes, all down, with `usual` as the quality of all links.
-    pub fn new(seed: u64, plans: &[Plan], usual: Quality, settings: Settings) -> Self {
+    pub fn new(seed: u64, plans: &[NodePlan], usual: Quality, settings: Settings) -> Self {
         let keys: Vec<Arc<SigningKey>> = Self::keys_of(plans.len()).map(Arc::new).collect();
         let ids: Vec<NodeId> = keys.iter().map(|key| NodeId::from_bytes(key.public())).collect();
         let id = |number: &usize| ids.get(*number).copied();
         let members: Arc<BTreeSet<NodeId>> = Arc::new(ids.iter().copied().collect());
-        let node = |(plan, key): (&Plan, &Arc<SigningKey>)| {
+        let node = |(plan, key): (&NodePlan, &Arc<SigningKey>)| {
             let known_peers =
                 plan.known_peers.as_ref().map(|all| all.iter().filter_map(id).collect());
-            Node {
+            SimulatedNode {
                 id: NodeId::from_bytes(key.public()),
                 key: Arc::clone(key),
                 name: plan.name.clone(),
@@ -469,7 +469,7 @@ impl SimulatedMesh {
         self.seen.push(TimedEvent { at: self.now, node, what });
     }
 
-    fn identity(node: &Node, is_mixed: bool) -> Identity {
+    fn identity(node: &SimulatedNode, is_mixed: bool) -> Identity {
         Identity {
             id: node.id,
             key: Arc::clone(&node.key),

@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub(crate) use self::code::is_http;
 pub use self::code::{Code, CodeError};
 pub(crate) use self::guests::{GuestOutput, Guests, Job};
-pub(crate) use self::host_call_queue::Publication;
+pub(crate) use self::host_call_queue::QueuedPublication;
 pub use self::possible::Impossible;
 pub(crate) use self::store::server::{DiskStores, StoreServer, StoreStep};
 pub use self::store::{
@@ -55,7 +55,7 @@ pub(crate) enum Input {
 }
 
 /// The output of a call. Empty if the callee is a stub.
-pub(crate) type Output = Arc<[u8]>;
+pub(crate) type CallResults = Arc<[u8]>;
 
 /// Converts fuel to virtual time.
 fn time_of(fuel: u64) -> std::time::Duration {

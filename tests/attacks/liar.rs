@@ -13,8 +13,8 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::RecordKey;
 use wattle_contracts::trust::NodeCertificate;
 use wattle_mesh_net::{
-    About, ArtifactSource, BodyStream, HostDirectory, Loaded, Mesh, MeshConfig, RecordStore, Reply,
-    Service, StoreError, WallClock,
+    About, ArtifactSource, BodyStream, HostDirectory, LoadedRecords, Mesh, MeshConfig, PeerService,
+    RecordStore, Reply, StoreError, WallClock,
 };
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode};
@@ -27,7 +27,7 @@ pub(crate) struct Liar {
 /// Serves nothing and stores nothing.
 struct Nothing;
 
-impl Service for Nothing {
+impl PeerService for Nothing {
     fn call(
         &self,
         _: NodeId,
@@ -44,8 +44,8 @@ impl Service for Nothing {
 }
 
 impl RecordStore for Nothing {
-    fn load(&self) -> Result<Loaded, StoreError> {
-        Ok(Loaded::default())
+    fn load(&self) -> Result<LoadedRecords, StoreError> {
+        Ok(LoadedRecords::default())
     }
 
     fn persist(&self, _: &[wattle_mesh_core::records::Write]) -> Result<(), StoreError> {

@@ -10,7 +10,7 @@ use super::raw::RawComponent;
 use super::with_hint;
 use super::write::quoted;
 use crate::id::{ConfigName, NodeValueName};
-use crate::record::{Config, FromNode};
+use crate::record::{ConfigRecord, FromNode};
 
 /// The key that refers to a node value.
 const FROM_NODE: &str = "from_node";
@@ -25,7 +25,7 @@ pub(super) fn values(
         let known: ConfigName = parsed(at, name)?;
         match value.get_ref() {
             Value::String(text) => {
-                Config::check(text).map_err(|why| at.error(value.span(), why))?;
+                ConfigRecord::check(text).map_err(|why| at.error(value.span(), why))?;
                 config.insert(name.get_ref().clone(), text.clone());
             }
             Value::Table(_) => {

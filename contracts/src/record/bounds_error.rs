@@ -1,8 +1,8 @@
 //! Errors in the contents of a record.
 
 use super::{
-    Backend, Config, GrantError, LinkOptions, Open, Operator, OtherKey, Publisher, Revocation,
-    Secret, Summary,
+    Backend, ConfigRecord, GrantError, LinkOptions, Open, Operator, OtherKey, Publisher,
+    Revocation, Secret, Summary,
 };
 use crate::trust::Invitation;
 use crate::wire::WireError;
@@ -29,7 +29,7 @@ pub enum BoundsError {
     #[error("the setting `{0}` has more than {max} bytes", max = Backend::MAX_VALUE)]
     SettingTooLong(String),
     /// A configuration value has this many bytes, which is too many.
-    #[error("a value of {0} bytes, where at most {max} are allowed", max = Config::MAX_VALUE)]
+    #[error("a value of {0} bytes, where at most {max} are allowed", max = ConfigRecord::MAX_VALUE)]
     ConfigTooLong(usize),
     /// The weight of a link is too large.
     #[error("a weight must be a number from 0 to {max}, not {0}", max = LinkOptions::MAX_WEIGHT)]

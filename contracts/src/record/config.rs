@@ -44,12 +44,12 @@ impl FromStr for ConfigKey {
 
 /// A configuration value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Config {
+pub struct ConfigRecord {
     /// The text.
     pub value: String,
 }
 
-impl Config {
+impl ConfigRecord {
     /// The longest value, in bytes.
     pub const MAX_VALUE: usize = 64 * 1024;
 
@@ -78,8 +78,9 @@ mod tests {
 
     #[test]
     fn a_value_is_bounded() {
-        Config::check(&"x".repeat(Config::MAX_VALUE)).unwrap();
-        let why = Config::check(&"x".repeat(Config::MAX_VALUE + 1)).unwrap_err().to_string();
+        ConfigRecord::check(&"x".repeat(ConfigRecord::MAX_VALUE)).unwrap();
+        let why =
+            ConfigRecord::check(&"x".repeat(ConfigRecord::MAX_VALUE + 1)).unwrap_err().to_string();
         assert!(why.contains("65537") && why.contains("65536"), "{why}");
     }
 }

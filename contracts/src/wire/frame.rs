@@ -25,11 +25,11 @@ pub enum Side {
 ///
 /// A call's number is chosen by its caller and is unique among the calls that this caller has
 /// opened on this connection, for as long as the connection lives.
-pub type FrameHead = Head<Box<CallHeader>>;
+pub type FrameHead = GenericFrameHead<Box<CallHeader>>;
 
 /// A [`FrameHead`], generic over the call header `H`, which is either complete or in its wire form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Head<H> {
+pub enum GenericFrameHead<H> {
     /// Opens a call. The payload holds the arguments.
     Call {
         /// The number of the call.
@@ -96,20 +96,23 @@ pub struct Frame {
     pub payload: Bytes,
 }
 
-impl<H> Head<H> {
+impl<H> GenericFrameHead<H> {
     /// Converts the call header.
-    fn try_map<T, E>(self, header: impl FnOnce(H) -> Result<T, E>) -> Result<Head<T>, E> {
+    fn try_map<T, E>(
+        self,
+        header: impl FnOnce(H) -> Result<T, E>,
+    ) -> Result<GenericFrameHead<T>, E> {
         Ok(match self {
             Self::Call { call, header: of, streams } => {
-                Head::Call { call, header: header(of)?, streams }
+                GenericFrameHead::Call { call, header: header(of)?, streams }
             }
-            Self::Reply { call, streams } => Head::Reply { call, streams },
-            Self::Error { call, error } => Head::Error { call, error },
-            Self::Data { call, from, last } => Head::Data { call, from, last },
-            Self::Credit { call, from, bytes } => Head::Credit { call, from, bytes },
-            Self::Cancel { call } => Head::Cancel { call },
-            Self::StopData { call, from } => Head::StopData { call, from },
-            Self::Drain => Head::Drain,
+            Self::Reply { call, streams } => GenericFrameHead::Reply { call, streams },
+            Self::Error { call, error } => GenericFrameHead::Error { call, error },
+            Self::Data { call, from, last } => GenericFrameHead::Data { call, from, last },
+            Self::Credit { call, from, bytes } => GenericFrameHead::Credit { call, from, bytes },
+            Self::Cancel { call } => GenericFrameHead::Cancel { call },
+            Self::StopData { call, from } => GenericFrameHead::StopData { call, from },
+            Self::Drain => GenericFrameHead::Drain,
         })
     }
 }
@@ -150,7 +153,7 @@ impl FrameEncoder {
 }
 
 fn write_after_lengths(
-    head: &Head<WireHeader>,
+    head: &GenericFrameHead<WireHeader>,
     payload: &[u8],
     start: usize,
     out: &mut Vec<u8>,
@@ -211,7 +214,7 @@ impl FrameDecoder {
             return Err(cut());
         }
         let payload = frame.split_off(head);
-        let head: Head<WireHeader> = codec::decode(&frame)?;
+        let head: GenericFrameHead<WireHeader> = codec::decode(&frame)?;
         let head = head.try_map(|header| self.routes.whole(header).map(Box::new))?;
         Ok(Some(Frame { head, payload }))
     }

@@ -7,11 +7,11 @@ use wattle_contracts::id::{
     AuthorityKey, Digest, Fingerprint, InviteKey, Labels, MeshId, NodeId, OperatorKey,
 };
 use wattle_contracts::record::{
-    Accepted, Admin, App, CellMember, ComponentSpec, Config, Declaration, Grant, Hlc, HttpRoute,
-    ImportSpec, KeyRotationRecord, LimitSpec, Link, LinkOptions, LinkSpec, MembershipRecord,
-    NodeKeyRotationRecord, Operator, OperatorsOnlyPolicy, ProviderKind, ProviderSpec, Publisher,
-    Record, RecordBody, RecordKey, Revocation, Revoked, SealedKey, Secret, SubscriptionSpec,
-    Summary,
+    Accepted, Admin, App, CellMember, ComponentSpec, ConfigRecord, Declaration, Grant, Hlc,
+    HttpRoute, ImportSpec, KeyRotationRecord, LimitSpec, Link, LinkOptions, LinkSpec,
+    MembershipRecord, NodeKeyRotationRecord, Operator, OperatorsOnlyPolicy, ProviderKind,
+    ProviderSpec, Publisher, Record, RecordBody, RecordKey, Revocation, Revoked, SealedKey, Secret,
+    SubscriptionSpec, Summary,
 };
 use wattle_contracts::trust::{
     AuthoritySigner as _, Delegation, DelegationBody, Invitation, NodeKeyRotation, UnixMillis,
@@ -199,7 +199,7 @@ fn bodies() -> Vec<(RecordKey, RecordBody)> {
         (RecordKey::App(app.name.clone()), RecordBody::App(Box::new(app))),
         (RecordKey::App("shop".parse().unwrap()), RecordBody::Tombstone),
         (RecordKey::Link(Box::new(link_key)), RecordBody::Link(Box::new(link))),
-        (RecordKey::Config(config_key()), RecordBody::Config(Config { value: "EUR".into() })),
+        (RecordKey::Config(config_key()), RecordBody::Config(ConfigRecord { value: "EUR".into() })),
         (RecordKey::Cell("north".parse().unwrap()), RecordBody::Cell(summary)),
         (
             RecordKey::Secret(config_key()),

@@ -4,11 +4,13 @@ use wattle_contracts::audit::Head;
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::wire;
-use wattle_mesh_core::membership::reach::{Report, Seen, TOPIC};
-use wattle_mesh_core::membership::{Change, Config, Evidence, MAX_STATEMENT_BYTES, Membership};
+use wattle_mesh_core::membership::reach::{ReachReport, Seen, TOPIC};
+use wattle_mesh_core::membership::{
+    Config, Evidence, MAX_STATEMENT_BYTES, Membership, MembershipChange,
+};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::gossip::{parse, text_of};
-use wattle_mesh_net::{About, AboutStatement, Failure, Load, Runs};
+use wattle_mesh_net::{About, AboutStatement, Load, Runs, StartFailure};
 
 use super::change::flipped;
 use super::written::{Raw, same_and_no_longer};
@@ -60,7 +62,7 @@ fn is_stated(topic: &str, body: &[u8]) -> bool {
         "load" => drop(same_and_no_longer::<Load>(body)),
         "audit" => _ = same_and_no_longer::<Head>(body),
         TOPIC => {
-            let report = same_and_no_longer::<Report>(body);
+            let report = same_and_no_longer::<ReachReport>(body);
             return report.is_some_and(|report| report.is_bounded());
         }
         _ => {}
@@ -90,7 +92,7 @@ fn takes(members: &mut Membership, statement: &SignedStatement) -> bool {
         Evidence::SignedStatement(Box::new(statement.clone())),
         &mut changes,
     );
-    changes.iter().any(|change| matches!(change, Change::SignedStatement { .. }))
+    changes.iter().any(|change| matches!(change, MembershipChange::SignedStatement { .. }))
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
@@ -101,7 +103,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     };
     let addresses = vec!["/ip4/192.0.2.1/udp/4747/quic-v1".to_owned()];
     let component = || "shop/basket".parse().unwrap();
-    let failing = Failure { why: "not trusted".into(), ..Failure::default() };
+    let failing = StartFailure { why: "not trusted".into(), ..StartFailure::default() };
     let runs = Runs {
         components: [(component(), Default::default())].into(),
         artifacts: vec![Digest::of(b"x")],
@@ -114,7 +116,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         components: [(component(), 2)].into(),
     };
     let direct = Seen::Direct { rtt_millis: 300 };
-    let report = Report::new([(node(1), direct), (node(2), Seen::OneWay), (node(3), Seen::Left)]);
+    let report =
+        ReachReport::new([(node(1), direct), (node(2), Seen::OneWay), (node(3), Seen::Left)]);
     let head = Head { number: 300, hash: Digest::of(b"x") };
     let bodies = [
         wire::encode(&AboutStatement { about, addresses }),

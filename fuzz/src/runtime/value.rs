@@ -1,7 +1,7 @@
 //! Type-directed decoding of component values from other nodes.
 
 use wattle_runtime::Val;
-use wattle_runtime::value::{DECODE_BUDGET, DecodeError, Shape, Signature};
+use wattle_runtime::value::{DECODE_BUDGET, DecodeError, FunctionSignature, Shape};
 
 /// The maximum depth of a type, and its maximum number of parts.
 pub(super) const DEPTH: usize = 5;
@@ -14,7 +14,7 @@ pub fn holds(data: &[u8]) {
     let count = usize::from(types.byte() % 3);
     let shapes: Vec<Shape> = (0..count).map(|_| types.shape(DEPTH)).collect();
     let (values, longest) = (types.bytes, longest_name(&shapes));
-    let signature = Signature::new(shapes.clone(), shapes);
+    let signature = FunctionSignature::new(shapes.clone(), shapes);
     let mut slots = vec![Val::Bool(false); count];
     let read = signature.decode_results_into(values, &mut slots);
     let arguments = [&signature.fingerprint().to_le_bytes(), values].concat();

@@ -12,7 +12,7 @@ use wattle_contracts::wire::{
 
 /// The side of the connection that this node is on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum ConnectionSide {
     /// The side that connects, and sends its proof first.
     Dialler,
     /// The side that accepts the connection.
@@ -92,7 +92,7 @@ pub struct Admission {
     mesh: MeshId,
     me: NodeId,
     them: NodeId,
-    role: Role,
+    role: ConnectionSide,
     stage: Stage,
     /// Whether the peer has shown that it knows the mesh.
     knows: bool,
@@ -102,7 +102,7 @@ pub struct Admission {
 
 impl Admission {
     /// Starts a handshake between `me` and `them`, both authenticated by TLS.
-    pub fn new(role: Role, mesh: MeshId, me: NodeId, them: NodeId) -> Self {
+    pub fn new(role: ConnectionSide, mesh: MeshId, me: NodeId, them: NodeId) -> Self {
         Self { mesh, me, them, role, stage: Stage::MeshIdProof, knows: false, needs: VERSION }
     }
 
@@ -116,8 +116,8 @@ impl Admission {
     /// Returns the first step.
     pub fn begin(&self) -> Step {
         match self.role {
-            Role::Dialler => Step::Send(self.proof()),
-            Role::Listener => Step::Receive,
+            ConnectionSide::Dialler => Step::Send(self.proof()),
+            ConnectionSide::Listener => Step::Receive,
         }
     }
 
@@ -137,7 +137,7 @@ impl Admission {
         let stage = std::mem::replace(&mut self.stage, Stage::Done);
         match (stage, said) {
             (Stage::MeshIdProof, AdmissionMessage::Refused { reason })
-                if self.role == Role::Dialler =>
+                if self.role == ConnectionSide::Dialler =>
             {
                 Ok(Step::Rejected(reason))
             }
@@ -148,8 +148,8 @@ impl Admission {
                 self.check_proof(&proof)?;
                 self.stage = Stage::Hello;
                 Ok(match self.role {
-                    Role::Dialler => Step::SendCertificate,
-                    Role::Listener => Step::Send(self.proof()),
+                    ConnectionSide::Dialler => Step::SendCertificate,
+                    ConnectionSide::Listener => Step::Send(self.proof()),
                 })
             }
             (Stage::Hello, AdmissionMessage::Hello(hello)) => {
@@ -166,8 +166,8 @@ impl Admission {
     /// Continues after the peer's certificate was found valid.
     pub fn certificate_verified(&mut self) -> Result<Step, HandshakeError> {
         match (std::mem::replace(&mut self.stage, Stage::Done), self.role) {
-            (Stage::Verifying, Role::Dialler) => Ok(Step::SendAccepted),
-            (Stage::Verifying, Role::Listener) => {
+            (Stage::Verifying, ConnectionSide::Dialler) => Ok(Step::SendAccepted),
+            (Stage::Verifying, ConnectionSide::Listener) => {
                 self.stage = Stage::Outcome;
                 Ok(Step::SendCertificate)
             }

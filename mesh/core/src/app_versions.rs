@@ -9,7 +9,7 @@ pub use self::timeline::{Earlier, Timeline};
 
 /// The current and earlier versions of an app.
 #[derive(Debug)]
-pub struct Versions {
+pub struct VersionHistory {
     /// The replaced versions, oldest first.
     pub earlier: Vec<AppVersion>,
     /// The current version; `None` if the app is not declared.
@@ -18,7 +18,7 @@ pub struct Versions {
     pub is_kept: bool,
 }
 
-impl Versions {
+impl VersionHistory {
     /// Reads the versions of `app`. `get` looks up a record; `lost` are the changes of the app's
     /// record that lost against concurrent ones.
     pub fn read<'a>(
@@ -161,7 +161,7 @@ mod tests {
         let mut ring: BTreeMap<RecordKey, Record> = BTreeMap::new();
         let mut declared = shop(10);
         for number in 1..=25 {
-            let versions = Versions::new(Some(&declared), ring.values(), std::iter::empty());
+            let versions = VersionHistory::new(Some(&declared), ring.values(), std::iter::empty());
             assert_eq!(versions.number(), number);
             let earlier: Vec<u64> = versions.earlier.iter().map(|one| one.number).collect();
             let first = number.saturating_sub(AppVersion::EARLIER).max(1);
@@ -169,12 +169,12 @@ mod tests {
             let kept = kept(number, &declared);
             ring.insert(kept.key.clone(), kept);
             // A version stays current until it is replaced.
-            let versions = Versions::new(Some(&declared), ring.values(), std::iter::empty());
+            let versions = VersionHistory::new(Some(&declared), ring.values(), std::iter::empty());
             assert_eq!(versions.number(), number);
             declared = shop(10 * (number + 1));
         }
         let removed = sign(RecordKey::App(name()), 900, RecordBody::Tombstone);
-        let versions = Versions::new(Some(&removed), ring.values(), std::iter::empty());
+        let versions = VersionHistory::new(Some(&removed), ring.values(), std::iter::empty());
         assert_eq!((versions.number(), versions.earlier.last().unwrap().number), (0, 25));
     }
 
@@ -187,8 +187,9 @@ mod tests {
             let (mut pinned, mut last_healthy) = (None, None);
             for number in 1..=30 {
                 let declared = shop(10 * number);
-                let versions = Versions::new(Some(&declared), ring.values(), std::iter::empty())
-                    .with_pinned(pinned.as_ref());
+                let versions =
+                    VersionHistory::new(Some(&declared), ring.values(), std::iter::empty())
+                        .with_pinned(pinned.as_ref());
                 assert_eq!(versions.number(), number);
                 assert_eq!(versions.timeline().revert_target(), last_healthy, "seed {seed}");
                 assert!(versions.earlier.len() as u64 <= AppVersion::EARLIER + 1);
@@ -215,7 +216,7 @@ mod tests {
         let (first, here, there) = (shop(10), shop(20), shop(30));
         let ring = [kept(1, &first)];
         let number = |declared: &Record, lost: &[Record]| {
-            Versions::new(Some(declared), ring.iter(), lost.iter()).number()
+            VersionHistory::new(Some(declared), ring.iter(), lost.iter()).number()
         };
         assert_eq!((number(&here, &[]), number(&there, &[])), (2, 2));
         assert_eq!(number(&there, &[here]), 3);

@@ -10,10 +10,10 @@ pub mod ingress;
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::record::{AccessRequest, Denial, Grant, LinkKey, Rule};
 
-use crate::links::Target as Link;
+use crate::links::ImportTarget;
 
 /// A link that a call may take, with its contract as the link writes it.
-pub type Granted<'t> = (&'t ContractId, &'t Link);
+pub type Granted<'t> = (&'t ContractId, &'t ImportTarget);
 
 /// Returns the first of the `links` of `caller` that grants a call with `bytes` of arguments.
 ///
@@ -26,7 +26,7 @@ pub fn authorize<'t>(
     asked: &AccessRequest<'_>,
     bytes: u64,
     mut meter: impl FnMut(&LinkKey, &Grant) -> Result<(), Denial>,
-) -> Result<&'t Link, Denial> {
+) -> Result<&'t ImportTarget, Denial> {
     let mut denial = None;
     for (contract, link) in links {
         let grant = &link.options.grant;

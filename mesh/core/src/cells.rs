@@ -45,7 +45,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{CellMember, Summary, Version};
 use wattle_contracts::trust::UnixMillis;
 
-use super::membership::reach::{self, Report};
+use super::membership::reach::{self, ReachReport};
 use super::time::Time;
 use plan_inputs::PlanInputs;
 pub use rank::ranked;
@@ -88,12 +88,12 @@ pub struct Near {
     /// Whether there is a usable connection to it.
     pub linked: bool,
     /// Its reachability report.
-    pub report: Option<Arc<Report>>,
+    pub report: Option<Arc<ReachReport>>,
 }
 
 /// A node's current duties towards the other cells.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Plan {
+pub struct CellPlan {
     /// The bridges from this cell to any other cell.
     pub bridges: BTreeSet<NodeId>,
     /// Whether this node is the first of its cell.
@@ -113,7 +113,7 @@ pub struct Plan {
     pub gateways: Arc<BTreeMap<NodeId, NodeId>>,
 }
 
-impl Plan {
+impl CellPlan {
     /// Whether this node writes its cell's summary: it does if it ranks first and there is another
     /// cell to read it. Before the first summary, only a node with a connection to another cell
     /// knows that there is one.
@@ -140,7 +140,7 @@ pub struct Cells {
     called: BTreeMap<NodeId, Time>,
     /// The inputs of the last plan.
     inputs: PlanInputs,
-    plan: Arc<Plan>,
+    plan: Arc<CellPlan>,
 }
 
 #[derive(Debug, Clone)]
@@ -214,7 +214,7 @@ impl Cells {
         near: &[Near],
         linked: &BTreeSet<NodeId>,
         announced_cells: &BTreeMap<NodeId, CellName>,
-    ) -> Arc<Plan> {
+    ) -> Arc<CellPlan> {
         self.update_inputs(near, linked, announced_cells);
         if !self.inputs.is_valid(now, wall) {
             let plan = self.compute_plan(now, wall);
@@ -225,10 +225,10 @@ impl Cells {
         Arc::clone(&self.plan)
     }
 
-    fn compute_plan(&mut self, now: Time, wall: UnixMillis) -> Plan {
+    fn compute_plan(&mut self, now: Time, wall: UnixMillis) -> CellPlan {
         let remote_cells = self.inputs.remote_cells(self.me, &self.cell);
         let mut plan =
-            Plan { is_first: self.inputs.own.first() == Some(&self.me), ..Plan::default() };
+            CellPlan { is_first: self.inputs.own.first() == Some(&self.me), ..CellPlan::default() };
         let mut until = Time::NEVER;
         self.unreached.retain(|cell, _| remote_cells.contains_key(cell));
         for (cell, remote) in &remote_cells {

@@ -17,14 +17,14 @@ use wattle_contracts::record::{
     Version,
 };
 
-use crate::links::{Import, Links, Target as Link};
+use crate::links::{Import, ImportTarget, Links};
 use crate::publishers::Publishers;
 use crate::rollout::InForce;
 use crate::routes::Routes;
 use crate::routing::CallTarget;
 use crate::time::Time;
 use replaced_links::ReplacedLinks;
-pub use settings::{Setting, Settings};
+pub use settings::{ConfigOverrides, OverrideValue};
 pub use updates::AppUpdate;
 use updates::OtherVersion;
 
@@ -35,7 +35,7 @@ pub struct DesiredState {
     /// configuration, including overrides.
     apps: BTreeMap<AppName, (Arc<App>, Version)>,
     links: Links,
-    settings: Settings,
+    settings: ConfigOverrides,
     publishers: Publishers,
     routes: Routes,
     /// The apps whose record also holds a previous version.
@@ -67,7 +67,7 @@ impl DesiredState {
     ) -> Self {
         let (mut apps, mut links) = (BTreeMap::new(), Vec::new());
         let mut updates = BTreeMap::new();
-        let mut settings = Settings::default();
+        let mut settings = ConfigOverrides::default();
         let mut publishers = Vec::new();
         let mut followed = BTreeMap::new();
         for record in records {
@@ -227,7 +227,7 @@ impl DesiredState {
     }
 
     /// The configuration overrides.
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &ConfigOverrides {
         &self.settings
     }
 
@@ -284,7 +284,7 @@ impl DesiredState {
         contract: &'a ContractId,
         target: &ComponentId,
         now: Time,
-    ) -> impl Iterator<Item = (&'t ContractId, &'t Link)> + use<'t, 'a> {
+    ) -> impl Iterator<Item = (&'t ContractId, &'t ImportTarget)> + use<'t, 'a> {
         let others = self.other_versions.iter().map(|one| &one.links);
         let imports = [&self.links].into_iter().chain(others);
         let imports = imports.filter_map(move |links| links.get(source, contract));

@@ -7,7 +7,8 @@
 //! 3. It refuses calls as unprocessed, so that their callers [retry](crate::invoke::retry) them,
 //!    says goodbye and closes.
 //!
-//! The draining of a superfluous connection between two running nodes is decided by [`Node`](crate::node::Node).
+//! The draining of a superfluous connection between two running nodes is decided by
+//! [`MeshNode`](crate::node::MeshNode).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -162,10 +162,10 @@ mod tests {
     }
 
     /// A node: whether it carries the label, holds the files, and serves HTTP.
-    type Node = (bool, bool, bool);
+    type NodeTraits = (bool, bool, bool);
 
     /// The needs that are unmet after these nodes have failed, as the mesh itself would find them.
-    fn broken(nodes: &[Node], app: &App, home: usize, failed: &[usize]) -> BTreeSet<Need> {
+    fn broken(nodes: &[NodeTraits], app: &App, home: usize, failed: &[usize]) -> BTreeSet<Need> {
         let id: ComponentId = "shop/web".parse().unwrap();
         let (store, plain) = (role("store"), Labels::new());
         let left = || nodes.iter().enumerate().filter(|(number, _)| !failed.contains(number));
@@ -187,7 +187,7 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_said_to_break_is_what_the_mesh_can_not_place_any_more(
-            nodes in prop::collection::vec(any::<Node>(), 0..7), home in 0..7usize, is_bound: bool,
+            nodes in prop::collection::vec(any::<NodeTraits>(), 0..7), home in 0..7usize, is_bound: bool,
         ) {
             let app = shop(if is_bound { role("store") } else { Labels::new() }, home);
             let (store, plain) = (role("store"), Labels::new());

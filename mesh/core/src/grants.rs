@@ -5,7 +5,7 @@
 //! many calls it has seen.
 //!
 //! Over any period, a meter admits at most its rate times that period, plus a burst: the amount of
-//! one [`Meter`] window, or a single larger item.
+//! one [`RateMeter`] window, or a single larger item.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,13 +27,13 @@ const MAX_METERS: usize = 4096;
 
 /// A rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Meter {
+pub struct RateMeter {
     /// In nanoseconds since the node started.
     paid_until: u128,
     window: Duration,
 }
 
-impl Meter {
+impl RateMeter {
     /// A meter whose burst is the allowance of `window`.
     pub fn new(window: Duration) -> Self {
         Self { paid_until: 0, window }
@@ -63,7 +63,7 @@ impl Meter {
 /// link and calling node.
 #[derive(Debug, Default)]
 pub struct Meters {
-    known: BTreeMap<(LinkKey, Option<NodeId>), (Meter, Meter)>,
+    known: BTreeMap<(LinkKey, Option<NodeId>), (RateMeter, RateMeter)>,
 }
 
 impl Meters {
@@ -84,7 +84,7 @@ impl Meters {
         if self.known.len() >= MAX_METERS {
             self.known.retain(|_, (calls, bytes)| !calls.is_at_rest(now) || !bytes.is_at_rest(now));
         }
-        let fresh = || (Meter::new(window), Meter::new(window));
+        let fresh = || (RateMeter::new(window), RateMeter::new(window));
         let kept = self.known.entry((link.clone(), from)).or_insert_with(fresh);
         let mut meters = *kept;
         if let Some(rate) = grant.calls_per_second {
@@ -147,7 +147,7 @@ mod tests {
             per_second in 1u64..1000,
             steps in prop::collection::vec((0u64..200, 1u64..50), 1..200),
         ) {
-            let mut meter = Meter::new(EGRESS_BURST_WINDOW);
+            let mut meter = RateMeter::new(EGRESS_BURST_WINDOW);
             let (mut now, mut taken) = (0, Vec::new());
             for (wait, amount) in steps {
                 now += wait;
@@ -169,7 +169,7 @@ mod tests {
         /// A caller that keeps to the rate is never refused.
         #[test]
         fn a_meter_lets_through_what_keeps_to_its_rate(per_second in 1u64..500, calls in 1usize..300) {
-            let mut meter = Meter::new(INGRESS_BURST_WINDOW);
+            let mut meter = RateMeter::new(INGRESS_BURST_WINDOW);
             for call in 0..calls as u64 {
                 prop_assert_eq!(meter.take(at(call * 1000 / per_second + call), 1, per_second), Ok(()));
             }

@@ -17,8 +17,8 @@
 //! - **Deadline.** All attempts share the call's deadline. No attempt begins after it, and no wait
 //!   extends past it.
 //!
-//! The caller gets the next action from [`Call::next`], executes it on the node that
-//! [`Call::place`] finds, and reports the end of each attempt with [`Call::ended`]. Attempts still
+//! The caller gets the next action from [`Invocation::next`], executes it on the node that
+//! [`Invocation::place`] finds, and reports the end of each attempt with [`Invocation::ended`]. Attempts still
 //! in flight when the call ends are abandoned.
 //!
 //! Bounds: [`MAX_ATTEMPTS`] attempts of one call, [`MAX_BUDGETS`] budgets.
@@ -56,12 +56,12 @@ pub fn may_repeat(options: &LinkOptions, function: &str) -> bool {
 /// The next action for a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Begin an attempt, on the node that [`Call::place`] finds.
+    /// Begin an attempt, on the node that [`Invocation::place`] finds.
     Begin {
         /// The number of the attempt.
         attempt: u32,
         /// Whether it is a hedge. If every node was tried, a hedge is useless: report that with
-        /// [`Call::skipped`].
+        /// [`Invocation::skipped`].
         hedge: bool,
     },
     /// Wait until an attempt ends, or until this time.
@@ -76,13 +76,13 @@ pub enum Step {
 pub enum Verdict {
     /// The call ends with this attempt's outcome.
     Over,
-    /// The call continues: ask [`Call::next`].
+    /// The call continues: ask [`Invocation::next`].
     GoesOn,
 }
 
 /// One call.
 #[derive(Debug)]
-pub struct Call {
+pub struct Invocation {
     deadline: Time,
     hedge: Option<Duration>,
     begun: u32,
@@ -106,7 +106,7 @@ enum Due {
     Never,
 }
 
-impl Call {
+impl Invocation {
     /// A call that has until `deadline`. An attempt that takes longer than `hedge` is hedged.
     pub fn new(now: Time, deadline: Time, hedge: Option<Duration>) -> Self {
         let (tried, waiting, silent) = (Vec::new(), Vec::new(), Vec::new());
@@ -148,7 +148,7 @@ impl Call {
 
     /// Chooses the node for an attempt with `choose`, which excludes the nodes passed to it.
     /// Prefers an untried node, and otherwise picks one that was tried and may be back. Returns
-    /// `None` for a hedge when there is no other node ([`Call::skipped`]).
+    /// `None` for a hedge when there is no other node ([`Invocation::skipped`]).
     pub fn place<E>(
         &self,
         hedge: bool,

@@ -36,12 +36,12 @@ pub struct Links {
 pub struct Import {
     contract: ContractId,
     /// By name; never empty.
-    targets: Vec<Target>,
+    targets: Vec<ImportTarget>,
 }
 
 /// A link from an import to its target.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct ImportTarget {
     /// The link's name.
     pub name: LinkName,
     /// The component or provider that serves it.
@@ -74,14 +74,14 @@ impl Links {
         let mut targets = BTreeMap::new();
         for (app, version) in apps {
             for link in &app.links {
-                let target = Target::of_app(app, link, version);
+                let target = ImportTarget::of_app(app, link, version);
                 targets.insert(key_of(app, link), target);
             }
         }
         for (key, link, version) in records {
             let beneath = targets.get(key).filter(|target| target.origin == Origin::Manifest);
             let instead_of = beneath.map(|target| target.to.clone());
-            targets.insert(key.clone(), Target::of_record(key, link, version, instead_of));
+            targets.insert(key.clone(), ImportTarget::of_record(key, link, version, instead_of));
         }
         let mut components = Vec::new();
         for (LinkKey { from, contract, .. }, target) in targets {
@@ -136,7 +136,7 @@ impl Links {
     }
 
     /// Every link: by component, then contract, then name.
-    pub fn iter(&self) -> impl Iterator<Item = (&ComponentId, &ContractId, &Target)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&ComponentId, &ContractId, &ImportTarget)> {
         self.components.iter().flat_map(|(from, imports)| {
             imports.iter().flat_map(move |import| {
                 import.targets.iter().map(move |target| (from, &import.contract, target))
@@ -167,7 +167,7 @@ impl Import {
     }
 
     /// Its links, by name. There is at least one.
-    pub fn targets(&self) -> &[Target] {
+    pub fn targets(&self) -> &[ImportTarget] {
         &self.targets
     }
 
@@ -178,7 +178,7 @@ impl Import {
 
     /// The link called `name`, else the one called `default`, else the first by name. For stateful
     /// targets, which must not change from one call to the next.
-    pub fn named(&self, name: &str) -> Option<&Target> {
+    pub fn named(&self, name: &str) -> Option<&ImportTarget> {
         let called = |name: &str| self.targets.iter().find(|target| target.name.as_str() == name);
         called(name).or_else(|| called(LinkName::DEFAULT)).or_else(|| self.targets.first())
     }
@@ -195,7 +195,7 @@ impl Import {
     }
 }
 
-impl Target {
+impl ImportTarget {
     fn of_app(app: &App, link: &LinkSpec, version: Version) -> Self {
         Self {
             name: link.name.clone(),
@@ -229,7 +229,7 @@ fn push(
     components: &mut Vec<(ComponentId, Vec<Import>)>,
     from: ComponentId,
     contract: ContractId,
-    target: Target,
+    target: ImportTarget,
 ) {
     let imports = match components.last_mut() {
         Some((last, imports)) if *last == from => imports,

@@ -26,7 +26,7 @@ pub mod probe;
 pub mod reach;
 pub mod sequence;
 
-pub use node::Node;
+pub use node::MemberState;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,7 +37,7 @@ use wattle_contracts::signed_statement::SignedStatement;
 use super::time::Time;
 use node::Gossip;
 use probe::Probed;
-use reach::{Report, Seen};
+use reach::{ReachReport, Seen};
 
 /// Maximum number of known nodes that were never admitted.
 pub const MAX_HINTED: usize = 1024;
@@ -131,7 +131,7 @@ pub enum Evidence {
 /// A change caused by a piece of evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Change {
+pub enum MembershipChange {
     /// A node's status has changed. `from` is `None` for a newly discovered node.
     NodeStatus {
         /// The node.
@@ -162,7 +162,7 @@ pub enum Change {
 pub struct Membership {
     me: NodeId,
     config: Config,
-    nodes: BTreeMap<NodeId, Node>,
+    nodes: BTreeMap<NodeId, MemberState>,
 }
 
 impl Membership {
@@ -173,9 +173,10 @@ impl Membership {
         now: Time,
         remembered: impl IntoIterator<Item = NodeId>,
     ) -> Self {
-        let admitted = |id| (id, Node::new(id, now, true));
-        let mut nodes: BTreeMap<NodeId, Node> = remembered.into_iter().map(admitted).collect();
-        let mut own = Node::new(me, now, true);
+        let admitted = |id| (id, MemberState::new(id, now, true));
+        let mut nodes: BTreeMap<NodeId, MemberState> =
+            remembered.into_iter().map(admitted).collect();
+        let mut own = MemberState::new(me, now, true);
         own.link(now);
         own.settle(now, config);
         nodes.insert(me, own);
@@ -183,7 +184,7 @@ impl Membership {
     }
 
     /// Handles evidence, and appends the resulting changes to `out`.
-    pub fn handle(&mut self, now: Time, evidence: Evidence, out: &mut Vec<Change>) {
+    pub fn handle(&mut self, now: Time, evidence: Evidence, out: &mut Vec<MembershipChange>) {
         match evidence {
             // This node knows itself best.
             Evidence::Linked(id)
@@ -194,7 +195,7 @@ impl Membership {
                 if id == self.me => {}
             Evidence::Linked(id) => self.learn(now, id, out, |node| node.link(now)),
             Evidence::Unlinked(id) => self.learn(now, id, out, |node| node.unlink(now)),
-            Evidence::Goodbye(id) => self.learn(now, id, out, Node::leave),
+            Evidence::Goodbye(id) => self.learn(now, id, out, MemberState::leave),
             // A probe does not make a node known.
             Evidence::Probed(id, found) => {
                 if self.nodes.contains_key(&id) {
@@ -224,12 +225,12 @@ impl Membership {
     }
 
     /// Advances the time: a node that was suspect for long enough becomes unreachable.
-    pub fn tick(&mut self, now: Time, out: &mut Vec<Change>) {
+    pub fn tick(&mut self, now: Time, out: &mut Vec<MembershipChange>) {
         for (id, node) in &mut self.nodes {
             let from = node.status();
             let to = node.settle(now, self.config);
             if from != to {
-                out.push(Change::NodeStatus { node: *id, from: Some(from), to });
+                out.push(MembershipChange::NodeStatus { node: *id, from: Some(from), to });
             }
         }
     }
@@ -237,12 +238,12 @@ impl Membership {
     /// The next time at which [`Membership::tick`] may change something, unless evidence arrives
     /// first.
     pub fn wake_at(&self) -> Time {
-        let at = |node: &Node| node.changes_at(self.config);
+        let at = |node: &MemberState| node.changes_at(self.config);
         self.nodes.values().map(at).min().unwrap_or(Time::NEVER)
     }
 
     /// The state of a node, if it is known.
-    pub fn node(&self, id: NodeId) -> Option<&Node> {
+    pub fn node(&self, id: NodeId) -> Option<&MemberState> {
         self.nodes.get(&id)
     }
 
@@ -270,25 +271,25 @@ impl Membership {
     }
 
     /// Every known node, this one included, in the order of their ids.
-    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+    pub fn nodes(&self) -> impl Iterator<Item = &MemberState> {
         self.nodes.values()
     }
 
     /// This node's reachability report. A connected node is reported as reached only if it is
     /// `usable`, since its connection may have just come up.
-    pub fn report(&self, now: Time, usable: impl Fn(NodeId) -> bool) -> Report {
+    pub fn report(&self, now: Time, usable: impl Fn(NodeId) -> bool) -> ReachReport {
         let others = self.nodes.values().filter(|node| node.id() != self.me);
-        let seen = |node: &Node| match node.seen(now, self.config) {
+        let seen = |node: &MemberState| match node.seen(now, self.config) {
             Seen::Direct { .. } if !usable(node.id()) => Seen::Heard,
             seen => seen,
         };
-        Report::new(others.map(|node| (node.id(), seen(node))))
+        ReachReport::new(others.map(|node| (node.id(), seen(node))))
     }
 
     /// The relay for each node that this node does not reach directly: the node that has just
     /// probed it on this node's behalf, or else the nearest one that reports a connection to it.
     pub fn detours(&self) -> BTreeMap<NodeId, NodeId> {
-        let neighbours: Vec<&Node> =
+        let neighbours: Vec<&MemberState> =
             self.nodes.values().filter(|node| node.id() != self.me && node.answers()).collect();
         let away = self.nodes.values().filter(|node| {
             node.id() != self.me && !node.answers() && node.status() != NodeStatus::Left
@@ -312,8 +313,8 @@ impl Membership {
 
     /// The nodes to which there is no connection and that have not left.
     pub fn away(&self) -> impl Iterator<Item = NodeId> {
-        let away = |node: &&Node| !node.is_linked() && node.status() != NodeStatus::Left;
-        self.nodes.values().filter(away).map(Node::id)
+        let away = |node: &&MemberState| !node.is_linked() && node.status() != NodeStatus::Left;
+        self.nodes.values().filter(away).map(MemberState::id)
     }
 
     /// The responsive neighbours that report a connection to `node`, nearest first.
@@ -334,22 +335,27 @@ impl Membership {
         &mut self,
         now: Time,
         id: NodeId,
-        out: &mut Vec<Change>,
-        change: impl FnOnce(&mut Node),
+        out: &mut Vec<MembershipChange>,
+        change: impl FnOnce(&mut MemberState),
     ) {
-        let known = self.nodes.get(&id).map(Node::status);
+        let known = self.nodes.get(&id).map(MemberState::status);
         if known.is_none() {
             self.make_room();
         }
-        let node = self.nodes.entry(id).or_insert_with(|| Node::new(id, now, false));
+        let node = self.nodes.entry(id).or_insert_with(|| MemberState::new(id, now, false));
         change(node);
         let to = node.settle(now, self.config);
         if known != Some(to) {
-            out.push(Change::NodeStatus { node: id, from: known, to });
+            out.push(MembershipChange::NodeStatus { node: id, from: known, to });
         }
     }
 
-    fn take_statement(&mut self, now: Time, statement: SignedStatement, out: &mut Vec<Change>) {
+    fn take_statement(
+        &mut self,
+        now: Time,
+        statement: SignedStatement,
+        out: &mut Vec<MembershipChange>,
+    ) {
         let (id, topic) = (statement.node, statement.topic.clone());
         let known = self.nodes.get(&id);
         // An outdated statement is not worth a signature check.
@@ -359,14 +365,14 @@ impl Membership {
         {
             return;
         }
-        let topics = known.map_or(0, Node::topics);
+        let topics = known.map_or(0, MemberState::topics);
         let is_new_topic = known.is_none_or(|node| node.signed_statement(&topic).is_none());
         let refused = if statement.body.len() > MAX_STATEMENT_BYTES || topic.len() > 64 {
             Some("it is too large")
         } else if is_new_topic && topics >= MAX_TOPICS {
             Some("that node has statements on too many topics")
         } else if topic == reach::TOPIC
-            && !statement.decode::<Report>().is_ok_and(|report| report.is_bounded())
+            && !statement.decode::<ReachReport>().is_ok_and(|report| report.is_bounded())
         {
             Some("it is not a valid reachability report")
         } else if !statement.is_genuine() {
@@ -375,11 +381,11 @@ impl Membership {
             None
         };
         if let Some(why) = refused {
-            out.push(Change::StatementRefused { named: id, why });
+            out.push(MembershipChange::StatementRefused { named: id, why });
             return;
         }
         self.learn(now, id, out, |node| node.take_statement(now, statement));
-        out.push(Change::SignedStatement { node: id, topic });
+        out.push(MembershipChange::SignedStatement { node: id, topic });
     }
 
     /// If too many nodes are known only from others, evicts the one that has been silent for
@@ -389,7 +395,7 @@ impl Membership {
         if self.nodes.len() < MAX_HINTED || hinted().count() < MAX_HINTED {
             return;
         }
-        let oldest = hinted().min_by_key(|node| (node.heard(), node.id())).map(Node::id);
+        let oldest = hinted().min_by_key(|node| (node.heard(), node.id())).map(MemberState::id);
         if let Some(oldest) = oldest {
             self.nodes.remove(&oldest);
         }
@@ -397,7 +403,7 @@ impl Membership {
 }
 
 /// The round trip to `node` through `near`, as far as both legs are known.
-fn way(near: &Node, node: NodeId) -> Option<(Duration, NodeId)> {
+fn way(near: &MemberState, node: NodeId) -> Option<(Duration, NodeId)> {
     let rest = near.report()?.direct(node)?;
     Some((near.round_trip().unwrap_or(Duration::MAX).saturating_add(rest), near.id()))
 }

@@ -2,8 +2,8 @@
 //! punching.
 //!
 //! The network (`wattle_mesh_net`) and the simulator drive this same machine. A driver passes in
-//! each event with its time, drains [`Node::poll_output`] after each input, and calls
-//! [`Node::handle_timeout`] no later than at [`Node::next_deadline`]. The machine queries [`Host`]
+//! each event with its time, drains [`MeshNode::poll_output`] after each input, and calls
+//! [`MeshNode::handle_timeout`] no later than at [`MeshNode::next_deadline`]. The machine queries [`Host`]
 //! for facts that only the driver knows.
 //!
 //! Its bounds are those of the state machines that it contains.
@@ -28,8 +28,8 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::Summary;
 use wattle_contracts::trust::UnixMillis;
 
-use super::membership::reach::Report;
-use super::membership::{Change, Membership};
+use super::membership::reach::ReachReport;
+use super::membership::{Membership, MembershipChange};
 use super::redial::Dial;
 use super::time::Time;
 use cells::RemoteCells;
@@ -90,14 +90,14 @@ pub enum Output<C> {
     },
     /// A peer of this node's cell has become usable: gossip with it at once.
     Greet(NodeId),
-    /// Sign this reachability report, hand it back ([`Node::handle_statement`]) and gossip it.
-    Publish(Report),
+    /// Sign this reachability report, hand it back ([`MeshNode::handle_statement`]) and gossip it.
+    Publish(ReachReport),
     /// Keep these nodes and addresses for the next start.
     Remember(Vec<(NodeId, Vec<String>)>),
     /// Sign this summary of the node's cell, and put it among the records.
     WriteSummary(Summary),
     /// A node's status or statements have changed.
-    Member(Change),
+    Member(MembershipChange),
     /// A cell's summary was rejected, because its writer is not in that cell.
     SummaryRefused {
         /// The cell.
@@ -105,7 +105,7 @@ pub enum Output<C> {
         /// The node that wrote it.
         writer: NodeId,
     },
-    /// The peers with which records are exchanged have changed ([`Node::record_peers`]).
+    /// The peers with which records are exchanged have changed ([`MeshNode::record_peers`]).
     RecordPeers,
     /// The view of the mesh may have changed: its nodes, their statements or the routes to them.
     Changed,
@@ -122,7 +122,7 @@ pub struct Route<C> {
 
 /// The state machine. `C` is the driver's id of a connection.
 #[derive(Debug)]
-pub struct Node<C> {
+pub struct MeshNode<C> {
     config: Config,
     out: VecDeque<Output<C>>,
     connections: Connections<C>,
@@ -138,7 +138,7 @@ pub struct Node<C> {
     has_changed: bool,
 }
 
-impl<C: Copy + Ord> Node<C> {
+impl<C: Copy + Ord> MeshNode<C> {
     /// A node that starts at `now`, with the peers that it has `remembered` from earlier runs.
     pub fn new(config: Config, now: Time, remembered: &[(NodeId, Vec<String>)]) -> Self {
         let known = remembered.iter().map(|(node, _)| *node);
@@ -189,12 +189,12 @@ impl<C: Copy + Ord> Node<C> {
         self.find_rendezvous(now, rng);
     }
 
-    /// Whether [`Node::poll_output`] has anything.
+    /// Whether [`MeshNode::poll_output`] has anything.
     pub fn has_output(&self) -> bool {
         self.has_changed || !self.out.is_empty()
     }
 
-    /// The next time at which [`Node::handle_timeout`] has work, unless an input arrives first.
+    /// The next time at which [`MeshNode::handle_timeout`] has work, unless an input arrives first.
     pub fn next_deadline(&self) -> Time {
         let others = self.cells.wake_at().min(self.hole_punching.wake_at());
         let own = self.dialling.wake_at().min(self.liveness.wake_at());

@@ -52,7 +52,7 @@ pub use self::handling::{Conditions, Handling, Next};
 pub use self::inbox::Inbox;
 pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::queue::Queue;
-pub use self::reach::{Candidate, Reach, by_preference};
+pub use self::reach::{DeliveryCandidate, Reach, by_preference};
 pub use self::refused::{Refused, check_delivery, is_from_publisher, is_passed_on};
 use self::space::Space;
 pub use self::space::{Full, is_within_share};
@@ -159,7 +159,7 @@ pub enum Settled {
 
 /// The result of a [`Sending`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum SendOutcome {
     /// The node answered.
     Answered(DeliveryReply),
     /// There was no response, for this reason, so the result is unknown.
@@ -289,7 +289,7 @@ impl Outbox {
         &mut self,
         now: Time,
         sending: &Sending,
-        outcome: Outcome,
+        outcome: SendOutcome,
         random: &mut impl Rng,
         actions: &mut Vec<Action>,
     ) {

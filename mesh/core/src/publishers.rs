@@ -18,7 +18,7 @@ pub struct Publishers {
 /// Why a publisher's component may not run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Refusal {
+pub enum PublisherRefusal {
     /// No record says that it is trusted.
     #[error("{0} is not trusted")]
     Unknown(PublisherKey),
@@ -51,13 +51,13 @@ impl Publishers {
         own: &[PublisherKey],
         key: PublisherKey,
         component: &SignedComponent<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PublisherRefusal> {
         match self.known.get(&key) {
             _ if own.contains(&key) => {}
-            None => return Err(Refusal::Unknown(key)),
-            Some((publisher, _)) => publisher
-                .may_sign(component)
-                .map_err(|rule| Refusal::Rule { name: publisher.name.to_string(), rule })?,
+            None => return Err(PublisherRefusal::Unknown(key)),
+            Some((publisher, _)) => publisher.may_sign(component).map_err(|rule| {
+                PublisherRefusal::Rule { name: publisher.name.to_string(), rule }
+            })?,
         }
         let reserved = |key: &PublisherKey| {
             self.known.get(key).is_some_and(|(publisher, _)| publisher.reserves(component))
@@ -66,7 +66,7 @@ impl Publishers {
             return Ok(());
         }
         match self.known.keys().find(|other| reserved(other)).and_then(|key| self.known.get(key)) {
-            Some((other, _)) => Err(Refusal::Reserved(other.name.to_string())),
+            Some((other, _)) => Err(PublisherRefusal::Reserved(other.name.to_string())),
             None => Ok(()),
         }
     }
@@ -109,7 +109,12 @@ mod tests {
         }
     }
 
-    fn check(all: &[(u8, Publisher)], own: &[u8], by: u8, app: &str) -> Result<(), Refusal> {
+    fn check(
+        all: &[(u8, Publisher)],
+        own: &[u8],
+        by: u8,
+        app: &str,
+    ) -> Result<(), PublisherRefusal> {
         let records = all.iter().map(|(byte, publisher)| (key(*byte), publisher, AT));
         let id: ComponentId = format!("{app}/desk").parse().unwrap();
         let component = SignedComponent { id: &id, digest: Digest::of(b""), contracts: None };
@@ -122,12 +127,12 @@ mod tests {
         let all = [(1, publisher(&["store"], true)), (2, publisher(&[], false))];
         check(&all, &[], 1, "store").unwrap();
         check(&all, &[], 2, "shop").unwrap();
-        assert!(matches!(check(&all, &[], 1, "shop"), Err(Refusal::Rule { .. })));
-        assert!(matches!(check(&all, &[], 2, "store"), Err(Refusal::Reserved(_))));
-        assert!(matches!(check(&all, &[], 3, "shop"), Err(Refusal::Unknown(_))));
+        assert!(matches!(check(&all, &[], 1, "shop"), Err(PublisherRefusal::Rule { .. })));
+        assert!(matches!(check(&all, &[], 2, "store"), Err(PublisherRefusal::Reserved(_))));
+        assert!(matches!(check(&all, &[], 3, "shop"), Err(PublisherRefusal::Unknown(_))));
         // A locally trusted publisher may sign everything else.
         check(&all, &[3], 3, "shop").unwrap();
-        assert!(matches!(check(&all, &[3], 3, "store"), Err(Refusal::Reserved(_))));
+        assert!(matches!(check(&all, &[3], 3, "store"), Err(PublisherRefusal::Reserved(_))));
         check(&[], &[3], 3, "store").unwrap();
     }
 

@@ -59,7 +59,7 @@ mod set;
 mod tests;
 
 pub use limits::Limits;
-pub use output::{Output, Refusal, Stored, Write};
+pub use output::{Output, RecordRefusal, Stored, Write};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -257,16 +257,16 @@ impl Records {
         record: Record,
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RecordRefusal> {
         if let Some(known) = self.set.version(&record.key)
             && known >= record.version
         {
-            return Err(Refusal::Older { key: record.key, known });
+            return Err(RecordRefusal::Older { key: record.key, known });
         }
         // The caller is told that the record is refused, so it must not be held back and take
         // effect unexpectedly later.
         if let Err(why) = self.check_date(wall, &record) {
-            return Err(Refusal::TooFarAhead { key: record.key, why });
+            return Err(RecordRefusal::TooFarAhead { key: record.key, why });
         }
         let news = self.accept((now, wall), record, out)?;
         self.spread(now, &news, None, rng, out);

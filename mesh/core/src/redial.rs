@@ -1,7 +1,7 @@
 //! Decides which nodes to dial, at which addresses and when. This loop forms a mesh, and heals it
 //! after a partition.
 //!
-//! Hints come from many sources, and are ranked by trustworthiness ([`Source`]). A node that was
+//! Hints come from many sources, and are ranked by trustworthiness ([`HintSource`]). A node that was
 //! ever admitted is never forgotten or given up, because a mesh that gives up on dead nodes stays
 //! partitioned. Attempts on one target back off exponentially with jitter (the "equal jitter" of
 //! Brooker, "Exponential Backoff and Jitter", 2015) up to [`Config::slowest`]. First-hand evidence
@@ -23,9 +23,9 @@ mod dial_slots;
 mod peer_exchange;
 mod target;
 
-pub use connection::{Connection, by_preference, superfluous, which_stays};
+pub use connection::{DuplicateConnection, by_preference, superfluous, which_stays};
 pub use peer_exchange::{MAX_HINTS, PeerExchange, PeerExchangeRound, hints_for};
-pub use target::{Source, Target};
+pub use target::{DialTarget, HintSource};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl Default for Config {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dial {
     /// The target to dial.
-    pub target: Target,
+    pub target: DialTarget,
     /// Its addresses, the most promising first.
     pub addresses: Vec<String>,
 }
@@ -103,9 +103,9 @@ pub struct Dial {
 pub struct Redial {
     me: NodeId,
     config: Config,
-    targets: BTreeMap<Target, Entry>,
+    targets: BTreeMap<DialTarget, Entry>,
     /// Attempts under way.
-    dialling: BTreeSet<Target>,
+    dialling: BTreeSet<DialTarget>,
     linked: BTreeSet<NodeId>,
     /// Nodes that are not dialled.
     resting: Arc<BTreeSet<NodeId>>,
@@ -149,7 +149,7 @@ impl Redial {
 
     /// A connection to `node` is needed now: it is dialled at once, unless that has just failed.
     pub fn need(&mut self, now: Time, node: NodeId) {
-        if let Some(entry) = self.targets.get_mut(&Target::Node(node)) {
+        if let Some(entry) = self.targets.get_mut(&DialTarget::Node(node)) {
             entry.need(now);
         }
     }
@@ -158,11 +158,11 @@ impl Redial {
     pub fn hint(
         &mut self,
         now: Time,
-        target: Target,
+        target: DialTarget,
         addresses: impl IntoIterator<Item = String>,
-        source: Source,
+        source: HintSource,
     ) -> bool {
-        if target == Target::Node(self.me) {
+        if target == DialTarget::Node(self.me) {
             return false;
         }
         let known = self.targets.get(&target);
@@ -171,14 +171,14 @@ impl Redial {
             return false;
         }
         let first = match &target {
-            Target::Node(node) if source.is_mutual() && *node < self.me => {
+            DialTarget::Node(node) if source.is_mutual() && *node < self.me => {
                 now.plus(self.config.courtesy)
             }
             _ => now,
         };
         let own = match &target {
-            Target::Address(address) => Some(address.clone()),
-            Target::Node(_) => None,
+            DialTarget::Address(address) => Some(address.clone()),
+            DialTarget::Node(_) => None,
         };
         let entry = self.targets.entry(target).or_insert_with(|| Entry::new(first, source, now));
         entry.hinted(now, source);
@@ -196,9 +196,9 @@ impl Redial {
     /// node dialled.
     pub fn connected(&mut self, now: Time, node: NodeId, address: Option<String>) {
         self.linked.insert(node);
-        self.dialling.remove(&Target::Node(node));
-        let fresh = || Entry::new(now, Source::InboundHandshake, now);
-        let entry = self.targets.entry(Target::Node(node)).or_insert_with(fresh);
+        self.dialling.remove(&DialTarget::Node(node));
+        let fresh = || Entry::new(now, HintSource::InboundHandshake, now);
+        let entry = self.targets.entry(DialTarget::Node(node)).or_insert_with(fresh);
         if let Some(lost) = entry.lost_and_failing() {
             self.back.insert(lost);
         }
@@ -207,13 +207,13 @@ impl Redial {
 
     /// An attempt on an address of unknown owner led to `node`, which may be this one.
     pub fn answered(&mut self, now: Time, address: &str, node: NodeId) {
-        let target = Target::Address(address.to_string());
+        let target = DialTarget::Address(address.to_string());
         self.dialling.remove(&target);
         if let Some(entry) = self.targets.get_mut(&target) {
             entry.answered_by(node);
         }
         if node != self.me {
-            self.hint(now, Target::Node(node), [address.to_string()], Source::Flag);
+            self.hint(now, DialTarget::Node(node), [address.to_string()], HintSource::Flag);
         }
     }
 
@@ -221,7 +221,7 @@ impl Redial {
     pub fn disconnected(&mut self, now: Time, node: NodeId, rng: &mut impl Rng) {
         self.linked.remove(&node);
         let led_here = |entry: &&mut Entry| entry.led_to() == Some(node);
-        if let Some(entry) = self.targets.get_mut(&Target::Node(node)) {
+        if let Some(entry) = self.targets.get_mut(&DialTarget::Node(node)) {
             entry.lost(now);
             entry.reset(now.plus(jittered(self.config.first, rng)));
         }
@@ -231,7 +231,7 @@ impl Redial {
     }
 
     /// An attempt failed: no node answered, or another one, or this one was not admitted.
-    pub fn failed(&mut self, now: Time, target: &Target, rng: &mut impl Rng) {
+    pub fn failed(&mut self, now: Time, target: &DialTarget, rng: &mut impl Rng) {
         self.dialling.remove(target);
         if let Some(entry) = self.targets.get_mut(target) {
             entry.failed(now, self.config, rng);
@@ -239,7 +239,7 @@ impl Redial {
     }
 
     /// Whether an attempt on `target` is under way.
-    pub fn is_dialling(&self, target: &Target) -> bool {
+    pub fn is_dialling(&self, target: &DialTarget) -> bool {
         self.dialling.contains(target)
     }
 
@@ -248,7 +248,7 @@ impl Redial {
     pub fn due(&mut self, now: Time, rng: &mut impl Rng) -> Vec<Dial> {
         self.expire(now, rng);
         self.retry_lost_together(now, rng);
-        let mut due: Vec<(Time, Source, Target, bool)> = self
+        let mut due: Vec<(Time, HintSource, DialTarget, bool)> = self
             .targets
             .iter()
             .filter(|(target, entry)| entry.next() <= now && self.is_wanted(target, entry))
@@ -296,7 +296,7 @@ impl Redial {
     }
 
     /// The nodes that were ever admitted, with their addresses, the most promising first: what
-    /// the driver stores, and hints as [`Source::Remembered`] after a restart.
+    /// the driver stores, and hints as [`HintSource::Remembered`] after a restart.
     pub fn to_remember(&self) -> impl Iterator<Item = (NodeId, Vec<String>)> + '_ {
         self.learned(Time::ZERO)
     }
@@ -304,7 +304,7 @@ impl Redial {
     /// The nodes of [`Redial::to_remember`] about which something was learned at `since` or later.
     pub fn learned(&self, since: Time) -> impl Iterator<Item = (NodeId, Vec<String>)> + '_ {
         self.targets.iter().filter_map(move |(target, entry)| match target {
-            Target::Node(node) if entry.was_admitted() && entry.learned() >= since => {
+            DialTarget::Node(node) if entry.was_admitted() && entry.learned() >= since => {
                 Some((*node, entry.addresses()))
             }
             _ => None,
@@ -314,24 +314,24 @@ impl Redial {
     /// The node of [`Redial::to_remember`] that is reached at `address`, as far as that is known.
     pub fn node_at(&self, address: &str) -> Option<NodeId> {
         self.targets.iter().find_map(|(target, entry)| match target {
-            Target::Node(node) if entry.was_admitted() && entry.knows(address) => Some(*node),
+            DialTarget::Node(node) if entry.was_admitted() && entry.knows(address) => Some(*node),
             _ => None,
         })
     }
 
     /// The addresses known for `node`, the most promising first.
     pub fn addresses(&self, node: NodeId) -> Vec<String> {
-        self.targets.get(&Target::Node(node)).map(Entry::addresses).unwrap_or_default()
+        self.targets.get(&DialTarget::Node(node)).map(Entry::addresses).unwrap_or_default()
     }
 
     /// Whether all of these addresses are known for `node`.
     pub fn knows(&self, node: NodeId, addresses: &[String]) -> bool {
-        let entry = self.targets.get(&Target::Node(node));
+        let entry = self.targets.get(&DialTarget::Node(node));
         addresses.iter().all(|address| entry.is_some_and(|entry| entry.knows(address)))
     }
 
     /// The source from which `target` was first learned.
-    pub fn found_by(&self, target: &Target) -> Option<Source> {
+    pub fn found_by(&self, target: &DialTarget) -> Option<HintSource> {
         self.targets.get(target).map(Entry::found_by)
     }
 
@@ -341,25 +341,26 @@ impl Redial {
     }
 
     fn dial_slots(&self) -> DialSlots {
-        let is_trusted =
-            |target: &&Target| self.targets.get(*target).is_some_and(|entry| entry.is_trusted());
+        let is_trusted = |target: &&DialTarget| {
+            self.targets.get(*target).is_some_and(|entry| entry.is_trusted())
+        };
         let sure = self.dialling.iter().filter(is_trusted).count();
         DialSlots { all: self.at_once, sure, hints: self.dialling.len() - sure }
     }
 
-    fn is_linked(&self, target: &Target, entry: &Entry) -> bool {
+    fn is_linked(&self, target: &DialTarget, entry: &Entry) -> bool {
         match target {
-            Target::Node(node) => self.linked.contains(node),
-            Target::Address(_) => {
+            DialTarget::Node(node) => self.linked.contains(node),
+            DialTarget::Address(_) => {
                 entry.led_to().is_some_and(|node| node == self.me || self.linked.contains(&node))
             }
         }
     }
 
-    fn is_wanted(&self, target: &Target, entry: &Entry) -> bool {
+    fn is_wanted(&self, target: &DialTarget, entry: &Entry) -> bool {
         let leads_to = match target {
-            Target::Node(node) => Some(*node),
-            Target::Address(_) => entry.led_to(),
+            DialTarget::Node(node) => Some(*node),
+            DialTarget::Address(_) => entry.led_to(),
         };
         !leads_to.is_some_and(|node| self.resting.contains(&node))
             && !self.is_linked(target, entry)
@@ -380,7 +381,7 @@ impl Redial {
             back.iter().any(near)
         };
         for (target, entry) in &mut self.targets {
-            let Target::Node(node) = target else { continue };
+            let DialTarget::Node(node) = target else { continue };
             if self.linked.contains(node) || !entry.lost_and_failing().is_some_and(together) {
                 continue;
             }
@@ -394,10 +395,10 @@ impl Redial {
     /// Fails the attempts that have timed out.
     fn expire(&mut self, now: Time, rng: &mut impl Rng) {
         let timeout = self.config.timeout;
-        let silent = |target: &&Target| {
+        let silent = |target: &&DialTarget| {
             self.targets.get(*target).is_none_or(|entry| entry.begun().plus(timeout) <= now)
         };
-        let silent: Vec<Target> = self.dialling.iter().filter(silent).cloned().collect();
+        let silent: Vec<DialTarget> = self.dialling.iter().filter(silent).cloned().collect();
         for target in silent {
             self.failed(now, &target, rng);
         }
@@ -405,14 +406,14 @@ impl Redial {
 
     /// Whether there is room for another target that was never admitted. If there are too many, the
     /// least trustworthy eighth is evicted, unless all rank above the newcomer.
-    fn has_room_for(&mut self, newcomer: Source) -> bool {
+    fn has_room_for(&mut self, newcomer: HintSource) -> bool {
         let hinted = |entry: &Entry| !entry.was_admitted();
         if self.targets.len() < MAX_HINTED
             || self.targets.values().filter(|entry| hinted(entry)).count() < MAX_HINTED
         {
             return true;
         }
-        let mut may_go: Vec<(Source, Time, Target)> = self
+        let mut may_go: Vec<(HintSource, Time, DialTarget)> = self
             .targets
             .iter()
             .filter(|(_, entry)| hinted(entry) && entry.source() >= newcomer)

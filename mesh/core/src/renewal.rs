@@ -35,7 +35,7 @@ const MAX_STAGGERED_RENEWERS: u32 = 5;
 
 /// A member whose certificate expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Member {
+pub struct ExpiringMember {
     /// The node.
     pub node: NodeId,
     /// The validity period of its certificate.
@@ -62,13 +62,13 @@ impl Renewals {
         now: UnixMillis,
         delegation: &DelegationBody,
         renewers: &BTreeSet<NodeId>,
-        members: impl IntoIterator<Item = Member>,
+        members: impl IntoIterator<Item = ExpiringMember>,
     ) -> Vec<NodeId> {
         self.given.retain(|_, at| now.0.abs_diff(at.0) < millis(RETRY_INTERVAL));
         if now < delegation.issued || now > delegation.expires {
             return Vec::new();
         }
-        let is_due = |member: &Member| {
+        let is_due = |member: &ExpiringMember| {
             let part = last_part(member.validity, delegation.certificate_lifetime);
             let turn = turn(self.me, member.node, renewers);
             let from = member
@@ -82,7 +82,7 @@ impl Renewals {
                 self.given.get(&member.node).is_some_and(|at| now.0.abs_diff(at.0) < pause);
             now.0 >= from && now <= until && !is_given
         };
-        let mut due: Vec<Member> = members.into_iter().filter(is_due).collect();
+        let mut due: Vec<ExpiringMember> = members.into_iter().filter(is_due).collect();
         due.sort_by_key(|member| (member.validity.until, member.node));
         due.truncate(MAX_AT_ONCE);
         self.given.extend(due.iter().map(|member| (member.node, now)));

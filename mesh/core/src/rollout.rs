@@ -33,7 +33,7 @@ use wattle_contracts::trust::UnixMillis;
 use super::time::Time;
 use in_force::Step;
 pub use in_force::{InForce, StartupCheck, before, needs_trial, on_trial};
-pub use outcome::{LATE_AFTER, Outcome, Progress, in_words};
+pub use outcome::{LATE_AFTER, Outcome, RolloutProgress, in_words};
 pub use probe::{ProbeError, ProbeRequest, StartupProbe};
 pub use trial::replicas_on_trial;
 use trial::{FinalProbe, Placed, Trial};
@@ -217,8 +217,8 @@ impl Rollouts {
         &self,
         app: &App,
         placed: impl Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
-    ) -> Progress {
-        let Some(update) = app.update.as_deref() else { return Progress::default() };
+    ) -> RolloutProgress {
+        let Some(update) = app.update.as_deref() else { return RolloutProgress::default() };
         let mut nodes: BTreeMap<NodeId, bool> = BTreeMap::new();
         let mut unplaced = 0;
         for Placed { name, nodes: all, .. } in Placed::all(app, update, placed) {
@@ -229,7 +229,7 @@ impl Rollouts {
             }
         }
         let proven = nodes.values().filter(|is_proven| **is_proven).count();
-        Progress { proven, nodes: nodes.len(), unplaced }
+        RolloutProgress { proven, nodes: nodes.len(), unplaced }
     }
 
     /// Does the work that is due. Call it whenever something has changed, and no later than at

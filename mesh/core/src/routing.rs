@@ -68,7 +68,7 @@ pub const MAX_PEERS: usize = 4096;
 /// Another node that could serve a call. A node that is draining, or is reachable neither directly
 /// nor through a relay, is not a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Candidate {
+pub struct RouteCandidate {
     /// The node.
     pub node: NodeId,
     /// The round trip to it, where it has been measured.
@@ -127,7 +127,7 @@ impl Router {
     pub fn pick(
         &mut self,
         now: Time,
-        candidates: &[Candidate],
+        candidates: &[RouteCandidate],
         random: &mut impl Rng,
     ) -> Option<NodeId> {
         let Some(reach) = self.reach(now, candidates) else {
@@ -135,7 +135,7 @@ impl Router {
             return first.map(|candidate| candidate.node);
         };
         let near = || {
-            let is_near = |c: &&Candidate| !self.is_open(now, c.node) && distance(c) <= reach;
+            let is_near = |c: &&RouteCandidate| !self.is_open(now, c.node) && distance(c) <= reach;
             candidates.iter().filter(is_near)
         };
         if let Some(due) = near().find(|c| self.breaker(now, c.node) == BreakerState::HalfOpen) {
@@ -215,7 +215,7 @@ impl Router {
     }
 
     /// The longest round trip at which a candidate counts as near; `None` if every breaker is open.
-    fn reach(&self, now: Time, candidates: &[Candidate]) -> Option<Duration> {
+    fn reach(&self, now: Time, candidates: &[RouteCandidate]) -> Option<Duration> {
         let asked = candidates.iter().filter(|candidate| !self.is_open(now, candidate.node));
         let nearest = asked.map(distance).min()?;
         let half_more = nearest.saturating_add(nearest / 2);
@@ -233,7 +233,7 @@ impl Router {
         }
     }
 
-    fn load(&self, candidate: &Candidate) -> u32 {
+    fn load(&self, candidate: &RouteCandidate) -> u32 {
         candidate.busy.saturating_add(self.under_way(candidate.node))
     }
 
@@ -292,7 +292,7 @@ impl Breaker {
     }
 }
 
-fn distance(candidate: &Candidate) -> Duration {
+fn distance(candidate: &RouteCandidate) -> Duration {
     let detour = if candidate.detour { DETOUR_PENALTY } else { Duration::ZERO };
     candidate.rtt.unwrap_or(Duration::MAX).saturating_add(detour)
 }

@@ -24,7 +24,7 @@ use super::time::Time;
 
 /// The known state of a component on a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct ReplicaReport {
     /// Whether it runs there.
     pub is_running: bool,
     /// Whether it is assigned there and fails to start.
@@ -64,14 +64,14 @@ impl Scaling {
         now: Time,
         apps: impl Iterator<Item = &'a App>,
         candidates: &[Candidate<'_>],
-        report: impl Fn(&ComponentId, NodeId) -> Report,
+        report: impl Fn(&ComponentId, NodeId) -> ReplicaReport,
     ) {
         let mut before = std::mem::take(&mut self.components);
         for app in apps {
             for (name, spec) in &app.components {
                 let Some(range) = &spec.range else { continue };
                 let component = ComponentId::new(app.name.clone(), name.clone());
-                let reports: Vec<Report> =
+                let reports: Vec<ReplicaReport> =
                     candidates.iter().map(|candidate| report(&component, candidate.node)).collect();
                 let mut needed = needed(range, &reports);
                 let known = before.remove(&component);
@@ -158,9 +158,9 @@ impl Scaled {
 }
 
 /// The replicas that the reported load needs.
-fn needed(range: &ReplicaRange, reports: &[Report]) -> u32 {
+fn needed(range: &ReplicaRange, reports: &[ReplicaReport]) -> u32 {
     let target = u64::from(range.target_percent.max(1));
-    let load = |report: &Report| match (report.busy_percent, report.is_running) {
+    let load = |report: &ReplicaReport| match (report.busy_percent, report.is_running) {
         (Some(percent), _) => u64::from(percent),
         // A replica without a reported load is assumed to be at its target, so it needs exactly
         // itself.

@@ -29,12 +29,12 @@ pub struct Runs {
     /// The artifacts that it holds, and others may fetch.
     pub artifacts: Vec<Digest>,
     /// The components that it should run but can't.
-    pub failing: BTreeMap<ComponentId, Failure>,
+    pub failing: BTreeMap<ComponentId, StartFailure>,
 }
 
 /// A failure to run a component.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Failure {
+pub struct StartFailure {
     /// The declaration that was tried.
     pub declaration: Declaration,
     /// The reason, for the operator.

@@ -14,13 +14,13 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::NodeCertificate;
 use wattle_mesh_core::records::Write;
 use wattle_mesh_net::{
-    ArtifactSource, BodyStream, HostDirectory, Loaded, Mesh, MeshConfig, RecordStore, Reply,
-    Service, StoreError, WallClock,
+    ArtifactSource, BodyStream, HostDirectory, LoadedRecords, Mesh, MeshConfig, PeerService,
+    RecordStore, Reply, StoreError, WallClock,
 };
 
 struct Echo;
 
-impl Service for Echo {
+impl PeerService for Echo {
     fn call(
         &self,
         _: NodeId,
@@ -41,8 +41,8 @@ impl Service for Echo {
 struct Memory;
 
 impl RecordStore for Memory {
-    fn load(&self) -> Result<Loaded, StoreError> {
-        Ok(Loaded::default())
+    fn load(&self) -> Result<LoadedRecords, StoreError> {
+        Ok(LoadedRecords::default())
     }
 
     fn persist(&self, _: &[Write]) -> Result<(), StoreError> {

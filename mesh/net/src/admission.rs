@@ -22,10 +22,10 @@ use wattle_contracts::id::{CellName, MeshId, NodeId};
 use wattle_contracts::trust::NodeCertificateError;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_contracts::wire::{self, AdmissionMessage, Hello, NEWEST, WireError};
-use wattle_mesh_core::admission::{Admission, HandshakeError, Role, Step};
+use wattle_mesh_core::admission::{Admission, ConnectionSide, HandshakeError, Step};
 use wattle_mesh_core::rights::NotAMember;
 
-use super::audit::Audit;
+use super::audit::AuditSink;
 use super::cell_directory::CellDirectory;
 use super::config::WallClock;
 use super::discovery::node_of;
@@ -60,7 +60,7 @@ pub(super) struct AdmissionHandler {
     pub(super) clock: WallClock,
     pub(super) timeout: Duration,
     pub(super) metrics: Arc<Metrics>,
-    pub(super) audit: Arc<dyn Audit>,
+    pub(super) audit: Arc<dyn AuditSink>,
     /// The peers that refuse this node.
     pub(super) refusals: Arc<Refusals>,
     /// Peers whose refusal was logged recently.
@@ -118,13 +118,13 @@ impl AdmissionHandler {
         M::Substream: Unpin,
     {
         let (role, dialled) = match &point {
-            ConnectedPoint::Dialer { address, .. } => (Role::Dialler, Some(address)),
-            ConnectedPoint::Listener { .. } => (Role::Listener, None),
+            ConnectedPoint::Dialer { address, .. } => (ConnectionSide::Dialler, Some(address)),
+            ConnectedPoint::Listener { .. } => (ConnectionSide::Listener, None),
         };
         let admission = async {
             let stream = match role {
-                Role::Dialler => poll_fn(|cx| connection.poll_outbound_unpin(cx)).await,
-                Role::Listener => poll_fn(|cx| connection.poll_inbound_unpin(cx)).await,
+                ConnectionSide::Dialler => poll_fn(|cx| connection.poll_outbound_unpin(cx)).await,
+                ConnectionSide::Listener => poll_fn(|cx| connection.poll_inbound_unpin(cx)).await,
             };
             let why = |error: M::Error| AdmissionError::BrokeOff { peer, why: error.to_string() };
             let mut stream = stream.map_err(why)?;
@@ -173,7 +173,7 @@ impl AdmissionHandler {
     async fn run_handshake<S>(
         &self,
         peer: PeerId,
-        role: Role,
+        role: ConnectionSide,
         stream: &mut S,
         is_good: &AtomicBool,
     ) -> Result<(), AdmissionError>

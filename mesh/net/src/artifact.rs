@@ -23,7 +23,7 @@ use wattle_contracts::id::{Digest, NodeId};
 use super::driver::Command;
 use super::error::FetchError;
 use super::metrics::Metrics;
-use super::service::{ArtifactSource, Service};
+use super::service::{ArtifactSource, PeerService};
 use super::streams::{Opened, StreamError};
 pub(super) use forwarding::ArtifactForwarder;
 
@@ -169,7 +169,7 @@ async fn read_request(stream: &mut Stream) -> io::Result<(Digest, NodeId)> {
 pub(super) async fn serve(
     peer: NodeId,
     mut stream: Stream,
-    service: Arc<dyn Service>,
+    service: Arc<dyn PeerService>,
     artifact_forwarder: ArtifactForwarder,
 ) {
     let served = async {

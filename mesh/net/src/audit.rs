@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use wattle_contracts::audit::AuditEvent;
 
 /// Receives audit events. Must not block, because it is called from the network tasks.
-pub trait Audit: Debug + Send + Sync {
+pub trait AuditSink: Debug + Send + Sync {
     /// Records an event.
     fn note(&self, event: AuditEvent);
 }
@@ -14,6 +14,6 @@ pub trait Audit: Debug + Send + Sync {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoAudit;
 
-impl Audit for NoAudit {
+impl AuditSink for NoAudit {
     fn note(&self, _: AuditEvent) {}
 }

@@ -10,7 +10,7 @@ use wattle_contracts::id::{CellName, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 
-use super::audit::{Audit, NoAudit};
+use super::audit::{AuditSink, NoAudit};
 use super::discovery::JoinTarget;
 use super::error::MeshError;
 use super::quic::multiaddr;
@@ -48,7 +48,7 @@ pub struct MeshConfig {
     /// in a row. `None` uses the mesh's own runtime.
     pub work: Option<Handle>,
     /// The audit log for admissions, refusals and changes.
-    pub audit: Arc<dyn Audit>,
+    pub audit: Arc<dyn AuditSink>,
 }
 
 impl MeshConfig {

@@ -1,5 +1,5 @@
 //! The task that owns the swarm. It performs the I/O and runs the timers of the node's state
-//! machine ([`Node`]).
+//! machine ([`MeshNode`]).
 
 mod clocks;
 mod connections;
@@ -26,16 +26,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use wattle_contracts::control::PeerHint;
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::cells::Plan;
+use wattle_mesh_core::cells::CellPlan;
 use wattle_mesh_core::clock::WrongClock;
-use wattle_mesh_core::node::Node;
-use wattle_mesh_core::redial::Target;
+use wattle_mesh_core::node::MeshNode;
+use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::versions::Versions;
 
 use super::artifact::ArtifactForwarder;
 use super::behaviour::Behaviour;
-use super::calls::{Link, LinkConfig};
+use super::calls::{LinkConfig, PeerLink};
 use super::cell_directory::CellDirectory;
 use super::config::MeshConfig;
 use super::control::{Inbound, PeerMessage};
@@ -44,7 +44,7 @@ use super::gossip::{GossipCommand, GossipUpdate, PublishedStatement, StatementPu
 use super::member_registry::MemberRegistry;
 use super::metrics::Metrics;
 use super::peers::Peers;
-use super::records::{Put, Records};
+use super::records::{Put, RecordSnapshot};
 use super::statement::{AboutStatement, Topic};
 use super::streams::{Opened, StreamError};
 use super::view::View;
@@ -65,7 +65,7 @@ pub(super) enum Command {
     /// Publish a statement of this node.
     Publish(Box<PublishedStatement>),
     /// Accept and make no more connections, and return the links of all open ones.
-    Drain(oneshot::Sender<BTreeMap<ConnectionId, Arc<Link>>>),
+    Drain(oneshot::Sender<BTreeMap<ConnectionId, Arc<PeerLink>>>),
     /// Close everything, and report completion.
     Stop(oneshot::Sender<()>),
 }
@@ -75,7 +75,7 @@ pub(super) struct Driver {
     config: MeshConfig,
     node: NodeId,
     /// The state machine, which makes all decisions.
-    machine: Node<ConnectionId>,
+    machine: MeshNode<ConnectionId>,
     swarm: Swarm<Behaviour>,
     started: Instant,
     rng: SmallRng,
@@ -98,7 +98,7 @@ pub(super) struct Driver {
     is_view_stale: bool,
     shown: Shown,
     /// The cell plan that was logged last.
-    logged_plan: Plan,
+    logged_plan: CellPlan,
     /// The known peers, for the task that saves them.
     remember: watch::Sender<Vec<(NodeId, Vec<Multiaddr>)>>,
     /// Whether the node has stopped accepting and making connections.
@@ -107,7 +107,7 @@ pub(super) struct Driver {
     ticked: Time,
     cell_directory: Arc<CellDirectory>,
     /// The records, and the channel for new ones. Set once the record replicator has started.
-    records: Option<watch::Receiver<Arc<Records>>>,
+    records: Option<watch::Receiver<Arc<RecordSnapshot>>>,
     puts: Option<mpsc::Sender<Put>>,
     registry: Arc<MemberRegistry>,
     eviction: EvictionState,
@@ -205,7 +205,7 @@ impl Driver {
         if node == self.node {
             return self.on_own_key_found(now);
         }
-        self.machine.add_hint(now, Target::Node(node), texts(&addresses), source);
+        self.machine.add_hint(now, DialTarget::Node(node), texts(&addresses), source);
         self.machine.dial_due(now, &mut self.rng);
     }
 

@@ -41,7 +41,7 @@ use super::statement::Topic;
 pub use encoding::{chitchat_config, is_urgent, node_of, parse, synthetic, text_of};
 pub use error::GossipError;
 pub use filter::GossipFilter;
-pub use reader::{GossipChanges, Reader};
+pub use reader::{GossipChanges, GossipReader};
 use sequence_file::SequenceFile;
 pub use sequence_file::skip_statement_numbers;
 use transport::Carrier;
@@ -255,7 +255,7 @@ impl Gossip {
     async fn round(&mut self, chitchat: &ChitchatHandle) -> End {
         let mut tick = tokio::time::interval(self.interval);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut reader = Reader::default();
+        let mut reader = GossipReader::default();
         let begun = Instant::now();
         loop {
             let ended = chitchat.termination_watcher();

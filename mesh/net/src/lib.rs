@@ -1,7 +1,7 @@
 //! The mesh's network driver: a libp2p swarm over QUIC, and the tasks around it.
 //!
 //! The layers above use a [`Mesh`] to call other nodes, publish this node's state, write records,
-//! and watch the other nodes. They supply a [`Service`], which handles calls, and a
+//! and watch the other nodes. They supply a [`PeerService`], which handles calls, and a
 //! [`RecordStore`], which persists records.
 //!
 //! Decisions are left to the state machines of [`wattle_mesh_core`] wherever possible. Every queue,
@@ -39,7 +39,7 @@ mod versions;
 mod view;
 
 pub use artifact::Artifact;
-pub use audit::{Audit, NoAudit};
+pub use audit::{AuditSink, NoAudit};
 pub use body::{BodySender, BodyStream};
 pub use config::{HostDirectory, Limits, MeshConfig, Timing, WallClock};
 pub use discovery::{AddressError, JoinTarget};
@@ -47,14 +47,14 @@ pub use error::{FetchError, MeshError, PutError, SayError, StoreError};
 pub use libp2p::Multiaddr;
 pub use mesh::Mesh;
 pub use messages::{
-    KeptMessage, Message, MessageCounts, MessageHandler, MessageStore, Messenger, NotTaken,
-    PublishError, StoredMessages,
+    DeliveredMessage, KeptMessage, MeshPublishError, MessageCounts, MessageHandler, MessageStore,
+    Messenger, NotTaken, StoredMessages,
 };
 pub use metrics::{MetricsSnapshot, OutcomesSnapshot};
 pub use rate_limiter::rate_limit_prefix;
-pub use records::Records;
-pub use refusals::Refusal;
-pub use service::{ArtifactSource, Loaded, RecordStore, Reply, Service};
-pub use statement::{About, AboutStatement, ComponentLoad, Declaration, Failure, Load, Runs};
+pub use records::RecordSnapshot;
+pub use refusals::AdmissionRefusal;
+pub use service::{ArtifactSource, LoadedRecords, PeerService, RecordStore, Reply};
+pub use statement::{About, AboutStatement, ComponentLoad, Declaration, Load, Runs, StartFailure};
 pub use versions::oldest_known_version;
-pub use view::{FoundBy, NodeStatus, NodeView, Report, Seen, View};
+pub use view::{FoundBy, NodeStatus, NodeView, ReachReport, Seen, View};

@@ -30,10 +30,10 @@ use super::gossip::StatementPublisher;
 use super::member_registry::MemberRegistry;
 use super::metrics::{Metrics, MetricsSnapshot};
 use super::peers::{PeerRoute, Peers};
-use super::records::{Put, Records};
-use super::refusals::{Refusal, Refusals};
+use super::records::{Put, RecordSnapshot};
+use super::refusals::{AdmissionRefusal, Refusals};
 use super::relay::Relays;
-use super::service::{RecordStore, Reply, Service};
+use super::service::{PeerService, RecordStore, Reply};
 use super::statement::{About, AboutStatement, Load, Runs, Topic};
 use super::view::View;
 
@@ -53,7 +53,7 @@ pub(super) struct Inner {
     pub(super) timing: Timing,
     pub(super) peers: Arc<Peers>,
     pub(super) metrics: Arc<Metrics>,
-    pub(super) service: Arc<dyn Service>,
+    pub(super) service: Arc<dyn PeerService>,
     pub(super) relays: Arc<Relays>,
     pub(super) publisher: Arc<StatementPublisher>,
     pub(super) commands: mpsc::Sender<Command>,
@@ -62,7 +62,7 @@ pub(super) struct Inner {
     pub(super) listening: watch::Receiver<Vec<Multiaddr>>,
     pub(super) view: watch::Receiver<Arc<View>>,
     pub(super) wrong_clock: watch::Receiver<Option<WrongClock>>,
-    pub(super) records: watch::Receiver<Arc<Records>>,
+    pub(super) records: watch::Receiver<Arc<RecordSnapshot>>,
     pub(super) leaving: AtomicBool,
     pub(super) registry: Arc<MemberRegistry>,
     pub(super) refusals: Arc<Refusals>,
@@ -73,7 +73,7 @@ impl Mesh {
     pub async fn start(
         config: MeshConfig,
         store: Arc<dyn RecordStore>,
-        service: Arc<dyn Service>,
+        service: Arc<dyn PeerService>,
     ) -> Result<Self, MeshError> {
         let inner = driver::start(config, store, service).await?;
         Ok(Self { inner: Arc::new(inner) })
@@ -322,17 +322,17 @@ impl Mesh {
     }
 
     /// Every record that this node holds now.
-    pub fn records(&self) -> Arc<Records> {
+    pub fn records(&self) -> Arc<RecordSnapshot> {
         self.inner.records.borrow().clone()
     }
 
     /// Subscribes to changes of the records.
-    pub fn watch_records(&self) -> watch::Receiver<Arc<Records>> {
+    pub fn watch_records(&self) -> watch::Receiver<Arc<RecordSnapshot>> {
         self.inner.records.clone()
     }
 
     /// The peers that refuse to admit this node, with their reasons.
-    pub fn refusals(&self) -> Vec<Refusal> {
+    pub fn refusals(&self) -> Vec<AdmissionRefusal> {
         self.inner.refusals.all()
     }
 

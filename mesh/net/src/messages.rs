@@ -37,12 +37,14 @@ use self::counts::{Counters, one_more};
 use self::drain::DeliveryTracker;
 use self::live::LiveSlots;
 pub use self::live::NotTaken;
-pub use self::store::{KeptMessage, Message, MessageHandler, MessageStore, StoredMessages};
+pub use self::store::{
+    DeliveredMessage, KeptMessage, MessageHandler, MessageStore, StoredMessages,
+};
 use self::traces::MessageTraces;
 use super::config::WallClock;
 use super::error::StoreError;
 use super::mesh::Mesh;
-use super::records::Records;
+use super::records::RecordSnapshot;
 
 /// Maximum number of live messages in flight from this node.
 const MAX_LIVE_MESSAGES: usize = 1024;
@@ -72,7 +74,7 @@ struct Inner {
     inbox: Mutex<Inbox>,
     /// The cached subscriptions, with the records they were built from. Weak, so that the records
     /// can be changed without a copy.
-    subscriptions: RwLock<(Weak<Records>, Arc<Subscriptions>)>,
+    subscriptions: RwLock<(Weak<RecordSnapshot>, Arc<Subscriptions>)>,
     wake: Notify,
     deliveries: DeliveryTracker,
     traces: MessageTraces,
@@ -83,7 +85,7 @@ struct Inner {
 /// A failure to publish a message. Nothing is stored.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum PublishError {
+pub enum MeshPublishError {
     /// Its body is too large.
     #[error("the message has {size} bytes, but at most {MAX_BODY} are allowed")]
     TooLarge {
@@ -170,7 +172,7 @@ impl Messenger {
         &self,
         subject: &Subject,
         body: Vec<u8>,
-    ) -> Result<MessageId, PublishError> {
+    ) -> Result<MessageId, MeshPublishError> {
         self.keep(&MessageOrigin::Mesh, subject, body, TraceContext::default())?.await
     }
 
@@ -183,7 +185,7 @@ impl Messenger {
         subject: &Subject,
         body: Vec<u8>,
         trace: TraceContext,
-    ) -> Result<BoxFuture<'static, Result<MessageId, PublishError>>, PublishError> {
+    ) -> Result<BoxFuture<'static, Result<MessageId, MeshPublishError>>, MeshPublishError> {
         check_size(&body)?;
         let groups = self.subscriptions().recipients(origin, subject);
         let groups: BTreeSet<Group> = groups.into_iter().collect();
@@ -191,7 +193,7 @@ impl Messenger {
         let sequence = self.outbox().0.publish(time, subject, body.len(), &groups);
         let sequence = sequence.map_err(|full| {
             one_more(&self.inner.counters.refused_full);
-            PublishError::Full(full)
+            MeshPublishError::Full(full)
         })?;
         let id = MessageId { publisher: self.inner.mesh.first(self.me()), sequence };
         if groups.is_empty() {
@@ -213,7 +215,7 @@ impl Messenger {
         });
         Ok(Box::pin(async move {
             let stopped = |error| Err(StoreError(format!("{error}")));
-            write.await.unwrap_or_else(stopped).map_err(PublishError::Disk)?;
+            write.await.unwrap_or_else(stopped).map_err(MeshPublishError::Disk)?;
             Ok(id)
         }))
     }
@@ -345,6 +347,10 @@ impl std::fmt::Debug for Messenger {
     }
 }
 
-fn check_size(body: &[u8]) -> Result<(), PublishError> {
-    if body.len() > MAX_BODY { Err(PublishError::TooLarge { size: body.len() }) } else { Ok(()) }
+fn check_size(body: &[u8]) -> Result<(), MeshPublishError> {
+    if body.len() > MAX_BODY {
+        Err(MeshPublishError::TooLarge { size: body.len() })
+    } else {
+        Ok(())
+    }
 }

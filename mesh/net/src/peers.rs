@@ -10,14 +10,14 @@ use tokio::sync::{mpsc, watch};
 use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
 
-use super::calls::Link;
+use super::calls::PeerLink;
 use super::gossip::synthetic;
 use super::metrics::Metrics;
 
 /// The connection to a peer that new traffic uses.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
-    pub(super) link: Arc<Link>,
+    pub(super) link: Arc<PeerLink>,
     pub(super) control: mpsc::Sender<Control>,
     /// Whether it is in this node's cell.
     pub(super) near: bool,
@@ -50,9 +50,9 @@ struct Table {
 #[derive(Debug)]
 pub(super) enum PeerRoute {
     /// Over a direct connection.
-    Direct(Arc<Link>),
+    Direct(Arc<PeerLink>),
     /// Over the connection to a relay.
-    Through(Arc<Link>),
+    Through(Arc<PeerLink>),
 }
 
 impl Table {
@@ -79,7 +79,7 @@ impl Peers {
         Self { table: RwLock::default(), changes: watch::channel(0).0, metrics }
     }
 
-    pub(super) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
+    pub(super) fn link(&self, node: NodeId) -> Option<Arc<PeerLink>> {
         self.read().peers.get(&node).map(|peer| peer.link.clone())
     }
 
@@ -99,7 +99,11 @@ impl Peers {
     }
 
     /// A connection to `node`, if one comes up within `patience`.
-    pub(super) async fn link_soon(&self, node: NodeId, patience: Duration) -> Option<Arc<Link>> {
+    pub(super) async fn link_soon(
+        &self,
+        node: NodeId,
+        patience: Duration,
+    ) -> Option<Arc<PeerLink>> {
         let look = || {
             self.read().want(node);
             self.link(node)

@@ -18,19 +18,19 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::control::{Control, RecordMessage};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{CausalContext, Record, RecordKey};
-use wattle_mesh_core::records::{Limits, Output as SetOutput, Records as Set, Write};
+use wattle_mesh_core::records::{Limits, Output as SetOutput, Records, Write};
 use wattle_mesh_core::replicator::{self, Batch, MAX_BATCH, Output, Replicator};
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::time::Time;
 
-use super::audit::Audit;
+use super::audit::AuditSink;
 use super::config::{MeshConfig, WallClock};
 use super::error::{MeshError, PutError, StoreError};
 use super::member_registry::MemberRegistry;
 use super::metrics::Metrics;
 use super::peers::Peers;
 use super::service::RecordStore;
-pub use shown::Records;
+pub use shown::RecordSnapshot;
 
 /// Capacity of the queue of local writes.
 const QUEUE: usize = 64;
@@ -55,7 +55,7 @@ pub(super) async fn start(
     peers: Arc<Peers>,
     metrics: Arc<Metrics>,
     inbox: mpsc::Receiver<(NodeId, RecordMessage)>,
-) -> Result<(watch::Receiver<Arc<Records>>, mpsc::Sender<Put>), MeshError> {
+) -> Result<(watch::Receiver<Arc<RecordSnapshot>>, mpsc::Sender<Put>), MeshError> {
     let (shown, records) = watch::channel(Arc::default());
     let (puts_in, puts) = mpsc::channel(QUEUE);
     let mut driver = Driver {
@@ -88,9 +88,9 @@ struct Driver {
     store: Arc<dyn RecordStore>,
     peers: Arc<Peers>,
     metrics: Arc<Metrics>,
-    audit: Arc<dyn Audit>,
+    audit: Arc<dyn AuditSink>,
     replicator: Replicator<Answer, oneshot::Sender<CausalContext>>,
-    shown: watch::Sender<Arc<Records>>,
+    shown: watch::Sender<Arc<RecordSnapshot>>,
     /// The start of the current warning period, and the number of refusals in it.
     warned: (Time, usize),
 }
@@ -199,7 +199,8 @@ impl Driver {
     /// Publishes the rights, if the changed keys affect them.
     fn publish_rights(&self, changed: &[RecordKey]) {
         let tells = changed.iter().any(Rights::is_about_rights);
-        if let Some(rights) = self.replicator.records().and_then(Set::rights).filter(|_| tells) {
+        if let Some(rights) = self.replicator.records().and_then(Records::rights).filter(|_| tells)
+        {
             self.registry.publish(Arc::new(rights.clone()));
         }
     }
@@ -247,7 +248,7 @@ impl Driver {
         let loading = tokio::task::spawn_blocking(move || {
             let loaded = store.load()?;
             let mut out = Vec::new();
-            let mut set = Set::load(me, limits, loaded.records, &mut out);
+            let mut set = Records::load(me, limits, loaded.records, &mut out);
             set.enforce_rights(mesh, known_rotations, &mut out);
             Ok((set, loaded.damaged, out))
         });

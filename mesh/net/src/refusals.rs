@@ -16,7 +16,7 @@ const MAX_REFUSALS: usize = 64;
 
 /// A peer's refusal to admit this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct AdmissionRefusal {
     /// The peer.
     pub peer: NodeId,
     /// The address at which this node dialled it, if it did.
@@ -30,7 +30,7 @@ pub struct Refusal {
 
 /// The current refusals.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Mutex<Vec<(Refusal, Instant)>>);
+pub(super) struct Refusals(Mutex<Vec<(AdmissionRefusal, Instant)>>);
 
 impl Refusals {
     /// Records that `peer` refused this node. `address` is set if this node dialled.
@@ -46,7 +46,7 @@ impl Refusals {
         let mut kept = self.kept();
         kept.retain(|(old, _)| (old.peer, &old.address) != (peer, &address));
         if kept.len() < MAX_REFUSALS {
-            kept.push((Refusal { peer, address, knows_mesh, reason }, Instant::now()));
+            kept.push((AdmissionRefusal { peer, address, knows_mesh, reason }, Instant::now()));
         }
     }
 
@@ -57,11 +57,11 @@ impl Refusals {
     }
 
     /// All refusals, oldest first.
-    pub(super) fn all(&self) -> Vec<Refusal> {
+    pub(super) fn all(&self) -> Vec<AdmissionRefusal> {
         self.kept().iter().map(|(refusal, _)| refusal.clone()).collect()
     }
 
-    fn kept(&self) -> MutexGuard<'_, Vec<(Refusal, Instant)>> {
+    fn kept(&self) -> MutexGuard<'_, Vec<(AdmissionRefusal, Instant)>> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.retain(|(_, at)| at.elapsed() < RETENTION);
         kept

@@ -14,7 +14,7 @@ use wattle_contracts::call::{CallError, CallHeader, CallProof, ErrorKind, Relay,
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::wire::WireError;
-use wattle_mesh_core::routing::relay::{Refusal, RelayGuard, check_next};
+use wattle_mesh_core::routing::relay::{RelayGuard, RelayRefusal, check_next};
 use wattle_mesh_core::routing::replay_window::Taken;
 
 use super::body::BodyStream;
@@ -132,7 +132,7 @@ impl Relays {
         let (link, is_relayed) = match route {
             Some(PeerRoute::Direct(link)) => (link, false),
             Some(PeerRoute::Through(link)) => (link, true),
-            None => return Err(self.refuse(Refusal::NoWay, to)),
+            None => return Err(self.refuse(RelayRefusal::NoWay, to)),
         };
         let checked = check_next(relay, link.peer(), is_relayed);
         checked.map_err(|refusal| self.refuse(refusal, to))?;
@@ -141,7 +141,7 @@ impl Relays {
         link.call(header, payload, body).await
     }
 
-    fn refuse(&self, refusal: Refusal, to: NodeId) -> CallError {
+    fn refuse(&self, refusal: RelayRefusal, to: NodeId) -> CallError {
         self.metrics.relays_refused.one();
         refusal.error(self.node, to)
     }

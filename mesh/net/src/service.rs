@@ -32,7 +32,7 @@ impl Reply {
 }
 
 /// Handles requests from other nodes.
-pub trait Service: Send + Sync + 'static {
+pub trait PeerService: Send + Sync + 'static {
     /// Handles a call received from `from`. [`CallHeader::origin`] is the verified original caller.
     /// The future is dropped when the caller cancels or is evicted, or when the header's deadline
     /// passes.
@@ -71,7 +71,7 @@ impl std::fmt::Debug for ArtifactSource {
 /// Persistent storage for the mesh's records. Called on threads that may block.
 pub trait RecordStore: Send + Sync + 'static {
     /// Everything that was persisted and can still be read.
-    fn load(&self) -> Result<Loaded, StoreError>;
+    fn load(&self) -> Result<LoadedRecords, StoreError>;
 
     /// Applies these writes atomically. They are on disk when this returns.
     fn persist(&self, writes: &[Write]) -> Result<(), StoreError>;
@@ -79,7 +79,7 @@ pub trait RecordStore: Send + Sync + 'static {
 
 /// The records loaded from disk.
 #[derive(Debug, Default)]
-pub struct Loaded {
+pub struct LoadedRecords {
     /// The readable records.
     pub records: Vec<Stored>,
     /// One log line for each unreadable record, with the reason.

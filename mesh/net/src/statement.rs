@@ -2,5 +2,5 @@
 
 pub(super) use wattle_mesh_core::statement::Topic;
 pub use wattle_mesh_core::statement::{
-    About, AboutStatement, ComponentLoad, Declaration, Failure, Load, Runs,
+    About, AboutStatement, ComponentLoad, Declaration, Load, Runs, StartFailure,
 };

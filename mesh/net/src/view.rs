@@ -9,11 +9,11 @@ use wattle_contracts::audit::Head;
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::Declaration;
 use wattle_mesh_core::live_nodes::{LiveNode, LiveNodes};
-use wattle_mesh_core::routing::{Candidate, KnownNode, MeshView};
+use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
 
 use super::statement::{About, Load, Runs};
 pub use wattle_mesh_core::membership::NodeStatus;
-pub use wattle_mesh_core::membership::reach::{Report, Seen};
+pub use wattle_mesh_core::membership::reach::{ReachReport, Seen};
 
 /// Every known node, this one included.
 #[derive(Debug, Clone, Default)]
@@ -54,8 +54,8 @@ impl KnownNode for &NodeView {
         self.runs.failing.get(target).map(|failure| &failure.declaration)
     }
 
-    fn candidate(&self, target: &ComponentId) -> Candidate {
-        Candidate {
+    fn candidate(&self, target: &ComponentId) -> RouteCandidate {
+        RouteCandidate {
             node: self.id,
             rtt: self.rtt,
             detour: self.via.is_some(),
@@ -134,7 +134,7 @@ pub struct NodeView {
     /// Whether another node runs with the same key, because a disk image or a data folder was copied.
     pub duplicate_key: bool,
     /// Its own report of which nodes it reaches.
-    pub sees: Option<Arc<Report>>,
+    pub sees: Option<Arc<ReachReport>>,
     /// Its addresses.
     pub addresses: Vec<Multiaddr>,
     /// The newest protocol version that it reports to support.

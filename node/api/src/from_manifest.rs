@@ -10,7 +10,7 @@ use wattle_contracts::record::{AdapterSpec, App, ComponentSpec, ImportSpec, Prov
 use crate::AppFiles;
 
 /// The properties that a node reads from a component's artifact.
-pub struct Found {
+pub struct ArtifactProperties {
     /// The digest of the artifact.
     pub digest: Digest,
     /// The key that signed it.
@@ -28,7 +28,7 @@ pub struct Found {
 /// Builds the app of a manifest from the given components and store homes.
 pub fn app(
     manifest: &Manifest,
-    mut components: BTreeMap<LocalName, Found>,
+    mut components: BTreeMap<LocalName, ArtifactProperties>,
     homes: &BTreeMap<LocalName, NodeId>,
 ) -> App {
     let components = manifest.components.iter().filter_map(|(name, declared)| {
@@ -87,7 +87,7 @@ pub fn is_of_manifest(said: &App, manifest: &Manifest, files: &AppFiles) -> bool
     }
     let components = files.artifacts.iter().map(|(name, digest)| {
         let spec = said.components.get(name)?;
-        let found = Found {
+        let found = ArtifactProperties {
             digest: *digest,
             publisher: spec.publisher,
             size: spec.size,
@@ -98,7 +98,7 @@ pub fn is_of_manifest(said: &App, manifest: &Manifest, files: &AppFiles) -> bool
         Some((name.clone(), found))
     });
     let homes = said.providers.iter().filter_map(|(name, spec)| Some((name.clone(), spec.node?)));
-    let components: Option<BTreeMap<LocalName, Found>> = components.collect();
+    let components: Option<BTreeMap<LocalName, ArtifactProperties>> = components.collect();
     components.is_some_and(|components| app(manifest, components, &homes.collect()) == *said)
 }
 
@@ -122,7 +122,7 @@ mod tests {
             artifacts: BTreeMap::from([(till.clone(), Digest::of(b"till"))]),
             adapters: BTreeMap::from([(till.clone(), vec![own.digest])]),
         };
-        let found = Found {
+        let found = ArtifactProperties {
             digest: Digest::of(b"till"),
             publisher: PublisherKey::from_bytes([1; 32]),
             size: 4,

@@ -149,7 +149,7 @@ pub fn moment(causal_context: &CausalContext) -> Result<UnixMillis> {
 mod tests {
     use wattle_contracts::id::Labels;
     use wattle_contracts::record::{
-        App, Config, Hlc, HttpRoute, ProviderKind, ProviderSpec, Update, UpdatePolicy,
+        App, ConfigRecord, Hlc, HttpRoute, ProviderKind, ProviderSpec, Update, UpdatePolicy,
     };
 
     use super::*;
@@ -164,7 +164,7 @@ mod tests {
     fn what_nobody_asked_for_is_not_signed() {
         let key = SigningKey::from_seed([1; 32]).unwrap();
         let about = || RecordKey::Config("shop/basket/currency".parse().unwrap());
-        let value = |text: &str| RecordBody::Config(Config { value: text.into() });
+        let value = |text: &str| RecordBody::Config(ConfigRecord { value: text.into() });
         let asked = Asked::record(about(), value("EUR"));
         assert!(sign_draft(draft(about(), value("EUR")), &key, &asked, &[]).is_ok());
         let other = RecordKey::Config("shop/basket/pin".parse().unwrap());

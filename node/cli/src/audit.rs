@@ -14,7 +14,7 @@ use serde::Serialize;
 use wattle_contracts::audit::{Entry, Header};
 use wattle_contracts::id::NodeId;
 use wattle_node_local::data_dir::DataDir;
-use wattle_node_storage::audit::{Folder, Found, Report, cross_check};
+use wattle_node_storage::audit::{AuditLine, AuditReport, Folder, cross_check};
 
 use super::output::{print, print_json, rfc3339};
 
@@ -117,17 +117,17 @@ struct Verdict {
 
 impl Verify {
     fn run(self) -> Result<ExitCode> {
-        let keep = |_: Found<'_>| Ok(());
+        let keep = |_: AuditLine<'_>| Ok(());
         let mut reports = Vec::new();
         if self.files.is_empty() {
-            reports.push(Report::of_folder(&self.data.folder(), keep)?)
+            reports.push(AuditReport::of_folder(&self.data.folder(), keep)?)
         } else {
             for file in &self.files {
-                reports.push(Report::of_files(std::slice::from_ref(file), keep)?);
+                reports.push(AuditReport::of_files(std::slice::from_ref(file), keep)?);
             }
         }
         let between = cross_check(&reports);
-        let is_good = between.is_empty() && reports.iter().all(Report::is_good);
+        let is_good = between.is_empty() && reports.iter().all(AuditReport::is_good);
         let verdicts: Vec<Verdict> = reports
             .into_iter()
             .map(|report| Verdict {
@@ -177,7 +177,7 @@ pub(super) fn last_entries(
 ) -> Result<(VecDeque<Entry>, bool)> {
     let mut last = VecDeque::new();
     let folder = Folder::new(DataDir::audit_of(data));
-    let report = Report::of_folder(&folder, |Found { line, entry, .. }| {
+    let report = AuditReport::of_folder(&folder, |AuditLine { line, entry, .. }| {
         if let Some(entry) = entry.filter(|entry| wants(line, entry)) {
             last.push_back(entry.clone());
             if last.len() > count {
@@ -231,9 +231,9 @@ impl Export {
             }
             None => Box::new(BufWriter::new(std::io::stdout().lock())),
         };
-        let node = Report::of_folder(&folder, |_| Ok(()))?.node;
+        let node = AuditReport::of_folder(&folder, |_| Ok(()))?.node;
         let mut begun = false;
-        let report = Report::of_folder(&folder, |Found { line, entry, before }| {
+        let report = AuditReport::of_folder(&folder, |AuditLine { line, entry, before }| {
             let is_older = |entry: &Entry| self.since.is_some_and(|since| entry.at < since);
             if !begun && entry.is_some_and(is_older) {
                 return Ok(());

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_node_api::{
-    AppInfo, AppsReply, CallStats, ClientError, ComponentCalls, ComponentInfo, LastFailure, Names,
+    AppInfo, AppsReply, CallStatsView, ClientError, ComponentCalls, ComponentInfo, LastFailure,
+    Names,
 };
 
 use super::output::{rfc3339, shown};
@@ -29,7 +30,7 @@ pub(super) async fn gather(
     }
     let (reported, failed) = asker.gather::<ComponentCalls>(questions, ANSWER_TIMEOUT).await;
     let reported = reported.into_iter().map(|(node, calls)| ((calls.component, node), calls.stats));
-    let mut reported: BTreeMap<(ComponentId, NodeId), CallStats> = reported.collect();
+    let mut reported: BTreeMap<(ComponentId, NodeId), CallStatsView> = reported.collect();
     for component in reply.apps.iter_mut().flat_map(|app| &mut app.components) {
         for node in &component.running {
             let stats = reported.remove(&(component.id.clone(), *node));
@@ -58,7 +59,7 @@ pub(super) struct Total<'a> {
 impl<'a> Total<'a> {
     pub(super) fn of(component: &'a ComponentInfo) -> Self {
         let sum =
-            |count: fn(&CallStats) -> u64| -> u64 { component.calls.values().map(count).sum() };
+            |count: fn(&CallStatsView) -> u64| -> u64 { component.calls.values().map(count).sum() };
         let failures = component
             .calls
             .iter()
@@ -94,7 +95,7 @@ mod tests {
 
     #[test]
     fn the_last_failure_of_all_nodes_is_shown() {
-        let stats = |failures, at| CallStats {
+        let stats = |failures, at| CallStatsView {
             calls: 5,
             failures,
             last_failure: Some(LastFailure { at, why: format!("trap {at}") }),

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use http::Method;
 use wattle_contracts::id::{ComponentId, ConfigName};
-use wattle_contracts::record::{Config, ConfigKey, RecordBody, RecordKey};
+use wattle_contracts::record::{ConfigKey, ConfigRecord, RecordBody, RecordKey};
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{ChangeReply, ConfigInfo, ConfigReply, ConfigRequest, Names};
 
@@ -92,7 +92,7 @@ async fn change(
     let records = values.iter().map(|(name, value)| {
         let key = ConfigKey { component: component.clone(), name: name.clone() };
         let body = match value.clone() {
-            Some(value) => RecordBody::Config(Config { value }),
+            Some(value) => RecordBody::Config(ConfigRecord { value }),
             None => RecordBody::Tombstone,
         };
         (RecordKey::Config(key), body)

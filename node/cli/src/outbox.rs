@@ -15,7 +15,7 @@ use super::output::{print, print_json, table};
 /// These are the messages that this node accepted. A message is parked if its handler fails too often.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Outbox {
+pub(super) struct OutboxArgs {
     #[command(subcommand)]
     verb: Option<OutboxVerb>,
     #[command(flatten)]
@@ -56,7 +56,7 @@ struct DropMessages {
     waiting: bool,
 }
 
-impl Outbox {
+impl OutboxArgs {
     pub(super) async fn run(self) -> Result<()> {
         match self.verb {
             None => show(&self.node).await,

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use wattle_contracts::manifest::{read_limited, too_large};
 use wattle_contracts::message::MAX_BODY;
-use wattle_node_api::{PublishReply, PublishRequest};
+use wattle_node_api::{PublishMessageReply, PublishMessageRequest};
 use wattle_node_local::input::read_file;
 
 use super::NodeArgs;
@@ -70,17 +70,17 @@ impl Publish {
     }
 
     async fn publish(&self, body: &[u8]) -> Result<()> {
-        let request = PublishRequest {
+        let request = PublishMessageRequest {
             subject: self.subject.clone(),
             body: STANDARD.encode(body),
             durable: self.durable,
         };
-        let reply: Result<PublishReply, _> =
+        let reply: Result<PublishMessageReply, _> =
             self.node.client()?.post("/v1/messages", &request).await;
         match reply {
             Ok(reply) if self.node.json => print_json(&reply),
-            Ok(PublishReply { id: Some(id) }) => print(&format!("{id}\n")),
-            Ok(PublishReply { id: None }) => Ok(()),
+            Ok(PublishMessageReply { id: Some(id) }) => print(&format!("{id}\n")),
+            Ok(PublishMessageReply { id: None }) => Ok(()),
             Err(error) => self.node.failed(error),
         }
     }

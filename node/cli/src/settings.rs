@@ -22,17 +22,17 @@ pub(crate) type Said = Vec<String>;
 
 /// The definition of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Setting {
+pub(crate) struct SettingSpec {
     /// The name of its flag, without the dashes.
     pub(crate) name: String,
-    pub(crate) kind: Kind,
+    pub(crate) kind: Arity,
     /// Whether it names a file or a folder.
     pub(crate) is_path: bool,
 }
 
 /// The number of values that a setting takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum Arity {
     /// On or off.
     Switch,
     One,
@@ -41,54 +41,57 @@ pub(crate) enum Kind {
 
 /// The source of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum SettingSource {
     Flag,
     File(PathBuf),
 }
 
-impl Origin {
+impl SettingSource {
     /// Whether it is this file.
     pub(crate) fn is(&self, file: &Path) -> bool {
-        matches!(self, Origin::File(path) if path == file)
+        matches!(self, SettingSource::File(path) if path == file)
     }
 }
 
 /// All settings of a node, each from the source that takes precedence.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Settings(BTreeMap<String, (Said, Origin)>);
+pub(crate) struct ResolvedSettings(BTreeMap<String, (Said, SettingSource)>);
 
-impl Settings {
+impl ResolvedSettings {
     /// The settings that flags give.
     pub(crate) fn of_flags(flags: impl IntoIterator<Item = (String, Said)>) -> Self {
-        Self(flags.into_iter().map(|(name, said)| (name, (said, Origin::Flag))).collect())
+        Self(flags.into_iter().map(|(name, said)| (name, (said, SettingSource::Flag))).collect())
     }
 
     /// Adds the settings of a file that are not set yet.
     pub(crate) fn add(&mut self, file: &SettingsFile) {
         for (name, said) in file.iter() {
-            let origin = || Origin::File(file.path().into());
+            let origin = || SettingSource::File(file.path().into());
             self.0.entry(name.into()).or_insert_with(|| (said.clone(), origin()));
         }
     }
 
     /// Sets a value as if a flag had given it.
     pub(crate) fn say(&mut self, name: &str, said: Said) {
-        self.0.insert(name.into(), (said, Origin::Flag));
+        self.0.insert(name.into(), (said, SettingSource::Flag));
     }
 
     /// The settings that flags gave, which are to be saved.
     pub(crate) fn told<'a>(
         &'a self,
-        known: &'a [Setting],
-    ) -> impl Iterator<Item = (&'a Setting, &'a Said)> {
-        let is_told = |name: &str| self.0.get(name).filter(|(_, origin)| *origin == Origin::Flag);
+        known: &'a [SettingSpec],
+    ) -> impl Iterator<Item = (&'a SettingSpec, &'a Said)> {
+        let is_told =
+            |name: &str| self.0.get(name).filter(|(_, origin)| *origin == SettingSource::Flag);
         known.iter().filter_map(move |setting| Some((setting, &is_told(&setting.name)?.0)))
     }
 
     /// The settings that a file turns on, with that file.
     pub(crate) fn remembered(&self) -> impl Iterator<Item = (&str, &Said, &Path)> {
         self.0.iter().filter_map(|(name, (said, origin))| match origin {
-            Origin::File(path) if !said.is_empty() => Some((name.as_str(), said, path.as_path())),
+            SettingSource::File(path) if !said.is_empty() => {
+                Some((name.as_str(), said, path.as_path()))
+            }
             _ => None,
         })
     }
@@ -96,11 +99,11 @@ impl Settings {
     /// Removes the settings in `names` that come from files.
     pub(crate) fn drop_from_files(&mut self, names: &[&str]) {
         self.0.retain(|name, (_, origin)| {
-            matches!(origin, Origin::Flag) || !names.contains(&name.as_str())
+            matches!(origin, SettingSource::Flag) || !names.contains(&name.as_str())
         });
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<(&Said, &Origin)> {
+    pub(crate) fn get(&self, name: &str) -> Option<(&Said, &SettingSource)> {
         self.0.get(name).map(|(said, origin)| (said, origin))
     }
 
@@ -130,23 +133,23 @@ mod tests {
 
     #[test]
     fn flags_count_before_the_nodes_file_and_that_before_the_machines() {
-        let known = ["http", "label", "name"].map(|name| Setting {
+        let known = ["http", "label", "name"].map(|name| SettingSpec {
             name: name.into(),
-            kind: if name == "label" { Kind::Many } else { Kind::One },
+            kind: if name == "label" { Arity::Many } else { Arity::One },
             is_path: false,
         });
         let file = |name: &str, text: &str| {
             SettingsFile::parse(Path::new(name), text.as_bytes(), &known).unwrap()
         };
-        let mut settings = Settings::of_flags([("http".into(), vec!["1.1.1.1:1".into()])]);
+        let mut settings = ResolvedSettings::of_flags([("http".into(), vec!["1.1.1.1:1".into()])]);
         settings.add(&file("own", "http = 'off'\nlabel = ['a=b']"));
         settings.add(&file("etc", "label = ['c=d']\nname = 'kitchen'"));
         let said = |name: &str| {
             let (said, origin) = settings.get(name).unwrap();
             (said.join(","), origin.clone())
         };
-        let from = |file: &str| Origin::File(file.into());
-        assert_eq!(said("http"), ("1.1.1.1:1".into(), Origin::Flag));
+        let from = |file: &str| SettingSource::File(file.into());
+        assert_eq!(said("http"), ("1.1.1.1:1".into(), SettingSource::Flag));
         assert_eq!(said("label"), ("a=b".into(), from("own")));
         assert_eq!(said("name"), ("kitchen".into(), from("etc")));
         let told: Vec<&str> =

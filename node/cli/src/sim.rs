@@ -15,10 +15,10 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
-use wattle_sim::explore::{self, Found};
+use wattle_sim::explore::{self, FailingSeed};
 use wattle_sim::scenario::Fault;
 use wattle_sim::wasm::Code;
-use wattle_sim::{Fidelity, Options, Outcome, Scenario, report};
+use wattle_sim::{Fidelity, Options, RunOutcome, Scenario, report};
 
 pub(super) use self::rehearsal::{MAX_SEEDS, Rehearsal, RehearsalOutcome, Rehearsed};
 use super::output::{print, print_json, table};
@@ -99,7 +99,7 @@ struct Explored<'a> {
     first: u64,
     seeds: u64,
     seconds: f64,
-    found: Option<&'a Outcome>,
+    found: Option<&'a RunOutcome>,
     replay: Option<&'a str>,
 }
 
@@ -187,7 +187,13 @@ impl Explore {
         let style = "{wide_bar} {pos} of {len} seeds, {eta} left";
         let bar = bar(self.seeds, style)?;
         let begun = Instant::now();
-        let plan = explore::Plan { first: self.first, seeds: self.seeds, jobs, code, broken: None };
+        let plan = explore::ExplorationPlan {
+            first: self.first,
+            seeds: self.seeds,
+            jobs,
+            code,
+            broken: None,
+        };
         let found = explore::explore(&scenario, &plan, |done| bar.set_position(done));
         bar.finish_and_clear();
         let took = begun.elapsed();
@@ -228,7 +234,7 @@ impl Explore {
         Ok(if found.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    fn replay(&self, found: &Found) -> String {
+    fn replay(&self, found: &FailingSeed) -> String {
         let (file, seed) = (self.scenario.display(), found.seed);
         let kept: Vec<String> = found.kept.iter().map(ToString::to_string).collect();
         let swarm = if kept.is_empty() {
@@ -247,7 +253,7 @@ fn bar(length: u64, style: &str) -> Result<ProgressBar> {
 }
 
 /// The outcome of a run, as text.
-fn outcome_text(outcome: &Outcome, took: Duration) -> String {
+fn outcome_text(outcome: &RunOutcome, took: Duration) -> String {
     let rows: Vec<[String; 4]> = outcome
         .verdicts
         .iter()
@@ -261,7 +267,7 @@ fn outcome_text(outcome: &Outcome, took: Duration) -> String {
             [verdict.oracle.to_string(), found.into(), checked, promise]
         })
         .collect();
-    let Outcome { scenario, seed, trace, events, virtual_seconds, counts, .. } = outcome;
+    let RunOutcome { scenario, seed, trace, events, virtual_seconds, counts, .. } = outcome;
     let faster = (*virtual_seconds as f64 / took.as_secs_f64().max(0.001)).round();
     let mut text = format!(
         "{scenario}\nseed {seed}: {} in {:.1} s of real time, {faster} times as fast; {events} \

@@ -22,7 +22,7 @@ use wattle_node_local::data_dir::{DataDir, SERVICE_DATA};
 
 use super::units;
 use crate::settings::{
-    self, FILE, InEffect, Kind, OFF, Said, Setting, Settings, SettingsFile, keeps_off,
+    self, Arity, FILE, InEffect, OFF, ResolvedSettings, Said, SettingSpec, SettingsFile, keeps_off,
 };
 use options::Options;
 pub(super) use options::label;
@@ -55,8 +55,8 @@ pub(super) struct Up {
 #[derive(Debug)]
 struct Complete {
     options: Options,
-    settings: Settings,
-    known: Vec<Setting>,
+    settings: ResolvedSettings,
+    known: Vec<SettingSpec>,
 }
 
 impl Up {
@@ -107,7 +107,11 @@ impl Up {
     }
 
     /// Splits the flags into those that are not saved, as typed, and the settings.
-    fn flags(&self, command: &Command, known: &[Setting]) -> Result<(Vec<OsString>, Settings)> {
+    fn flags(
+        &self,
+        command: &Command,
+        known: &[SettingSpec],
+    ) -> Result<(Vec<OsString>, ResolvedSettings)> {
         let (mut once, mut told) = (Vec::new(), Vec::new());
         for (name, values) in self.flags.iter().filter(|(name, _)| *name != "data") {
             match known.iter().find(|setting| setting.name == *name) {
@@ -118,7 +122,7 @@ impl Up {
                 None => once.extend(values.iter().map(|value| flag(name, value))),
             }
         }
-        Ok((once, Settings::of_flags(told)))
+        Ok((once, ResolvedSettings::of_flags(told)))
     }
 
     pub(super) fn log_json(&self) -> bool {
@@ -218,38 +222,38 @@ fn as_typed(arg: Arg) -> Arg {
     }
     let hint = arg.get_value_hint();
     match kind(&arg) {
-        Kind::Switch => arg
+        Arity::Switch => arg
             .action(ArgAction::Set)
             .value_parser(OsStringValueParser::new())
             .num_args(0..=1)
             .require_equals(true)
             .default_missing_value("true")
             .value_name(OFF),
-        Kind::One | Kind::Many => arg.value_parser(OsStringValueParser::new()).value_hint(hint),
+        Arity::One | Arity::Many => arg.value_parser(OsStringValueParser::new()).value_hint(hint),
     }
 }
 
-fn kind(arg: &Arg) -> Kind {
+fn kind(arg: &Arg) -> Arity {
     match arg.get_action() {
-        ArgAction::SetTrue => Kind::Switch,
-        ArgAction::Append => Kind::Many,
-        _ => Kind::One,
+        ArgAction::SetTrue => Arity::Switch,
+        ArgAction::Append => Arity::Many,
+        _ => Arity::One,
     }
 }
 
 /// The definitions of all settings.
-fn known(command: &Command) -> Vec<Setting> {
+fn known(command: &Command) -> Vec<SettingSpec> {
     let setting = |arg: &Arg| {
         let name = arg.get_long().filter(|name| !NO_SETTINGS.contains(name))?;
         let is_path = arg.get_value_hint() == ValueHint::AnyPath;
-        Some(Setting { name: name.into(), kind: kind(arg), is_path })
+        Some(SettingSpec { name: name.into(), kind: kind(arg), is_path })
     };
     command.get_arguments().filter_map(setting).collect()
 }
 
 fn is_switch(command: &Command, name: &str) -> bool {
     let arg = command.get_arguments().find(|arg| arg.get_long() == Some(name));
-    arg.is_some_and(|arg| kind(arg) == Kind::Switch)
+    arg.is_some_and(|arg| kind(arg) == Arity::Switch)
 }
 
 fn flag(name: &str, value: &std::ffi::OsStr) -> OsString {
@@ -259,7 +263,7 @@ fn flag(name: &str, value: &std::ffi::OsStr) -> OsString {
 }
 
 /// The values that a flag gives a setting.
-fn said(setting: &Setting, values: &[OsString]) -> Result<Said> {
+fn said(setting: &SettingSpec, values: &[OsString]) -> Result<Said> {
     let name = &setting.name;
     let text = |value: &OsString| {
         let text = value.to_str().with_context(|| format!("--{name}: expected text in UTF-8"))?;
@@ -272,7 +276,7 @@ fn said(setting: &Setting, values: &[OsString]) -> Result<Said> {
     };
     let said: Vec<String> = values.iter().map(text).collect::<Result<_>>()?;
     match setting.kind {
-        Kind::Switch => match said.last().map(String::as_str) {
+        Arity::Switch => match said.last().map(String::as_str) {
             Some("true") => Ok(vec!["true".into()]),
             Some("false" | OFF) => Ok(Vec::new()),
             _ => bail!("--{name} takes no value; to remove it: --{name}=off"),
@@ -292,7 +296,7 @@ fn without_units(command: &Command, name: &str, values: Said) -> Said {
 /// The error for an invalid value from a file, with its position there.
 fn in_file(
     error: &clap::Error,
-    settings: &Settings,
+    settings: &ResolvedSettings,
     files: &[SettingsFile],
 ) -> Option<anyhow::Error> {
     let Some(ContextValue::String(arg)) = error.get(ContextKind::InvalidArg) else { return None };
@@ -304,7 +308,7 @@ fn in_file(
 }
 
 /// A setting that is given without another one that it needs.
-fn missing(settings: &Settings) -> Option<(&'static str, &'static str)> {
+fn missing(settings: &ResolvedSettings) -> Option<(&'static str, &'static str)> {
     const NEEDS: [(&str, &str); 5] = [
         ("https", "https-cert"),
         ("https", "https-key"),
@@ -392,7 +396,7 @@ mod tests {
         assert_eq!(https(&[]).unwrap().1.certificate, folder.path().join("a.pem"));
         assert!(https(&["--https", "off"]).is_none());
         let said = |names: &[&str]| {
-            Settings::of_flags(names.iter().map(|name| ((*name).into(), vec!["x".into()])))
+            ResolvedSettings::of_flags(names.iter().map(|name| ((*name).into(), vec!["x".into()])))
         };
         assert_eq!(missing(&said(&["https", "https-key"])), Some(("https", "https-cert")));
         assert_eq!(missing(&said(&["api-host"])), Some(("api-host", "api")));

@@ -13,4 +13,4 @@ mod visibility;
 
 pub use hosts::HostName;
 pub(crate) use server::Socket;
-pub(crate) use tcp::Remote;
+pub(crate) use tcp::RemoteListener;

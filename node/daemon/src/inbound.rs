@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, ErrorKind, Source};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, Reply, Service};
+use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, PeerService, Reply};
 use wattle_node_storage::state::ArtifactStore;
 
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided};
@@ -36,7 +36,7 @@ pub(crate) struct NodeService {
     pub(crate) dispatcher: Weak<InboundDispatcher>,
 }
 
-impl Service for NodeService {
+impl PeerService for NodeService {
     fn call(
         &self,
         from: NodeId,

@@ -9,7 +9,7 @@ use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::manifest::Process;
 use wattle_contracts::record::{App, ProviderKind, ProviderSpec, RecordKey};
 use wattle_mesh_core::desired_state::{DesiredState, Target, app_of};
-use wattle_mesh_net::{Mesh, Records};
+use wattle_mesh_net::{Mesh, RecordSnapshot};
 use wattle_node_providers::backends::Backends;
 use wattle_node_providers::backends::processes::Processes;
 use wattle_node_storage::state::ArtifactStore;
@@ -22,14 +22,14 @@ use crate::state::{NodeState, probe_against};
 #[derive(Default)]
 struct Known {
     /// Weak, so that the records need not be copied to be changed.
-    records: Weak<Records>,
+    records: Weak<RecordSnapshot>,
     /// Their change count at that time; `None` if all of them must be read.
     changes: Option<u64>,
 }
 
 impl Known {
     /// The apps that differ in `records`, if nothing but apps has changed.
-    fn changed_apps(&self, records: &Records) -> Option<BTreeSet<AppName>> {
+    fn changed_apps(&self, records: &RecordSnapshot) -> Option<BTreeSet<AppName>> {
         records.changed_since(self.changes?)?.map(|key| app_of(key).cloned()).collect()
     }
 }

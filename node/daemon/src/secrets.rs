@@ -29,7 +29,7 @@ use wattle_contracts::secret::SecretError;
 use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::routing::carries;
-use wattle_mesh_net::{Mesh, NodeStatus, Records, Reply};
+use wattle_mesh_net::{Mesh, NodeStatus, RecordSnapshot, Reply};
 use wattle_node_local::timestamp::rfc3339;
 use wattle_node_storage::audit::Audit;
 use wattle_runtime::CallContext;
@@ -69,7 +69,7 @@ struct ResealRequest {
 
 /// A sealed secret among the records, and its version.
 pub(crate) fn secret_in<'r>(
-    records: &'r Records,
+    records: &'r RecordSnapshot,
     about: &ConfigKey,
 ) -> Option<(&'r Secret, Version)> {
     let record = records.get(&RecordKey::Secret(about.clone()))?;

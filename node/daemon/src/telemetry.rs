@@ -20,7 +20,7 @@ pub(crate) use call_spans::{SYSTEM, handle_timer, http_method, operator_call};
 pub(crate) use logs::Logs;
 pub use node_log::NodeLogExport;
 pub(crate) use node_log::NodeLogLine;
-pub(crate) use outlet::{ExportCounts, Outlet};
+pub(crate) use outlet::{ExportCounts, ExportQueue};
 pub use sampled_share::SampledShare;
 pub(crate) use span::{AttributeValue, Span, SpanKind, SpanStart};
 pub(crate) use trace_context::ClientTrace;

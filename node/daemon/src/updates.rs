@@ -8,7 +8,7 @@ use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{App, ComponentSpec};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::reconciler::{RolloutInputs, placed_on_trial};
-use wattle_mesh_core::rollout::{Outcome, Output, Progress};
+use wattle_mesh_core::rollout::{Outcome, Output, RolloutProgress};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, View, WallClock};
 
@@ -131,7 +131,7 @@ pub(crate) fn progress(
     updates: &Updates,
     view: &View,
     app: &App,
-) -> Progress {
+) -> RolloutProgress {
     updates
         .with(|rollouts| rollouts.progress(app, |id, spec| placed(state, replicas, view, id, spec)))
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::protocol::{self, Answer};
-use crate::serve::{Answered, Service, unknown};
+use crate::serve::{ContractHandler, HandlerOutput, unknown};
 
 /// A request for a container. The node assigns upload numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,8 +129,8 @@ impl<C: Containers> Served<C> {
     }
 }
 
-impl<C: Containers> Service for Served<C> {
-    fn perform(&self, request: protocol::Request, data: &[u8]) -> Result<Answered, Error> {
+impl<C: Containers> ContractHandler for Served<C> {
+    fn perform(&self, request: protocol::Request, data: &[u8]) -> Result<HandlerOutput, Error> {
         let protocol::Request::Blobs(request) = request else { return Err(unknown()) };
         let (containers, mut answer, mut values) =
             (&self.containers, Answer::default(), Vec::new());

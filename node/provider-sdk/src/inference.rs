@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::protocol::{self, Answer};
-use crate::serve::{Answered, Service, unknown};
+use crate::serve::{ContractHandler, HandlerOutput, unknown};
 
 /// A request for a model. Each is answered with `inferred`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -89,8 +89,8 @@ fn unsupported(function: &str) -> Error {
 
 pub(crate) struct Served<M>(pub(crate) M);
 
-impl<M: Models> Service for Served<M> {
-    fn perform(&self, request: protocol::Request, _: &[u8]) -> Result<Answered, Error> {
+impl<M: Models> ContractHandler for Served<M> {
+    fn perform(&self, request: protocol::Request, _: &[u8]) -> Result<HandlerOutput, Error> {
         let protocol::Request::Inference(request) = request else { return Err(unknown()) };
         let inferred = match request {
             Request::Embed { model, texts } => self.0.embed(&model, &texts),

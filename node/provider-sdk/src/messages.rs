@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::protocol::{self, Answer};
-use crate::serve::{Answered, Service, unknown};
+use crate::serve::{ContractHandler, HandlerOutput, unknown};
 
 /// A request for a broker. The node assigns subscription numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,8 +107,8 @@ impl<B: Broker> Served<B> {
     }
 }
 
-impl<B: Broker> Service for Served<B> {
-    fn perform(&self, request: protocol::Request, body: &[u8]) -> Result<Answered, Error> {
+impl<B: Broker> ContractHandler for Served<B> {
+    fn perform(&self, request: protocol::Request, body: &[u8]) -> Result<HandlerOutput, Error> {
         let protocol::Request::Messages(request) = request else { return Err(unknown()) };
         match request {
             Request::Publish { subject, message_id, mark } => {
@@ -133,7 +133,7 @@ impl<B: Broker> Service for Served<B> {
                 drop(ended);
             }
         }
-        Ok(Answered::default())
+        Ok(HandlerOutput::default())
     }
 
     fn health(&self) -> Result<(), String> {

@@ -14,11 +14,11 @@ use crate::{Error, blobs, inference, messages, sql};
 const THREADS: u32 = 8;
 
 /// An answer without its id, and its values.
-pub(crate) type Answered = (Answer, Vec<Option<Vec<u8>>>);
+pub(crate) type HandlerOutput = (Answer, Vec<Option<Vec<u8>>>);
 
 /// The request handler for one contract.
-pub(crate) trait Service: Sync {
-    fn perform(&self, request: Request, data: &[u8]) -> Result<Answered, Error>;
+pub(crate) trait ContractHandler: Sync {
+    fn perform(&self, request: Request, data: &[u8]) -> Result<HandlerOutput, Error>;
 
     fn health(&self) -> Result<(), String>;
 }
@@ -62,7 +62,7 @@ pub fn serve_broker<B: messages::Broker>(
     run(|welcome| open(welcome).map(messages::Served::new))
 }
 
-fn run<S: Service>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Result<()> {
+fn run<S: ContractHandler>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Result<()> {
     // The node passes its socket as standard input.
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut reader = BufReader::new(socket.try_clone()?);
@@ -114,7 +114,7 @@ fn run<S: Service>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> io::Resu
 }
 
 fn answer(
-    service: &impl Service,
+    service: &impl ContractHandler,
     writer: &Mutex<UnixStream>,
     call: Call,
     data: &[u8],
@@ -124,12 +124,12 @@ fn answer(
 
 /// The frame that answers `call`.
 fn answered(
-    service: &impl Service,
+    service: &impl ContractHandler,
     Call { id, request }: Call,
     data: &[u8],
 ) -> io::Result<Vec<u8>> {
     let performed = match request {
-        Request::Health => service.health().map(|()| Answered::default()).map_err(Error::from),
+        Request::Health => service.health().map(|()| HandlerOutput::default()).map_err(Error::from),
         request => service.perform(request, data),
     };
     // An oversized answer fails only this request, not the connection.
@@ -176,7 +176,11 @@ pub(crate) mod tests {
     use super::*;
 
     /// The head and the data of the answer to a request with these fields.
-    pub(crate) fn ask(service: &impl Service, fields: &str, data: &[u8]) -> (String, Vec<u8>) {
+    pub(crate) fn ask(
+        service: &impl ContractHandler,
+        fields: &str,
+        data: &[u8],
+    ) -> (String, Vec<u8>) {
         let call = protocol::head(format!(r#"{{"id":1,{fields}}}"#).as_bytes()).unwrap();
         let frame = answered(service, call, data).unwrap();
         let (prefix, rest) = frame.split_first_chunk().unwrap();

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Error;
 use crate::protocol::{self, Answer};
-use crate::serve::{Answered, Service, unknown};
+use crate::serve::{ContractHandler, HandlerOutput, unknown};
 
 /// A request for a database. The node assigns transaction numbers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -160,8 +160,8 @@ impl<D: Databases> Served<D> {
     }
 }
 
-impl<D: Databases> Service for Served<D> {
-    fn perform(&self, request: protocol::Request, _: &[u8]) -> Result<Answered, Error> {
+impl<D: Databases> ContractHandler for Served<D> {
+    fn perform(&self, request: protocol::Request, _: &[u8]) -> Result<HandlerOutput, Error> {
         let protocol::Request::Sql(request) = request else { return Err(unknown()) };
         let mut answer = Answer::default();
         match request {

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::protocol::{self, Answer, Request};
-use crate::serve::{Answered, Service, unknown};
+use crate::serve::{ContractHandler, HandlerOutput, unknown};
 
 /// A page of a bucket's keys, with the cursor of the next page.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -73,8 +73,8 @@ pub trait KeyValue: Send + Sync {
 
 pub(crate) struct Served<S>(pub(crate) S);
 
-impl<S: KeyValue> Service for Served<S> {
-    fn perform(&self, request: Request, data: &[u8]) -> Result<Answered, Error> {
+impl<S: KeyValue> ContractHandler for Served<S> {
+    fn perform(&self, request: Request, data: &[u8]) -> Result<HandlerOutput, Error> {
         Ok(perform(&self.0, request, data)?)
     }
 
@@ -83,7 +83,7 @@ impl<S: KeyValue> Service for Served<S> {
     }
 }
 
-fn perform(store: &impl KeyValue, request: Request, data: &[u8]) -> Result<Answered, String> {
+fn perform(store: &impl KeyValue, request: Request, data: &[u8]) -> Result<HandlerOutput, String> {
     let done = |()| (Answer::default(), Vec::new());
     let with = |answer: Answer| (answer, Vec::new());
     let with_values = |values: Vec<Option<Vec<u8>>>| {

@@ -37,7 +37,7 @@ use parking_lot::Mutex;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::manifest::ProcessContract;
 use wattle_contracts::record::{Backend, Version};
-use wattle_mesh_net::Records;
+use wattle_mesh_net::RecordSnapshot;
 use wattle_runtime::{Actor, CallContext};
 
 use self::catalog::CatalogEntry;
@@ -117,11 +117,11 @@ pub struct Kind {
     pub(crate) contract: &'static str,
     pub(crate) settings: &'static [Setting],
     /// Opens the backend for a provider. It connects on first use.
-    pub(crate) open: Open,
+    pub(crate) open: OpenBackend,
 }
 
 /// Opens a backend. The path is the folder for the provider's files, which may not exist yet.
-pub(crate) type Open = fn(&ComponentId, &Path, &Settings) -> Result<Service, SettingsError>;
+pub(crate) type OpenBackend = fn(&ComponentId, &Path, &Settings) -> Result<Service, SettingsError>;
 
 /// An open backend, as the trait of the contract that it serves.
 #[derive(Clone)]
@@ -294,7 +294,7 @@ type Opened = HashMap<ComponentId, Connected>;
 struct Connected {
     of: MadeOf,
     /// The records that last confirmed the fingerprint. Weak, so that changing them needs no copy.
-    by: Weak<Records>,
+    by: Weak<RecordSnapshot>,
     service: Service,
 }
 
@@ -310,7 +310,7 @@ impl Backends {
         &self,
         provider: &ComponentId,
         backend: &Backend,
-        by: &Arc<Records>,
+        by: &Arc<RecordSnapshot>,
     ) -> Option<Service> {
         let open = self.open.lock();
         let is_it = |open: &&Connected| {
@@ -320,7 +320,12 @@ impl Backends {
     }
 
     /// The open backend of `provider`, if its fingerprint is `of`, which was computed from the current records `by`.
-    pub fn get(&self, provider: &ComponentId, of: &MadeOf, by: &Arc<Records>) -> Option<Service> {
+    pub fn get(
+        &self,
+        provider: &ComponentId,
+        of: &MadeOf,
+        by: &Arc<RecordSnapshot>,
+    ) -> Option<Service> {
         let mut open = self.open.lock();
         let open = open.get_mut(provider).filter(|open| open.of == *of)?;
         open.by = Arc::downgrade(by);
@@ -328,7 +333,13 @@ impl Backends {
     }
 
     /// Stores the open backend of `provider`, replacing the previous one. `by` are the records that declare it.
-    pub fn insert(&self, provider: ComponentId, of: MadeOf, by: &Arc<Records>, service: Service) {
+    pub fn insert(
+        &self,
+        provider: ComponentId,
+        of: MadeOf,
+        by: &Arc<RecordSnapshot>,
+        service: Service,
+    ) {
         self.open.lock().insert(provider, Connected { of, by: Arc::downgrade(by), service });
     }
 
@@ -384,8 +395,8 @@ mod tests {
             secrets: BTreeMap::new(),
         };
         let of = MadeOf { backend: backend("redis"), secrets: BTreeMap::new(), values: None };
-        let [first, next] = [(); 2].map(|()| Arc::new(Records::default()));
-        let unchanged = |backend: &Backend, by: &Arc<Records>| {
+        let [first, next] = [(); 2].map(|()| Arc::new(RecordSnapshot::default()));
+        let unchanged = |backend: &Backend, by: &Arc<RecordSnapshot>| {
             backends.unchanged(&provider, backend, by).is_some()
         };
         backends.insert(provider.clone(), of.clone(), &first, Service::KeyValue(Arc::new(Nothing)));

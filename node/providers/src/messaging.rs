@@ -47,7 +47,7 @@ pub(crate) const ENTRY: ContractEntry = ContractEntry {
     files: None,
 };
 
-pub use self::report::{DropReason, Report};
+pub use self::report::{DropReason, SessionReporter};
 
 /// The header or property by which a mesh recognises messages that its own bridges published.
 #[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
@@ -101,7 +101,7 @@ pub struct Session {
     /// Called once the broker has accepted the login, and the subscriptions are in place or reported as refused.
     pub connected: Box<dyn FnOnce() + Send>,
     /// Takes dropped messages, and problems that do not end the session.
-    pub report: Report,
+    pub report: SessionReporter,
 }
 
 /// A message received from a broker.

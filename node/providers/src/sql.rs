@@ -25,7 +25,7 @@ use crate::backends::catalog::CatalogEntry;
 use crate::backends::{ContractEntry, Service};
 use crate::error::{BackendError, Variant};
 
-pub use self::answer::Answer;
+pub use self::answer::RowCollector;
 pub use self::component::ComponentDatabases;
 pub use self::managed::Managed;
 pub use self::routed::{DatabaseLink, RoutedDatabase};

@@ -11,7 +11,7 @@ mod witness;
 mod writer;
 
 pub use files::Folder;
-pub use read::{Found, Report, cross_check};
+pub use read::{AuditLine, AuditReport, cross_check};
 pub use witness::witness;
 
 use std::collections::BTreeMap;
@@ -123,7 +123,7 @@ fn begin(keep: &mut Keep, clock: WallClock, problems: &[String]) -> Result<()> {
     keep.sync()
 }
 
-impl wattle_mesh_net::Audit for Audit {
+impl wattle_mesh_net::AuditSink for Audit {
     fn note(&self, event: AuditEvent) {
         Audit::note(self, event);
     }

@@ -8,10 +8,10 @@ use wasmtime::component::{ComponentExportIndex, Type, Val};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, ContractId};
 
-use crate::bind::Known;
+use crate::bind::KnownSignature;
 use crate::component::Component;
 use crate::host::COMMAND;
-use crate::value::{DecodeError, ShapeError, Signature, wave};
+use crate::value::{DecodeError, FunctionSignature, ShapeError, wave};
 
 /// The callable functions of a component.
 pub(super) struct Exports {
@@ -25,9 +25,9 @@ pub(crate) struct Export {
     pub(super) name: String,
     pub(super) index: ComponentExportIndex,
     /// The fast path for bulk data, if the signature has one.
-    pub(super) known: Option<Known>,
+    pub(super) known: Option<KnownSignature>,
     ty: ComponentFunc,
-    signature: Result<Signature, ShapeError>,
+    signature: Result<FunctionSignature, ShapeError>,
 }
 
 impl Exports {
@@ -100,13 +100,13 @@ impl fmt::Display for Exports {
 impl Export {
     fn new(name: String, index: ComponentExportIndex, item: &ComponentItem) -> Option<Self> {
         let ComponentItem::ComponentFunc(ty) = item else { return None };
-        let signature = Signature::of(ty);
-        let known = signature.as_ref().ok().and_then(Known::find);
+        let signature = FunctionSignature::of(ty);
+        let known = signature.as_ref().ok().and_then(KnownSignature::find);
         Some(Self { name, index, known, ty: ty.clone(), signature })
     }
 
     /// The signature with which its values are encoded.
-    pub(super) fn signature(&self, id: &ComponentId) -> Result<&Signature, CallError> {
+    pub(super) fn signature(&self, id: &ComponentId) -> Result<&FunctionSignature, CallError> {
         self.signature.as_ref().map_err(|why| {
             let message = format!("{} of {id} can't be called from outside: {why}", self.name);
             CallError::new(ErrorKind::NotAllowed, message)

@@ -17,7 +17,7 @@ use crate::engine::{Engine, Ticking};
 use crate::host_services::CallContext;
 #[cfg(feature = "wasi-0-3")]
 use crate::state::MAX_RESOURCES;
-use crate::state::{Call, State};
+use crate::state::{ActiveCall, State};
 
 /// Maximum number of idle instances per component. The engine's total is fixed.
 const MAX_IDLE_INSTANCES: usize = 32;
@@ -88,7 +88,7 @@ impl Instances {
         self.new_seat(shared, begin(shared, context)?)
     }
 
-    fn new_seat(&self, shared: &Arc<Shared>, call: Call) -> Result<Seat, CallError> {
+    fn new_seat(&self, shared: &Arc<Shared>, call: ActiveCall) -> Result<Seat, CallError> {
         let mut store = Store::new(self.pre.engine(), State::new(call));
         store.limiter(|state| state);
         store.set_hostcall_fuel(shared.limits.output);
@@ -165,7 +165,7 @@ impl Seat {
 }
 
 /// Starts a call within the component's limits. Fails if the deadline has passed.
-fn begin(shared: &Arc<Shared>, mut context: CallContext) -> Result<Call, CallError> {
+fn begin(shared: &Arc<Shared>, mut context: CallContext) -> Result<ActiveCall, CallError> {
     let now = Instant::now();
     if context.deadline <= now {
         return Err(shared.deadline_error());
@@ -173,7 +173,7 @@ fn begin(shared: &Arc<Shared>, mut context: CallContext) -> Result<Call, CallErr
     if let Some(latest) = now.checked_add(shared.limits.time) {
         context.deadline = context.deadline.min(latest);
     }
-    Ok(Call::new(shared.clone(), context, now))
+    Ok(ActiveCall::new(shared.clone(), context, now))
 }
 
 /// Drops instances that have been idle for too long, until none is left.

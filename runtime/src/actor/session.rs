@@ -14,7 +14,7 @@ use super::Actor;
 use super::instances::Seat;
 use super::shared::InFlight;
 use crate::host_services::CallContext;
-use crate::state::{Call, State};
+use crate::state::{ActiveCall, State};
 
 /// A session counts as one call of the component. Dropping it before [`Session::end`] discards the
 /// instance and everything that it has open.
@@ -51,7 +51,7 @@ impl Session {
         let deadline = self.context.deadline.min(now + shared.limits.time);
         let context = CallContext { deadline, ..self.context.clone() };
         if let Some(seat) = &mut self.seat {
-            seat.store.data_mut().begin(Call::new(Arc::clone(shared), context, now));
+            seat.store.data_mut().begin(ActiveCall::new(Arc::clone(shared), context, now));
         }
     }
 

@@ -11,20 +11,21 @@ use std::sync::{Arc, LazyLock};
 use wasmtime::component::LinkerInstance;
 use wattle_contracts::call::CallError;
 
-use super::out::{self, Import};
+use super::out::{self, ImportedFunction};
 use crate::actor::{Actor, Export};
 use crate::host_services::CallContext;
 use crate::state::State;
 use crate::value::inference::{
-    Answer, Classification, Conversation, Embeddings, Generation, Texts,
+    Classification, Conversation, Embeddings, Generation, InferenceReturn, Texts,
 };
-use crate::value::{PlainList, Signature};
+use crate::value::{FunctionSignature, PlainList};
 
 /// The typed call functions for one signature.
 #[derive(Clone, Copy)]
-pub(crate) struct Known {
+pub(crate) struct KnownSignature {
     /// Defines an import with this signature.
-    pub(super) define: fn(&mut LinkerInstance<'_, State>, Arc<Import>) -> wasmtime::Result<()>,
+    pub(super) define:
+        fn(&mut LinkerInstance<'_, State>, Arc<ImportedFunction>) -> wasmtime::Result<()>,
     /// Calls an export with encoded arguments, and returns the encoded results.
     pub(crate) call: for<'a> fn(&'a Actor, CallContext, &'a Export, &'a [u8]) -> Encoded<'a>,
 }
@@ -32,9 +33,9 @@ pub(crate) struct Known {
 /// A future of encoded results.
 pub(crate) type Encoded<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, CallError>> + Send + 'a>>;
 
-impl Known {
+impl KnownSignature {
     /// The call functions for `signature`, if it is statically known.
-    pub(crate) fn find(signature: &Signature) -> Option<Self> {
+    pub(crate) fn find(signature: &FunctionSignature) -> Option<Self> {
         let (known, found) = ALL.get(&signature.fingerprint())?;
         (known == signature).then_some(*found)
     }
@@ -42,7 +43,7 @@ impl Known {
 
 type Bytes = Vec<u8>;
 
-static ALL: LazyLock<HashMap<u64, (Signature, Known)>> = LazyLock::new(|| {
+static ALL: LazyLock<HashMap<u64, (FunctionSignature, KnownSignature)>> = LazyLock::new(|| {
     [
         known::<(), (Bytes,)>(),
         known::<(), (Option<Bytes>,)>(),
@@ -62,21 +63,21 @@ static ALL: LazyLock<HashMap<u64, (Signature, Known)>> = LazyLock::new(|| {
         known::<(String, Bytes), (Result<Bytes, String>,)>(),
         known::<(String, String, Bytes), (Result<(), String>,)>(),
         known::<(String, String, Bytes), (Result<Bytes, String>,)>(),
-        known::<Texts, Answer<Embeddings>>(),
-        known::<Texts, Answer<Classification>>(),
-        known::<Conversation, Answer<Generation>>(),
+        known::<Texts, InferenceReturn<Embeddings>>(),
+        known::<Texts, InferenceReturn<Classification>>(),
+        known::<Conversation, InferenceReturn<Generation>>(),
     ]
     .into_iter()
     .map(|(signature, known)| (signature.fingerprint(), (signature, known)))
     .collect()
 });
 
-fn known<P: PlainList, R: PlainList>() -> (Signature, Known) {
-    let known = Known {
+fn known<P: PlainList, R: PlainList>() -> (FunctionSignature, KnownSignature) {
+    let known = KnownSignature {
         define: out::define_plain::<P, R>,
         call: |actor, context, export, arguments| {
             Box::pin(actor.call_plain_encoded::<P, R>(context, export, arguments))
         },
     };
-    (Signature::new(P::shapes(), R::shapes()), known)
+    (FunctionSignature::new(P::shapes(), R::shapes()), known)
 }

@@ -9,7 +9,7 @@ use wattle_contracts::id::{ComponentId, ContractId};
 use crate::actor::Shared;
 use crate::host_services::{CallContext, Destination, ImportRoute};
 use crate::state::State;
-use crate::value::{PlainList, Signature, decode_plain};
+use crate::value::{FunctionSignature, PlainList, decode_plain};
 
 #[cfg(feature = "wasi-0-3")]
 mod concurrent;
@@ -18,16 +18,16 @@ mod concurrent;
 pub(super) use self::concurrent::define as define_async;
 
 /// One imported function.
-pub(crate) struct Import {
+pub(crate) struct ImportedFunction {
     pub(crate) contract: ContractId,
     pub(crate) function: String,
-    pub(crate) signature: Signature,
+    pub(crate) signature: FunctionSignature,
     /// Set on the first call, because the component has no node yet when its imports are bound.
     import_route: OnceLock<Arc<dyn ImportRoute>>,
 }
 
-impl Import {
-    pub(crate) fn new(contract: ContractId, function: &str, signature: Signature) -> Self {
+impl ImportedFunction {
+    pub(crate) fn new(contract: ContractId, function: &str, signature: FunctionSignature) -> Self {
         Self { contract, function: function.into(), signature, import_route: OnceLock::new() }
     }
 
@@ -46,7 +46,7 @@ impl Import {
 /// Defines `import` in its interface.
 pub(super) fn define(
     interface: &mut LinkerInstance<'_, State>,
-    import: Arc<Import>,
+    import: Arc<ImportedFunction>,
 ) -> wasmtime::Result<()> {
     interface.func_new_async(&import.function.clone(), move |mut store, _ty, arguments, results| {
         let (import, begun) = (import.clone(), begin(store.data_mut()));
@@ -57,7 +57,7 @@ pub(super) fn define(
 /// Defines `import`, whose signature is that of these types, in its interface.
 pub(super) fn define_plain<P: PlainList, R: PlainList>(
     interface: &mut LinkerInstance<'_, State>,
-    import: Arc<Import>,
+    import: Arc<ImportedFunction>,
 ) -> wasmtime::Result<()> {
     interface.func_wrap_async(&import.function.clone(), move |mut store, arguments: P| {
         let (import, begun) = (import.clone(), begin(store.data_mut()));
@@ -75,7 +75,7 @@ fn begin(state: &mut State) -> Result<Begun, CallError> {
 /// An error traps the caller, and propagates to the original caller as a [`CallError`].
 async fn call(
     (context, caller): Begun,
-    import: &Import,
+    import: &ImportedFunction,
     arguments: &[Val],
     results: &mut [Val],
 ) -> Result<(), CallError> {
@@ -101,7 +101,7 @@ async fn call(
 /// [`call`] for statically known types.
 async fn call_plain<P: PlainList, R: PlainList>(
     (context, caller): Begun,
-    import: &Import,
+    import: &ImportedFunction,
     arguments: P,
 ) -> Result<R, CallError> {
     match import.destination(&caller)? {

@@ -18,16 +18,16 @@ pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
 struct HasClock;
 
 impl HasData for HasClock {
-    type Data<'a> = Clock<'a>;
+    type Data<'a> = InstanceClock<'a>;
 }
 
 /// The clock of one instance.
-pub(crate) struct Clock<'a> {
+pub(crate) struct InstanceClock<'a> {
     pub(crate) machine: WasiClocksCtxView<'a>,
     pub(crate) kept: Option<Arc<dyn ClockAndRandom>>,
 }
 
-impl Host for Clock<'_> {
+impl Host for InstanceClock<'_> {
     fn now(&mut self) -> wasmtime::Result<Instant> {
         self.machine.now()
     }

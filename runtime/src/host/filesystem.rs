@@ -16,7 +16,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
 use wasmtime_wasi::p2::pipe::MemoryInputPipe;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult};
 
-use crate::files::{Entry, EntryId, Files, NotFound};
+use crate::files::{EntryId, FileEntry, Files, NotFound};
 use crate::state::State;
 
 /// Maximum size of one `read`, in bytes. The caller reads again for the rest.
@@ -56,10 +56,10 @@ fn read_only<T>() -> FsResult<T> {
     Err(ErrorCode::ReadOnly.into())
 }
 
-fn kind(entry: &Entry) -> DescriptorType {
+fn kind(entry: &FileEntry) -> DescriptorType {
     match entry {
-        Entry::File(_) => DescriptorType::RegularFile,
-        Entry::Folder(_) => DescriptorType::Directory,
+        FileEntry::File(_) => DescriptorType::RegularFile,
+        FileEntry::Folder(_) => DescriptorType::Directory,
     }
 }
 
@@ -80,7 +80,7 @@ impl State {
     /// The content of a file from `offset` on.
     fn content(&mut self, file: &Open, offset: u64) -> FsResult<Bytes> {
         let file = self.opened(file)?;
-        let Entry::File(content) = self.files()?.entry(file)? else {
+        let FileEntry::File(content) = self.files()?.entry(file)? else {
             return Err(ErrorCode::IsDirectory.into());
         };
         Ok(content.slice(usize::try_from(offset).unwrap_or(usize::MAX).min(content.len())..))
@@ -95,8 +95,8 @@ impl State {
             type_: kind(entry),
             link_count: 1,
             size: match entry {
-                Entry::File(content) => content.len() as u64,
-                Entry::Folder(_) => 0,
+                FileEntry::File(content) => content.len() as u64,
+                FileEntry::Folder(_) => 0,
             },
             data_access_timestamp: modified,
             data_modification_timestamp: modified,

@@ -19,7 +19,7 @@ use wattle_contracts::id::ContractId;
 use super::WASI;
 use crate::host_services::HttpTimeouts;
 use crate::http_body::HttpBody;
-use crate::state::{Call, State};
+use crate::state::{ActiveCall, State};
 
 /// The interface through which a component handles HTTP requests.
 pub(crate) const REQUEST_HANDLER: &str = "wasi:http/incoming-handler";
@@ -106,7 +106,7 @@ fn error_code(error: &IoError) -> Option<ErrorCode> {
 /// The work that remains after the response head has arrived.
 type Rest = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
-impl WasiHttpHooks for Call {
+impl WasiHttpHooks for ActiveCall {
     fn is_forbidden_header(&mut self, name: &HeaderName) -> bool {
         FORBIDDEN_HEADERS.contains(name)
     }

@@ -33,12 +33,12 @@ pub enum DecodeError {
 }
 
 /// Reads values one after the other.
-pub(crate) struct Reader<'a> {
+pub(crate) struct ValueReader<'a> {
     bytes: &'a [u8],
     budget: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ValueReader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, budget: DECODE_BUDGET }
     }

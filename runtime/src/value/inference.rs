@@ -2,9 +2,9 @@
 
 use wasmtime::component::{ComponentType, Lift, Lower};
 
-use super::decode::Reader;
+use super::decode::ValueReader;
 use super::plain::{Element, Plain};
-use super::{DecodeError, PlainList, Shape, Signature, encode};
+use super::{DecodeError, FunctionSignature, PlainList, Shape, encode};
 
 /// The embedding vectors of texts: `embeddings`.
 #[derive(Debug, Clone, PartialEq, ComponentType, Lift, Lower)]
@@ -44,7 +44,7 @@ pub struct Classification {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ComponentType, Lift, Lower)]
 #[component(enum)]
 #[repr(u8)]
-pub enum Role {
+pub enum MessageRole {
     /// Instructions for the model.
     #[component(name = "system")]
     System,
@@ -61,7 +61,7 @@ pub enum Role {
 #[component(record)]
 pub struct Message {
     /// The author.
-    pub role: Role,
+    pub role: MessageRole,
     /// The content.
     pub text: String,
 }
@@ -162,23 +162,23 @@ pub(crate) type Texts = (String, Vec<String>);
 /// A model, its messages, the token limit and the temperature.
 pub(crate) type Conversation = (String, Vec<Message>, Option<u32>, Option<f32>);
 /// The return type of each function.
-pub(crate) type Answer<T> = (Result<T, InferenceError>,);
+pub(crate) type InferenceReturn<T> = (Result<T, InferenceError>,);
 
 impl InferenceRequest {
     /// Decodes the arguments of a call of `function` into the model's name and the request.
     pub fn read(function: &str, arguments: &[u8]) -> Result<(String, Self), DecodeError> {
         match function {
             "embed" => {
-                let (model, texts) = read::<Texts, Answer<Embeddings>>(arguments)?;
+                let (model, texts) = read::<Texts, InferenceReturn<Embeddings>>(arguments)?;
                 Ok((model, Self::Embed(texts)))
             }
             "classify" => {
-                let (model, texts) = read::<Texts, Answer<Classification>>(arguments)?;
+                let (model, texts) = read::<Texts, InferenceReturn<Classification>>(arguments)?;
                 Ok((model, Self::Classify(texts)))
             }
             "generate" => {
                 let (model, messages, max_tokens, temperature) =
-                    read::<Conversation, Answer<Generation>>(arguments)?;
+                    read::<Conversation, InferenceReturn<Generation>>(arguments)?;
                 Ok((model, Self::Generate { messages, max_tokens, temperature }))
             }
             _ => Err(DecodeError::OtherSignature),
@@ -202,7 +202,7 @@ impl InferenceReply {
 }
 
 fn read<P: PlainList, R: PlainList>(arguments: &[u8]) -> Result<P, DecodeError> {
-    Signature::new(P::shapes(), R::shapes()).decode_plain_arguments(arguments)
+    FunctionSignature::new(P::shapes(), R::shapes()).decode_plain_arguments(arguments)
 }
 
 /// Writes records as their fields, which have the names of the contract.
@@ -219,7 +219,7 @@ macro_rules! plain_records {
                 $(self.$field.encode(bytes);)*
             }
 
-            fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+            fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
                 Ok(Self { $($field: <$type as Plain>::decode(reader)?),* })
             }
         }
@@ -232,7 +232,7 @@ plain_records! {
     Embeddings { vectors: Vec<Vec<f32>>, model: String, tokens: u32 }
     Label { name: String, score: f32 }
     Classification { labels: Vec<Vec<Label>>, model: String, tokens: u32 }
-    Message { role: Role, text: String }
+    Message { role: MessageRole, text: String }
     Generation { text: String, finish: Finish, model: String, read: u32, written: u32 }
 }
 
@@ -248,7 +248,7 @@ macro_rules! plain_enums {
                 encode::length(*self as usize, bytes);
             }
 
-            fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+            fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
                 reader.case(&[$(Self::$case),*]).copied()
             }
         }
@@ -256,7 +256,7 @@ macro_rules! plain_enums {
 }
 
 plain_enums! {
-    Role { System "system", User "user", Assistant "assistant" }
+    MessageRole { System "system", User "user", Assistant "assistant" }
     Finish { Stop "stop", Length "length", Other "other" }
 }
 
@@ -292,7 +292,7 @@ impl Plain for InferenceError {
         why.encode(bytes);
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
         let (_, error) = reader.case(&Self::CASES)?;
         Ok(error(<String as Plain>::decode(reader)?))
     }
@@ -314,9 +314,9 @@ mod tests {
     proptest! {
         #[test]
         fn random_bytes_are_refused_as_those_of_any_contract(bytes in vec(any::<u8>(), 0..60)) {
-            let signature = Signature::new(Conversation::shapes(), Answer::<Generation>::shapes());
+            let signature = FunctionSignature::new(Conversation::shapes(), InferenceReturn::<Generation>::shapes());
             let slow = signature.decode_results_into(&bytes, &mut [Val::Bool(false)]);
-            prop_assert_eq!(decode_plain::<Answer<Generation>>(&bytes).map(drop), slow);
+            prop_assert_eq!(decode_plain::<InferenceReturn<Generation>>(&bytes).map(drop), slow);
             let asked = [&signature.fingerprint().to_le_bytes(), bytes.as_slice()].concat();
             let slow = signature.decode_arguments(&asked).map(drop);
             prop_assert_eq!(InferenceRequest::read("generate", &asked).map(drop), slow);
@@ -325,13 +325,14 @@ mod tests {
 
     #[test]
     fn a_request_and_its_answer_are_written_as_the_values_of_any_contract() {
-        let signature = Signature::new(Conversation::shapes(), Answer::<Generation>::shapes());
+        let signature =
+            FunctionSignature::new(Conversation::shapes(), InferenceReturn::<Generation>::shapes());
         let text = |text: &str| Val::String(text.into());
         let message = record(&[("role", Val::Enum("user".into())), ("text", text("Why?"))]);
         let limit = Val::Option(Some(Box::new(Val::U32(300))));
         let arguments = [text("default"), Val::List(vec![message]), limit, Val::Option(None)];
         let arguments = signature.encode_arguments(&arguments).unwrap();
-        let messages = vec![Message { role: Role::User, text: "Why?".into() }];
+        let messages = vec![Message { role: MessageRole::User, text: "Why?".into() }];
         let asked =
             InferenceRequest::Generate { messages, max_tokens: Some(300), temperature: None };
         let read = InferenceRequest::read("generate", &arguments);
@@ -351,14 +352,15 @@ mod tests {
         let error = Val::Variant("busy".into(), Some(Box::new(text("later"))));
         let embeddings =
             Embeddings { vectors: vec![vec![0.5, -1.5]], model: "small".into(), tokens: 300 };
-        let signature = Signature::new(Texts::shapes(), Answer::<Embeddings>::shapes());
+        let signature =
+            FunctionSignature::new(Texts::shapes(), InferenceReturn::<Embeddings>::shapes());
         for (value, answer) in [
             (Val::Result(Ok(Some(Box::new(found)))), Ok(embeddings)),
             (Val::Result(Err(Some(Box::new(error)))), Err(InferenceError::Busy("later".into()))),
         ] {
             let written = InferenceReply::write(&answer.clone().map(InferenceReply::Embeddings));
             assert_eq!(written, signature.encode_results(&[value]).unwrap());
-            assert_eq!(decode_plain::<Answer<Embeddings>>(&written), Ok((answer,)));
+            assert_eq!(decode_plain::<InferenceReturn<Embeddings>>(&written), Ok((answer,)));
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use wasmtime::component::{ComponentNamedList, ComponentType, Lift, Lower};
 
-use super::decode::{Reader, narrow};
+use super::decode::{ValueReader, narrow};
 use super::{DecodeError, Shape, encode};
 
 /// A statically known value type. `()` means no value, as in a result without a payload.
@@ -15,7 +15,7 @@ pub(crate) trait Plain: ComponentType + Lift + Lower + Send + Sync + 'static {
     /// Appends the value as [`Shape::encode`] would.
     fn encode(&self, bytes: &mut Vec<u8>);
     /// Reads a value as the shape's reader would.
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError>;
 }
 
 /// The parameters or the results of a function.
@@ -27,7 +27,7 @@ pub(crate) trait PlainList:
     /// Appends them one after the other.
     fn encode(&self, bytes: &mut Vec<u8>);
     /// Reads them one after the other.
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError>;
 }
 
 impl Plain for () {
@@ -37,7 +37,7 @@ impl Plain for () {
 
     fn encode(&self, _bytes: &mut Vec<u8>) {}
 
-    fn decode(_reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode(_reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
         Ok(())
     }
 }
@@ -53,7 +53,7 @@ impl Plain for Vec<u8> {
         bytes.extend_from_slice(self);
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
         Ok(reader.length_prefixed()?.to_vec())
     }
 }
@@ -69,7 +69,7 @@ impl Plain for String {
         bytes.extend_from_slice(self.as_bytes());
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
         Ok(reader.text()?.to_owned())
     }
 }
@@ -83,7 +83,7 @@ impl Plain for u32 {
         encode::unsigned(u64::from(*self), bytes);
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
         narrow(reader.unsigned()?)
     }
 }
@@ -97,7 +97,7 @@ impl Plain for f32 {
         bytes.extend_from_slice(&self.to_le_bytes());
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
         Ok(Self::from_le_bytes(reader.array()?))
     }
 }
@@ -119,7 +119,7 @@ impl<T: Element> Plain for Vec<T> {
         self.iter().for_each(|value| value.encode(bytes));
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
         let count = reader.count(1)?;
         (0..count).map(|_| T::decode(reader)).collect()
     }
@@ -137,7 +137,7 @@ impl<T: Plain> Plain for Option<T> {
         }
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
         if reader.flag()? { T::decode(reader).map(Some) } else { Ok(None) }
     }
 }
@@ -155,7 +155,7 @@ impl<T: Plain, E: Plain> Plain for Result<T, E> {
         }
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
         if reader.flag()? { E::decode(reader).map(Err) } else { T::decode(reader).map(Ok) }
     }
 }
@@ -175,7 +175,7 @@ macro_rules! plain_list {
                 $($member.encode(bytes);)*
             }
 
-            fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+            fn decode(reader: &mut ValueReader<'_>) -> Result<Self, DecodeError> {
                 Ok(($($member::decode(reader)?,)*))
             }
         }

@@ -4,7 +4,7 @@ use wasmtime::component::Val;
 use wasmtime::component::types::ComponentFunc;
 use wattle_contracts::id::Digest;
 
-use super::decode::Reader;
+use super::decode::ValueReader;
 use super::shape::Deriver;
 use super::{DecodeError, EncodeError, PlainList, Shape, ShapeError};
 
@@ -13,13 +13,13 @@ const FINGERPRINT: usize = 8;
 
 /// The shapes of a function's parameters and results.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Signature {
+pub struct FunctionSignature {
     params: Box<[Shape]>,
     results: Box<[Shape]>,
     fingerprint: u64,
 }
 
-impl Signature {
+impl FunctionSignature {
     /// A function with these shapes.
     pub fn new(params: impl Into<Box<[Shape]>>, results: impl Into<Box<[Shape]>>) -> Self {
         let (params, results) = (params.into(), results.into());
@@ -80,7 +80,7 @@ impl Signature {
         Ok(rest)
     }
 
-    /// [`Signature::encode_arguments`] for statically known types.
+    /// [`FunctionSignature::encode_arguments`] for statically known types.
     pub(crate) fn encode_plain_arguments<P: PlainList>(&self, arguments: &P) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(FINGERPRINT + 56);
         bytes.extend_from_slice(&self.fingerprint.to_le_bytes());
@@ -88,7 +88,7 @@ impl Signature {
         bytes
     }
 
-    /// [`Signature::decode_arguments`] for statically known types.
+    /// [`FunctionSignature::decode_arguments`] for statically known types.
     pub(crate) fn decode_plain_arguments<P: PlainList>(
         &self,
         bytes: &[u8],
@@ -116,7 +116,7 @@ impl Signature {
 
 /// Decodes values of statically known types, and rejects trailing bytes.
 pub(crate) fn decode_plain<L: PlainList>(bytes: &[u8]) -> Result<L, DecodeError> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = ValueReader::new(bytes);
     let values = L::decode(&mut reader)?;
     reader.finish()?;
     Ok(values)
@@ -137,7 +137,7 @@ fn decode_all(
     bytes: &[u8],
     mut each: impl FnMut(Val),
 ) -> Result<(), DecodeError> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = ValueReader::new(bytes);
     for shape in shapes {
         each(reader.value(shape)?);
     }

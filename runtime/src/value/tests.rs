@@ -4,7 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use wasmtime::component::Val;
 
-use super::{DecodeError, PlainList, Shape, Signature, decode_plain};
+use super::{DecodeError, FunctionSignature, PlainList, Shape, decode_plain};
 
 fn names(count: usize) -> Box<[Box<str>]> {
     (0..count).map(|index| format!("name-{index}").into()).collect()
@@ -137,7 +137,7 @@ fn same(left: &[Val], right: &[Val]) -> bool {
 proptest! {
     #[test]
     fn every_value_survives((shapes, values) in shapes_and_values()) {
-        let signature = Signature::new(shapes.clone(), shapes);
+        let signature = FunctionSignature::new(shapes.clone(), shapes);
         let bytes = signature.encode_arguments(&values).unwrap();
         prop_assert!(same(&signature.decode_arguments(&bytes).unwrap(), &values));
 
@@ -152,7 +152,7 @@ proptest! {
         shapes in vec(any_shape(), 0..4),
         bytes in vec(any::<u8>(), 0..200),
     ) {
-        let signature = Signature::new([], shapes.clone());
+        let signature = FunctionSignature::new([], shapes.clone());
         let mut slots = vec![Val::Bool(false); shapes.len()];
         if signature.decode_results_into(&bytes, &mut slots).is_ok() {
             // Each value has exactly one encoding.
@@ -162,7 +162,7 @@ proptest! {
 
     #[test]
     fn what_is_cut_short_or_continued_is_refused((shapes, values) in shapes_and_values(), cut in any::<prop::sample::Index>()) {
-        let signature = Signature::new(shapes, []);
+        let signature = FunctionSignature::new(shapes, []);
         let mut bytes = signature.encode_arguments(&values).unwrap();
         prop_assert!(signature.decode_arguments(&bytes[..cut.index(bytes.len())]).is_err());
         bytes.push(0);
@@ -200,7 +200,7 @@ proptest! {
                 Err(text) => Err(Some(Box::new(Val::String(text.clone())))),
             }),
         ];
-        let signature = Signature::new([], Three::shapes());
+        let signature = FunctionSignature::new([], Three::shapes());
         let written = encoded(&plain);
         prop_assert_eq!(&written, &signature.encode_results(&values).unwrap());
         prop_assert_eq!(decode_plain::<Three>(&written).unwrap(), plain);
@@ -210,14 +210,14 @@ proptest! {
     fn random_bytes_are_refused_alike(bytes in vec(any::<u8>(), 0..40)) {
         type Two = (Result<(), String>, Option<Vec<u8>>);
         let mut slots = [Val::Bool(false), Val::Bool(false)];
-        let slow = Signature::new([], Two::shapes()).decode_results_into(&bytes, &mut slots);
+        let slow = FunctionSignature::new([], Two::shapes()).decode_results_into(&bytes, &mut slots);
         prop_assert_eq!(decode_plain::<Two>(&bytes).map(|_| ()), slow);
     }
 }
 
 #[test]
 fn a_claimed_length_allocates_nothing() {
-    let list = |shape| Signature::new([], [shape]);
+    let list = |shape| FunctionSignature::new([], [shape]);
     let huge = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
     for shape in [
         Shape::Bytes,
@@ -233,7 +233,7 @@ fn a_claimed_length_allocates_nothing() {
 #[test]
 fn values_that_would_fill_the_memory_are_refused() {
     let long: Box<str> = "x".repeat(10_000).into();
-    let signature = Signature::new([], [Shape::List(Box::new(Shape::Enum([long].into())))]);
+    let signature = FunctionSignature::new([], [Shape::List(Box::new(Shape::Enum([long].into())))]);
     // Case 0 of an enum, whose name has ten thousand characters, a hundred thousand times: 1 GB.
     let mut bytes = vec![0xa0, 0x8d, 0x06];
     bytes.resize(bytes.len() + 100_000, 0);
@@ -244,8 +244,8 @@ fn values_that_would_fill_the_memory_are_refused() {
 #[test]
 fn another_definition_is_noticed() {
     let field = |name: &str| Shape::Record([(name.into(), Shape::U32)].into());
-    let old = Signature::new([field("price")], []);
-    let new = Signature::new([field("amount")], []);
+    let old = FunctionSignature::new([field("price")], []);
+    let new = FunctionSignature::new([field("amount")], []);
     let value = Val::Record(vec![("price".into(), Val::U32(7))]);
     let bytes = old.encode_arguments(&[value]).unwrap();
     assert_eq!(new.decode_arguments(&bytes).unwrap_err(), DecodeError::OtherSignature);
@@ -255,7 +255,7 @@ fn another_definition_is_noticed() {
 #[test]
 fn the_bytes_of_a_call_stay_as_they_are() {
     // Nodes of different versions interoperate, so changing these bytes changes the wire format.
-    let signature = Signature::new([Shape::String, Shape::S32, Shape::Bytes], [Shape::U64]);
+    let signature = FunctionSignature::new([Shape::String, Shape::S32, Shape::Bytes], [Shape::U64]);
     let arguments =
         [Val::String("hé".into()), Val::S32(-65), Val::List(vec![Val::U8(1), Val::U8(255)])];
     let bytes = signature.encode_arguments(&arguments).unwrap();

@@ -9,7 +9,7 @@ use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
 use wattle_mesh_core::authorization::ingress::{self, OperatorAccess};
 use wattle_mesh_core::authorization::{Granted, authorize};
 use wattle_mesh_core::grants::Meters;
-use wattle_mesh_core::links::{Import, Target as Link};
+use wattle_mesh_core::links::{Import, ImportTarget};
 use wattle_mesh_core::placement::Candidate;
 use wattle_mesh_core::routing::MeshView as _;
 use wattle_mesh_core::time::Time;
@@ -87,7 +87,7 @@ impl Machine {
         import: &'t Import,
         request: &Request,
         calling: &Calling,
-    ) -> Result<Vec<&'t Link>, ErrorKind> {
+    ) -> Result<Vec<&'t ImportTarget>, ErrorKind> {
         if let Request::Store(call) = request {
             return Ok(vec![call.link(import)?]);
         }

@@ -1,4 +1,4 @@
-//! Calls that begin here, from the choice of their link to their end. Drives [`Call`] and [`Retry`].
+//! Calls that begin here, from the choice of their link to their end. Drives [`Invocation`] and [`Retry`].
 
 mod choice;
 
@@ -12,7 +12,7 @@ use wattle_contracts::record::LinkOptions;
 use wattle_mesh_core::invoke::retry::{
     Departures, Retry, RetryContext, RetryStep, classify_failure,
 };
-use wattle_mesh_core::invoke::{Budgets, Call, Step, Verdict, may_repeat};
+use wattle_mesh_core::invoke::{Budgets, Invocation, Step, Verdict, may_repeat};
 use wattle_mesh_core::routing::{MeshView as _, NodeSelector, RemoteNode, Router, ServingNode};
 use wattle_mesh_core::time::Time;
 
@@ -22,7 +22,7 @@ use super::streams::Whose;
 use super::{Cx, Machine, Wake};
 use crate::mutant::Mutant;
 use crate::simulated_mesh::event::SimEvent;
-use crate::wasm::{Input, Output};
+use crate::wasm::{CallResults, Input};
 
 /// A request to make a call.
 #[derive(Debug, Clone)]
@@ -69,7 +69,7 @@ enum CallPhase {
     /// The first attempt is under way.
     First,
     /// The link allows repeats. The error is that of the last attempt.
-    Repeating(Call, Option<CallError>),
+    Repeating(Invocation, Option<CallError>),
     Retrying(Retry),
 }
 
@@ -115,7 +115,7 @@ impl Machine {
                 Some(Ok(node))
             }
             ServingNode::Remote(_) if may_repeat || self.is_broken(Mutant::RepeatEverything) => {
-                phase = CallPhase::Repeating(Call::new(cx.now, deadline, hedge), None);
+                phase = CallPhase::Repeating(Invocation::new(cx.now, deadline, hedge), None);
                 None
             }
             ServingNode::Remote(_) => {
@@ -254,7 +254,7 @@ impl Machine {
         &mut self,
         id: u64,
         to: NodeId,
-        mut result: Result<Output, CallError>,
+        mut result: Result<CallResults, CallError>,
         cx: &mut Cx<'_>,
     ) {
         if let Some(outgoing) = self.calls.outgoing.get(&id).filter(|_| to != self.me) {
@@ -274,7 +274,7 @@ impl Machine {
         &mut self,
         id: u64,
         by: Option<NodeId>,
-        result: Result<Output, CallError>,
+        result: Result<CallResults, CallError>,
         cx: &mut Cx<'_>,
     ) {
         let Some(outgoing) = self.calls.outgoing.get_mut(&id) else { return };
@@ -312,14 +312,19 @@ impl Machine {
         }
     }
 
-    fn end_call(&mut self, id: u64, outcome: Result<Output, ErrorKind>, cx: &mut Cx<'_>) {
+    fn end_call(&mut self, id: u64, outcome: Result<CallResults, ErrorKind>, cx: &mut Cx<'_>) {
         self.cancel_attempts(id, cx);
         if let Some(outgoing) = self.calls.outgoing.remove(&id) {
             self.tell_end(&outgoing.calling, outcome, cx);
         }
     }
 
-    fn tell_end(&mut self, calling: &Calling, outcome: Result<Output, ErrorKind>, cx: &mut Cx<'_>) {
+    fn tell_end(
+        &mut self,
+        calling: &Calling,
+        outcome: Result<CallResults, ErrorKind>,
+        cx: &mut Cx<'_>,
+    ) {
         let how = outcome.as_ref().map(drop).map_err(|kind| *kind);
         cx.happens(SimEvent::CallEnded { call: calling.call, outcome: how });
         self.responded(calling, &outcome, cx);

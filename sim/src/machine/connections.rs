@@ -6,7 +6,7 @@ use wattle_contracts::control::Control;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_mesh_core::node::{Dialled, Host as _};
-use wattle_mesh_core::redial::{Source, Target};
+use wattle_mesh_core::redial::{DialTarget, HintSource};
 
 use super::{Cx, Effect, Machine, Payload};
 use crate::mutant::Mutant;
@@ -17,7 +17,7 @@ impl Machine {
     /// Handles the discovery of a node by multicast.
     pub(crate) fn discovered(&mut self, node: NodeId, cx: &mut Cx<'_>) {
         if self.may_know(node) {
-            self.node.add_hint(cx.now, Target::Node(node), [address(node)], Source::Mdns);
+            self.node.add_hint(cx.now, DialTarget::Node(node), [address(node)], HintSource::Mdns);
             self.settle(cx);
         }
     }
@@ -31,7 +31,7 @@ impl Machine {
     pub(crate) fn connected(
         &mut self,
         (connection, peer, cell): (u64, NodeId, &CellName),
-        dialled: Option<&Target>,
+        dialled: Option<&DialTarget>,
         cx: &mut Cx<'_>,
     ) {
         let place = address(peer);
@@ -56,7 +56,7 @@ impl Machine {
     }
 
     /// Handles a failed dial attempt.
-    pub(crate) fn dial_failed(&mut self, target: &Target, cx: &mut Cx<'_>) {
+    pub(crate) fn dial_failed(&mut self, target: &DialTarget, cx: &mut Cx<'_>) {
         self.node.handle_dial_failed(cx.now, target, cx.rng);
         self.settle(cx);
     }

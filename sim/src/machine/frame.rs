@@ -5,11 +5,11 @@ use std::sync::Arc;
 use wattle_contracts::call::{CallError, CallHeader};
 use wattle_contracts::message::{Delivery, DeliveryReply};
 
-use crate::wasm::{Input, Output};
+use crate::wasm::{CallResults, Input};
 
 /// A frame of the call stream.
 #[derive(Debug, Clone)]
-pub(crate) enum Frame {
+pub(crate) enum SimFrame {
     Request {
         id: u64,
         header: CallHeader,
@@ -17,7 +17,7 @@ pub(crate) enum Frame {
     },
     Response {
         id: u64,
-        result: Result<Answer, CallError>,
+        result: Result<ResponseBody, CallError>,
     },
     /// The sender accepts no more calls on this stream.
     Drain,
@@ -37,8 +37,8 @@ pub(crate) enum Body {
 
 /// The response to a request.
 #[derive(Debug, Clone)]
-pub(crate) enum Answer {
-    Done { bytes: usize, results: Output },
+pub(crate) enum ResponseBody {
+    Done { bytes: usize, results: CallResults },
     Delivery(DeliveryReply),
 }
 
@@ -55,34 +55,34 @@ impl Body {
     }
 }
 
-impl Answer {
+impl ResponseBody {
     /// The results of a call. The response to a delivery has none.
-    pub(super) fn into_results(self) -> Output {
+    pub(super) fn into_results(self) -> CallResults {
         match self {
-            Answer::Done { results, .. } => results,
-            Answer::Delivery(_) => Output::default(),
+            ResponseBody::Done { results, .. } => results,
+            ResponseBody::Delivery(_) => CallResults::default(),
         }
     }
 }
 
 /// The size of a response, in bytes.
-pub(crate) fn answer_size(answer: &Answer) -> u64 {
+pub(crate) fn answer_size(answer: &ResponseBody) -> u64 {
     match answer {
-        Answer::Done { bytes, .. } => *bytes as u64,
-        Answer::Delivery(reply) => 8 + u64::from(reply.handled.min(1)),
+        ResponseBody::Done { bytes, .. } => *bytes as u64,
+        ResponseBody::Delivery(reply) => 8 + u64::from(reply.handled.min(1)),
     }
 }
 
-impl Frame {
+impl SimFrame {
     /// The size without the header, in bytes.
     pub(crate) fn payload_size(&self) -> usize {
         match self {
-            Frame::Request { body: Body::Call { bytes, .. }, .. } => *bytes,
-            Frame::Request { body: Body::Delivery(delivery), .. } => {
+            SimFrame::Request { body: Body::Call { bytes, .. }, .. } => *bytes,
+            SimFrame::Request { body: Body::Delivery(delivery), .. } => {
                 delivery.messages.iter().map(|(_, body)| body.len() + 10).sum()
             }
-            Frame::Response { result: Ok(Answer::Done { bytes, .. }), .. } => *bytes,
-            Frame::Response { .. } | Frame::Drain => 0,
+            SimFrame::Response { result: Ok(ResponseBody::Done { bytes, .. }), .. } => *bytes,
+            SimFrame::Response { .. } | SimFrame::Drain => 0,
         }
     }
 }

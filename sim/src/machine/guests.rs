@@ -15,7 +15,7 @@ use wattle_mesh_core::timers::Firing;
 use super::calls::Calling;
 use super::{Cx, Machine, Wake};
 use crate::wasm::{
-    self, GuestOutput, Guests, Input, Job, Message, Output, Publication, TimerFiring,
+    self, CallResults, GuestOutput, Guests, Input, Job, Message, QueuedPublication, TimerFiring,
 };
 
 /// Timeout of a message handler, unless the component's own limit is shorter. As in a real node.
@@ -157,7 +157,7 @@ impl Machine {
     }
 
     fn perform_guest_outputs(&mut self, outputs: Vec<GuestOutput<Ends>>, cx: &mut Cx<'_>) {
-        let told = |result: Result<Output, CallError>| result.map_err(|error| error.kind);
+        let told = |result: Result<CallResults, CallError>| result.map_err(|error| error.kind);
         for output in outputs {
             match output {
                 GuestOutput::Wake(id, at) => cx.wake(at, Wake::Guest(id)),
@@ -196,7 +196,7 @@ impl Machine {
     pub(super) fn guest_answered(
         &mut self,
         asked_by: (u64, u64),
-        outcome: Result<Output, ErrorKind>,
+        outcome: Result<CallResults, ErrorKind>,
         cx: &mut Cx<'_>,
     ) {
         let answer = outcome.map(|bytes| bytes.to_vec()).map_err(wasm::call_error);
@@ -206,7 +206,7 @@ impl Machine {
     fn guest_publishes(
         &mut self,
         asked_by: (u64, u64),
-        Publication { from, subject, body, durable }: Publication,
+        QueuedPublication { from, subject, body, durable }: QueuedPublication,
         cx: &mut Cx<'_>,
     ) -> Result<(), CallError> {
         let subject = subject.parse::<Subject>();

@@ -9,16 +9,17 @@ use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{DeliveryReply, Group, MessageId};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::outbox::{
-    Action, CONTRACT, Candidate, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY,
-    Outbox, OutboxTime, Outcome, Reach, Refused, Sending, Settled, by_preference, call_header,
+    Action, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY,
+    DeliveryCandidate, Outbox, OutboxTime, Reach, Refused, SendOutcome, Sending, Settled,
+    by_preference, call_header,
 };
 use wattle_mesh_core::time::Time;
 
-use super::frame::{self, Answer};
+use super::frame::{self, ResponseBody};
 use super::streams::Whose;
 use super::{Cx, Effect, Machine, Then, Wake};
 use crate::mutant::Mutant;
-use crate::simulated_mesh::disk::{Kept, Op};
+use crate::simulated_mesh::disk::{DiskContents, Op};
 use crate::simulated_mesh::event::SimEvent;
 
 pub(crate) type Settling = (Group, u64, Settled);
@@ -35,7 +36,7 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    pub(super) fn load(kept: &Kept, config: Config, wall: UnixMillis) -> Self {
+    pub(super) fn load(kept: &DiskContents, config: Config, wall: UnixMillis) -> Self {
         let (next, messages, groups) = kept.messages();
         let outbox = Outbox::new(config, Outbox::next_sequence(next, wall), messages, groups);
         Self { outbox, publishing: BTreeMap::new(), wakes: Time::NEVER, unsettled: Vec::new() }
@@ -59,7 +60,7 @@ impl Reach for ReachNow<'_> {
         let node = &machine.node;
         let runs = |id| node.runs(id).is_some_and(|runs| runs.components.contains_key(component));
         let others = node.everybody().filter(|id| *id != machine.me);
-        let others = others.map(|id| Candidate {
+        let others = others.map(|id| DeliveryCandidate {
             node: id,
             is_reachable: node.is_reachable(id),
             runs_handler: runs(id),
@@ -218,22 +219,24 @@ impl Machine {
     pub(super) fn delivered(
         &mut self,
         sending: Sending,
-        result: Result<Answer, ErrorKind>,
+        result: Result<ResponseBody, ErrorKind>,
         cx: &mut Cx<'_>,
     ) {
         let outcome = match result {
-            Ok(Answer::Delivery(reply)) => Outcome::Answered(reply),
-            Ok(Answer::Done { .. }) => Outcome::Lost("an answer to something else".into()),
+            Ok(ResponseBody::Delivery(reply)) => SendOutcome::Answered(reply),
+            Ok(ResponseBody::Done { .. }) => {
+                SendOutcome::Lost("an answer to something else".into())
+            }
             Err(_) if self.is_broken(Mutant::LoseMessages) => {
                 let handled = u32::try_from(sending.sequences.len()).unwrap_or(u32::MAX);
-                Outcome::Answered(DeliveryReply { handled, stopped: None })
+                SendOutcome::Answered(DeliveryReply { handled, stopped: None })
             }
-            Err(kind) => Outcome::Lost(kind.to_string()),
+            Err(kind) => SendOutcome::Lost(kind.to_string()),
         };
         self.outcome(sending, outcome, cx);
     }
 
-    pub(super) fn outcome(&mut self, sending: Sending, outcome: Outcome, cx: &mut Cx<'_>) {
+    pub(super) fn outcome(&mut self, sending: Sending, outcome: SendOutcome, cx: &mut Cx<'_>) {
         let mut actions = Vec::new();
         self.messages.outbox.outcome(cx.now, &sending, outcome, cx.rng, &mut actions);
         self.act_on_messages(actions, cx);

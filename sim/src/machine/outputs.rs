@@ -3,9 +3,9 @@
 use wattle_contracts::control::Control;
 use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_contracts::signed_statement::SignedStatement;
-use wattle_mesh_core::membership::{Change, reach};
+use wattle_mesh_core::membership::{MembershipChange, reach};
 use wattle_mesh_core::node::Output;
-use wattle_mesh_core::redial::{Dial, Target};
+use wattle_mesh_core::redial::{Dial, DialTarget};
 use wattle_mesh_core::statement::{About, AboutStatement, Load, Runs, Topic};
 
 use super::{Cx, Effect, Machine, Then};
@@ -50,7 +50,7 @@ impl Machine {
     }
 
     fn dial(&mut self, Dial { target, addresses }: Dial, cx: &mut Cx<'_>) {
-        if let Target::Node(node) = target
+        if let DialTarget::Node(node) = target
             && !self.may_know(node)
         {
             return self.node.handle_dial_failed(cx.now, &target, cx.rng);
@@ -61,13 +61,15 @@ impl Machine {
         cx.out.push(Effect::Dial { target, addresses });
     }
 
-    fn note_change(&mut self, change: Change, cx: &mut Cx<'_>) {
+    fn note_change(&mut self, change: MembershipChange, cx: &mut Cx<'_>) {
         match change {
-            Change::NodeStatus { node, to, .. } => cx.happens(SimEvent::Stands { of: node, to }),
-            Change::SignedStatement { node, topic } if topic == Topic::About.name() => {
+            MembershipChange::NodeStatus { node, to, .. } => {
+                cx.happens(SimEvent::Stands { of: node, to })
+            }
+            MembershipChange::SignedStatement { node, topic } if topic == Topic::About.name() => {
                 self.hear_version(node, cx);
             }
-            Change::StatementRefused { named, why } => {
+            MembershipChange::StatementRefused { named, why } => {
                 cx.happens(SimEvent::Fault(format!("a statement of {}: {why}", named.short())));
             }
             _ => {}

@@ -7,13 +7,13 @@ use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{Delivery, DeliveryReply, MessageId};
 use wattle_mesh_core::outbox::{
-    Conditions, Handling, Inbox, Next, Outcome, Sending, check_delivery, is_from_publisher,
+    Conditions, Handling, Inbox, Next, SendOutcome, Sending, check_delivery, is_from_publisher,
 };
 
-use super::frame::Answer;
+use super::frame::ResponseBody;
 use super::{Behaviour, Cx, Effect, Machine, Then, Wake};
 use crate::mutant::Mutant;
-use crate::simulated_mesh::disk::{Kept, Op};
+use crate::simulated_mesh::disk::{DiskContents, Op};
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::fabric::draw;
 use crate::wasm::Message;
@@ -46,7 +46,7 @@ enum Whom {
 }
 
 impl Receiving {
-    pub(super) fn load(kept: &Kept) -> Self {
+    pub(super) fn load(kept: &DiskContents) -> Self {
         let mut inbox = Inbox::default();
         for ((group, publisher), (floor, handled)) in kept.handled() {
             inbox.load(group.clone(), *publisher, *floor, handled.clone());
@@ -207,9 +207,9 @@ impl Machine {
 
     fn reply(&mut self, answers: Whom, reply: DeliveryReply, cx: &mut Cx<'_>) {
         match answers {
-            Whom::Own(sending) => self.outcome(*sending, Outcome::Answered(reply), cx),
+            Whom::Own(sending) => self.outcome(*sending, SendOutcome::Answered(reply), cx),
             Whom::Peer { connection, id } => {
-                self.respond(connection, id, Ok(Answer::Delivery(reply)), cx);
+                self.respond(connection, id, Ok(ResponseBody::Delivery(reply)), cx);
             }
             Whom::Nobody => {}
         }

@@ -13,7 +13,7 @@ use super::{Cx, Machine, Wake};
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::fabric::draw;
 use crate::wasm::http::{destination, pack_response, unpack_request, unpack_response};
-use crate::wasm::{Input, Output};
+use crate::wasm::{CallResults, Input};
 
 /// A request from an external client.
 #[derive(Debug, Clone)]
@@ -63,7 +63,7 @@ impl Machine {
     pub(super) fn responded(
         &self,
         calling: &Calling,
-        outcome: &Result<Output, ErrorKind>,
+        outcome: &Result<CallResults, ErrorKind>,
         cx: &mut Cx<'_>,
     ) {
         let is_asked_outside = calling.from.is_none() && matches!(calling.input, Input::Http(_));

@@ -17,7 +17,7 @@ use super::{Cx, Machine, Wake};
 use crate::mutant::Mutant;
 use crate::simulated_mesh::event::SimEvent;
 use crate::wasm::http::{pack_probe, unpack_response};
-use crate::wasm::{Input, Job, Output};
+use crate::wasm::{CallResults, Input, Job};
 
 /// The replicas of a simulated node, and their starts.
 #[derive(Debug, Default)]
@@ -174,7 +174,7 @@ impl Machine {
     pub(super) fn probe_ended(
         &mut self,
         number: u64,
-        result: Result<Output, CallError>,
+        result: Result<CallResults, CallError>,
         cx: &mut Cx<'_>,
     ) {
         let start = self.scheduler.starts.get(&number);

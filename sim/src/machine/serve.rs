@@ -7,15 +7,15 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::authorization::ingress::{RecentCallers, propagation_wait};
 use wattle_mesh_core::invoke::retry::WaitTimer;
-use wattle_mesh_core::routing::relay::{Refusal, RelayGuard, check_next};
+use wattle_mesh_core::routing::relay::{RelayGuard, RelayRefusal, check_next};
 use wattle_mesh_core::time::Time;
 
-use super::frame::{Answer, Body};
+use super::frame::{Body, ResponseBody};
 use super::streams::Whose;
 use super::{Cx, Machine, Wake};
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::fabric::draw;
-use crate::wasm::{Input, Output};
+use crate::wasm::{CallResults, Input};
 
 /// The calls from other nodes that are in progress here.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ struct ArrivedCall {
 struct Executing {
     answers: Whom,
     target: ComponentId,
-    result: Result<Output, ErrorKind>,
+    result: Result<CallResults, ErrorKind>,
 }
 
 /// The receiver of an execution's result.
@@ -216,7 +216,7 @@ impl Machine {
             .node
             .route(to)
             .and_then(|route| Some((self.node.peer_of(route.connection)?, route.is_relayed)));
-        let goes_on = next.ok_or(Refusal::NoWay);
+        let goes_on = next.ok_or(RelayRefusal::NoWay);
         let goes_on = goes_on.and_then(|(peer, is_relayed)| check_next(relay, peer, is_relayed));
         if let Err(refusal) = goes_on {
             self.serving.passed(passing);
@@ -237,7 +237,7 @@ impl Machine {
     ) {
         let target = header.route.target.clone();
         self.serving.next += 1;
-        let (id, result) = (self.serving.next, Ok(Output::default()));
+        let (id, result) = (self.serving.next, Ok(CallResults::default()));
         self.load.begun(&target, cx);
         self.serving.executing.insert(id, Executing { answers, target, result });
         cx.happens(SimEvent::Executed { call });
@@ -253,13 +253,13 @@ impl Machine {
         let (takes, result) = match (draw(behaviour.fails_ppm, cx.rng), behaviour.takes) {
             (_, takes) if takes > header.time_left => (header.time_left, Err(ErrorKind::Deadline)),
             (true, takes) => (takes, Err(ErrorKind::Trapped)),
-            (false, takes) => (takes, Ok(Output::default())),
+            (false, takes) => (takes, Ok(CallResults::default())),
         };
         self.set_result(id, result);
         cx.wake(cx.now.plus(takes), Wake::Serve(id));
     }
 
-    pub(super) fn set_result(&mut self, id: u64, result: Result<Output, ErrorKind>) {
+    pub(super) fn set_result(&mut self, id: u64, result: Result<CallResults, ErrorKind>) {
         if let Some(executing) = self.serving.executing.get_mut(&id) {
             executing.result = result;
         }
@@ -269,7 +269,7 @@ impl Machine {
     pub(super) fn executed_with(
         &mut self,
         id: u64,
-        result: Result<Output, ErrorKind>,
+        result: Result<CallResults, ErrorKind>,
         cx: &mut Cx<'_>,
     ) {
         self.set_result(id, result);
@@ -284,7 +284,7 @@ impl Machine {
         let result = result.map_err(|kind| CallError::new(kind, "")).map(|results| {
             // A stub's results get a typical size.
             let bytes = if results.is_empty() { 64 } else { results.len() };
-            Answer::Done { bytes, results }
+            ResponseBody::Done { bytes, results }
         });
         match answers {
             Whom::Own(attempt) => self.attempt_ended(attempt, result, cx),

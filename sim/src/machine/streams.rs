@@ -13,7 +13,7 @@ use wattle_mesh_core::node::{Host, Route};
 use wattle_mesh_core::outbox::Sending;
 use wattle_mesh_core::routing::relay::from_relay;
 
-use super::frame::{Answer, Body, Frame};
+use super::frame::{Body, ResponseBody, SimFrame};
 use super::{Cx, Effect, Machine, Payload, Wake};
 use crate::mutant::Mutant;
 
@@ -71,7 +71,10 @@ impl Streams {
 
     /// Sends the drain messages that are due.
     pub(super) fn flush(&mut self, cx: &mut Cx<'_>) {
-        self.to_drain.get_mut().drain(..).for_each(|connection| send(connection, Frame::Drain, cx));
+        self.to_drain
+            .get_mut()
+            .drain(..)
+            .for_each(|connection| send(connection, SimFrame::Drain, cx));
     }
 }
 
@@ -115,21 +118,21 @@ impl Machine {
         &mut self,
         from: NodeId,
         connection: u64,
-        frame: Frame,
+        frame: SimFrame,
         cx: &mut Cx<'_>,
     ) {
         match frame {
-            Frame::Request { id, header, body } => {
+            SimFrame::Request { id, header, body } => {
                 self.streams.served.insert((connection, id));
                 self.serve(from, (connection, id), header, body, cx);
             }
-            Frame::Response { id, result } => {
+            SimFrame::Response { id, result } => {
                 let is_its = |attempt: &Attempt| attempt.connection == Some(connection);
                 if self.streams.attempts.get(&id).is_some_and(is_its) {
                     self.attempt_ended(id, result, cx);
                 }
             }
-            Frame::Drain => self.streams.stop_calls(connection),
+            SimFrame::Drain => self.streams.stop_calls(connection),
         }
     }
 
@@ -174,7 +177,7 @@ impl Machine {
             let call = cx.rng.random();
             header.relay = Some(Box::new(Relay { to, call, path: Vec::new(), proof: None }));
         }
-        send(connection, Frame::Request { id, header, body }, cx);
+        send(connection, SimFrame::Request { id, header, body }, cx);
     }
 
     /// Answers the call `id` of a peer.
@@ -182,13 +185,13 @@ impl Machine {
         &mut self,
         connection: u64,
         id: u64,
-        result: Result<Answer, CallError>,
+        result: Result<ResponseBody, CallError>,
         cx: &mut Cx<'_>,
     ) {
         self.streams.served.remove(&(connection, id));
         // The wire does not carry that a call was unprocessed.
         let result = result.map_err(|error| error.of_caller());
-        send(connection, Frame::Response { id, result }, cx);
+        send(connection, SimFrame::Response { id, result }, cx);
     }
 
     /// Handles the timeout of an attempt.
@@ -217,7 +220,7 @@ impl Machine {
     pub(super) fn attempt_ended(
         &mut self,
         id: u64,
-        result: Result<Answer, CallError>,
+        result: Result<ResponseBody, CallError>,
         cx: &mut Cx<'_>,
     ) {
         if let Some(Attempt { whose, to, .. }) = self.streams.attempts.remove(&id) {
@@ -229,11 +232,13 @@ impl Machine {
         &mut self,
         whose: Whose,
         to: NodeId,
-        result: Result<Answer, CallError>,
+        result: Result<ResponseBody, CallError>,
         cx: &mut Cx<'_>,
     ) {
         match whose {
-            Whose::Call(call) => self.call_answered(call, to, result.map(Answer::into_results), cx),
+            Whose::Call(call) => {
+                self.call_answered(call, to, result.map(ResponseBody::into_results), cx)
+            }
             Whose::Delivery(sending) => {
                 self.delivered(*sending, result.map_err(|error| error.kind), cx);
             }
@@ -245,6 +250,6 @@ impl Machine {
     }
 }
 
-fn send(connection: u64, frame: Frame, cx: &mut Cx<'_>) {
+fn send(connection: u64, frame: SimFrame, cx: &mut Cx<'_>) {
     cx.out.push(Effect::Send { connection, payload: Payload::Call(Box::new(frame)) });
 }

@@ -6,12 +6,12 @@ use wattle_contracts::control::{Control, RecordMessage};
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
-use wattle_mesh_core::node::{Node, RemoteMember};
+use wattle_mesh_core::node::{MeshNode, RemoteMember};
 use wattle_mesh_core::replicator::Host;
 use wattle_mesh_core::versions::Versions;
 
 use super::{Cx, Effect, Machine, Then};
-use crate::simulated_mesh::disk::{Kept, Op};
+use crate::simulated_mesh::disk::{DiskContents, Op};
 
 /// A node's own wire version, and those that its peers have announced.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(super) struct Mixed {
 }
 
 impl Mixed {
-    pub(super) fn load(reads: u16, kept: &Kept) -> Self {
+    pub(super) fn load(reads: u16, kept: &DiskContents) -> Self {
         Self { reads, versions: kept.versions().clone() }
     }
 }
@@ -72,7 +72,7 @@ impl Machine {
 /// A node's view of its peers' wire versions.
 pub(super) struct Readers<'a> {
     pub(super) mixed: Option<&'a Mixed>,
-    pub(super) node: &'a Node<u64>,
+    pub(super) node: &'a MeshNode<u64>,
 }
 
 impl Host for Readers<'_> {

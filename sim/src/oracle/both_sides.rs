@@ -1,12 +1,12 @@
 //! On both sides of a partition, every running node with a working disk accepts changes and serves its records.
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
 #[derive(Default)]
 pub(super) struct BothSides {
-    findings: Findings,
+    findings: OracleFindings,
 }
 
 impl Oracle for BothSides {
@@ -38,7 +38,7 @@ impl Oracle for BothSides {
         }
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

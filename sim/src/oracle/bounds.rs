@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wattle_mesh_core::time::Time;
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 
 /// The window over which traffic is averaged.
@@ -12,7 +12,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Bounds {
-    findings: Findings,
+    findings: OracleFindings,
     /// The start of the window, and the bytes that each node had sent by then.
     window: Option<(Time, Vec<u64>)>,
 }
@@ -64,7 +64,7 @@ impl Oracle for Bounds {
         self.window = Some((now, sent));
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

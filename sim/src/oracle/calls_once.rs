@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
 #[derive(Default)]
 pub(super) struct CallsOnce {
-    findings: Findings,
+    findings: OracleFindings,
     once: BTreeSet<u64>,
     executed: BTreeMap<u64, usize>,
 }
@@ -37,7 +37,7 @@ impl Oracle for CallsOnce {
         }
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

@@ -7,7 +7,7 @@ use wattle_contracts::record::{RecordKey, Version};
 use wattle_mesh_core::clock::MAX_AHEAD;
 use wattle_mesh_core::time::Time;
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::clock::BEGINNING;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
@@ -17,7 +17,7 @@ type Change = (Version, Time, usize);
 
 #[derive(Default)]
 pub(super) struct Converge {
-    findings: Findings,
+    findings: OracleFindings,
     /// The changes that may still be propagating, by key.
     young: BTreeMap<RecordKey, VecDeque<Change>>,
     /// The latest change of each key that must be on all nodes by now.
@@ -97,7 +97,7 @@ impl Oracle for Converge {
         }
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

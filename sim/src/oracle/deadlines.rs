@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use wattle_mesh_core::time::Time;
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
@@ -14,7 +14,7 @@ const SLACK: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct Deadlines {
-    findings: Findings,
+    findings: OracleFindings,
     open: BTreeMap<u64, (Time, usize)>,
 }
 
@@ -64,7 +64,7 @@ impl Oracle for Deadlines {
         self.look(scene);
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use wattle_contracts::record::{RecordKey, Version};
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
 #[derive(Default)]
 pub(super) struct DeletesStay {
-    findings: Findings,
+    findings: OracleFindings,
     /// The latest tombstone that each node has held.
     held: BTreeMap<(usize, RecordKey), Version>,
     /// The latest acknowledged delete of each key.
@@ -69,7 +69,7 @@ impl Oracle for DeletesStay {
         }
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use wattle_contracts::message::{Group, MessageId};
 use wattle_mesh_core::time::Time;
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
 #[derive(Default)]
 pub(super) struct MessagesKept {
-    findings: Findings,
+    findings: OracleFindings,
     /// The unhandled messages, each with the time since which it waits, and its node.
     open: BTreeMap<(Group, MessageId), (Time, usize)>,
 }
@@ -74,7 +74,7 @@ impl Oracle for MessagesKept {
         }
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::message::{Group, MessageId};
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
 #[derive(Default)]
 pub(super) struct MessagesOnce {
-    findings: Findings,
+    findings: OracleFindings,
     /// The messages handled since each node started.
     handled: BTreeMap<usize, BTreeSet<(Group, MessageId)>>,
     /// The messages that each node has persisted as handled.
@@ -50,7 +50,7 @@ impl Oracle for MessagesOnce {
         }
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wattle_mesh_core::membership::NodeStatus;
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
@@ -14,7 +14,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct NoFalseDeath {
-    findings: Findings,
+    findings: OracleFindings,
 }
 
 impl Oracle for NoFalseDeath {
@@ -59,7 +59,7 @@ impl Oracle for NoFalseDeath {
         }
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

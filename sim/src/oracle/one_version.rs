@@ -5,12 +5,12 @@ use std::time::Duration;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_mesh_core::rollout::LATE_AFTER;
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::{Declared, Scenario};
 
 #[derive(Default)]
 pub(super) struct OneVersion {
-    findings: Findings,
+    findings: OracleFindings,
 }
 
 impl Oracle for OneVersion {
@@ -61,7 +61,7 @@ impl Oracle for OneVersion {
         self.look(scene);
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_core::routing::carries;
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 
 #[derive(Default)]
 pub(super) struct Placement {
-    findings: Findings,
+    findings: OracleFindings,
 }
 
 impl Oracle for Placement {
@@ -80,7 +80,7 @@ impl Oracle for Placement {
         self.look(scene);
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::record::{RecordKey, Version};
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
 #[derive(Default)]
 pub(super) struct RecordsKept {
-    findings: Findings,
+    findings: OracleFindings,
     written: BTreeSet<(RecordKey, Version)>,
     /// The latest version of each key that each node has acknowledged.
     by_node: BTreeMap<usize, BTreeMap<RecordKey, Version>>,
@@ -58,7 +58,7 @@ impl Oracle for RecordsKept {
         }
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

@@ -8,7 +8,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::TimerId;
 
-use super::{Findings, Oracle, Scene};
+use super::{Oracle, OracleFindings, Scene};
 use crate::scenario::Scenario;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
@@ -17,7 +17,7 @@ const KNOWN_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct TimersOnce {
-    findings: Findings,
+    findings: OracleFindings,
     /// The node and time of the last run of each firing.
     ran: BTreeMap<(TimerId, UnixMillis), (usize, Time)>,
 }
@@ -49,7 +49,7 @@ impl Oracle for TimersOnce {
         }
     }
 
-    fn findings(&self) -> &Findings {
+    fn findings(&self) -> &OracleFindings {
         &self.findings
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::{span, text};
-use crate::run::{Outcome, Sample};
+use crate::run::{MeshSample, RunOutcome};
 
 const WIDTH: f64 = 760.0;
 const LEFT: f64 = 62.0;
@@ -21,7 +21,7 @@ pub(super) struct Axis {
 }
 
 impl Axis {
-    pub(super) fn of(outcome: &Outcome) -> Self {
+    pub(super) fn of(outcome: &RunOutcome) -> Self {
         Self { seconds: outcome.virtual_seconds.max(1) as f64 }
     }
 
@@ -61,22 +61,22 @@ fn named(seconds: u64, step: u64) -> String {
 }
 
 /// Computes a curve's value from a sample and the previous one.
-type Value<'a> = Box<dyn Fn(&Sample, Option<&Sample>) -> f64 + 'a>;
+type Value<'a> = Box<dyn Fn(&MeshSample, Option<&MeshSample>) -> f64 + 'a>;
 
 /// One curve, with its name in the legend.
 type Curve<'a> = (&'a str, Value<'a>);
 
-fn total<'a>(pick: fn(&Sample) -> u64) -> Value<'a> {
+fn total<'a>(pick: fn(&MeshSample) -> u64) -> Value<'a> {
     Box::new(move |now, _| pick(now) as f64)
 }
 
-fn count<'a>(pick: fn(&Sample) -> usize) -> Value<'a> {
+fn count<'a>(pick: fn(&MeshSample) -> usize) -> Value<'a> {
     Box::new(move |now, _| pick(now) as f64)
 }
 
-pub(super) fn all(outcome: &Outcome) -> String {
+pub(super) fn all(outcome: &RunOutcome) -> String {
     let nodes = outcome.nodes.len().max(1) as f64;
-    let rate = move |now: &Sample, before: Option<&Sample>| {
+    let rate = move |now: &MeshSample, before: Option<&MeshSample>| {
         let before = before.map_or((0, 0), |one| (one.at_seconds, one.bytes));
         let time = now.at_seconds.saturating_sub(before.0).max(1) as f64;
         now.bytes.saturating_sub(before.1) as f64 / time / nodes / 1000.0
@@ -108,7 +108,7 @@ pub(super) fn all(outcome: &Outcome) -> String {
 }
 
 /// Renders the faults on the time axis, one per line.
-fn faults(outcome: &Outcome) -> String {
+fn faults(outcome: &RunOutcome) -> String {
     let axis = Axis::of(outcome);
     let spans = spans(outcome);
     if spans.is_empty() {
@@ -147,7 +147,7 @@ fn faults(outcome: &Outcome) -> String {
 }
 
 /// The start and end of each fault in microseconds, and its description.
-fn spans(outcome: &Outcome) -> Vec<(u64, u64, String)> {
+fn spans(outcome: &RunOutcome) -> Vec<(u64, u64, String)> {
     let end = outcome.virtual_seconds * 1_000_000;
     let mut spans: Vec<(u64, u64, String)> = Vec::new();
     for line in &outcome.faults {
@@ -162,9 +162,9 @@ fn spans(outcome: &Outcome) -> Vec<(u64, u64, String)> {
     spans
 }
 
-fn figure(outcome: &Outcome, title: &str, unit: &str, curves: &[Curve<'_>]) -> Option<String> {
+fn figure(outcome: &RunOutcome, title: &str, unit: &str, curves: &[Curve<'_>]) -> Option<String> {
     let axis = Axis::of(outcome);
-    let samples: Vec<&Sample> = thin(&outcome.samples);
+    let samples: Vec<&MeshSample> = thin(&outcome.samples);
     let values: Vec<Vec<f64>> = curves.iter().map(|(_, value)| series(&samples, value)).collect();
     let most = values.iter().flatten().copied().fold(0.0, f64::max);
     if most <= 0.0 {
@@ -223,13 +223,16 @@ fn figure(outcome: &Outcome, title: &str, unit: &str, curves: &[Curve<'_>]) -> O
     ))
 }
 
-fn series(samples: &[&Sample], value: &dyn Fn(&Sample, Option<&Sample>) -> f64) -> Vec<f64> {
+fn series(
+    samples: &[&MeshSample],
+    value: &dyn Fn(&MeshSample, Option<&MeshSample>) -> f64,
+) -> Vec<f64> {
     let before = std::iter::once(None).chain(samples.iter().map(|sample| Some(*sample)));
     samples.iter().zip(before).map(|(now, before)| value(now, before)).collect()
 }
 
 /// Downsamples evenly to the maximum number of points.
-fn thin(samples: &[Sample]) -> Vec<&Sample> {
+fn thin(samples: &[MeshSample]) -> Vec<&MeshSample> {
     let step = samples.len().div_ceil(POINTS).max(1);
     samples.iter().step_by(step).chain(samples.last()).collect()
 }

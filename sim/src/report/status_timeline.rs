@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 
 use super::curve::Axis;
 use super::{moment, text};
-use crate::run::Outcome;
+use crate::run::RunOutcome;
 
 /// Maximum number of nodes drawn.
 const MAX_DRAWN_NODES: usize = 40;
 /// Maximum number of status changes listed.
 const MAX_LISTED_CHANGES: usize = 200;
 
-pub(super) fn svg(outcome: &Outcome) -> String {
+pub(super) fn svg(outcome: &RunOutcome) -> String {
     let axis = Axis::of(outcome);
     let end = outcome.virtual_seconds * 1_000_000;
     let others = outcome.nodes.len().saturating_sub(1).max(1) as f64;
@@ -56,7 +56,7 @@ pub(super) fn svg(outcome: &Outcome) -> String {
 }
 
 /// The intervals in which peers did not consider a node alive, each with the number of such peers.
-fn doubts(outcome: &Outcome, node: usize, end: u64) -> Vec<(u64, u64, usize)> {
+fn doubts(outcome: &RunOutcome, node: usize, end: u64) -> Vec<(u64, u64, usize)> {
     let mut thinks: BTreeMap<usize, bool> = BTreeMap::new();
     let (mut spans, mut since, mut count) = (Vec::new(), 0, 0);
     for status_change in outcome.status_changes.iter().filter(|t| t.of == node && t.by != node) {
@@ -75,7 +75,7 @@ fn doubts(outcome: &Outcome, node: usize, end: u64) -> Vec<(u64, u64, usize)> {
     spans
 }
 
-fn list(outcome: &Outcome) -> String {
+fn list(outcome: &RunOutcome) -> String {
     let name = |node: usize| outcome.nodes.get(node).map_or("?", String::as_str);
     let mut rows = String::new();
     for status_change in

@@ -6,7 +6,7 @@ use wattle_mesh_core::time::Time;
 
 use crate::scenario::{Fault, FaultKind};
 use crate::simulated_mesh::SimulatedMesh;
-use crate::simulated_mesh::fabric::Link;
+use crate::simulated_mesh::fabric::NetworkLink;
 
 #[derive(Debug)]
 pub(super) struct ActiveFaults {
@@ -35,7 +35,7 @@ impl ActiveFaults {
                 let (one, other) = (fault.on.clone(), others.clone());
                 // Links among the affected nodes stay unchanged, unless there are no other nodes.
                 let other = if other.is_empty() { one.clone() } else { other };
-                vec![mesh.set_links(Link { one, other, quality: *quality })]
+                vec![mesh.set_links(NetworkLink { one, other, quality: *quality })]
             }
             _ => {
                 fault.on.iter().for_each(|number| set(mesh, number, &fault.what, true));

@@ -34,7 +34,7 @@ pub struct Line {
 
 /// A snapshot of the mesh's state.
 #[derive(Debug, Clone, Serialize)]
-pub struct Sample {
+pub struct MeshSample {
     /// The time, in virtual seconds since the run began.
     pub at_seconds: u64,
     /// Number of nodes that are up.
@@ -90,7 +90,7 @@ pub(super) struct Recorder {
     /// By app, as seen by the last node to observe it.
     pub(super) failed_updates: BTreeMap<String, String>,
     wanted: u64,
-    pub(super) samples: Vec<Sample>,
+    pub(super) samples: Vec<MeshSample>,
     pub(super) status_changes: Vec<StatusChange>,
     pub(super) faults: Vec<Line>,
     pub(super) around: Vec<Line>,
@@ -173,7 +173,7 @@ impl Recorder {
         let at_seconds = mesh.now().elapsed().as_secs();
         // The last periodic sample may coincide with the end.
         self.samples.pop_if(|last| last.at_seconds == at_seconds);
-        self.samples.push(Sample {
+        self.samples.push(MeshSample {
             at_seconds,
             up,
             agree: roots.values().max().copied().unwrap_or(0),

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use rand::Rng as _;
-use wattle_contracts::record::{Config, RecordBody, RecordKey};
+use wattle_contracts::record::{ConfigRecord, RecordBody, RecordKey};
 use wattle_mesh_core::time::Time;
 
 use crate::queue::Queue;
 use crate::rng::Seeded;
-use crate::scenario::{Fault, FaultKind, Load, LoadKind, Scenario};
+use crate::scenario::{Fault, FaultKind, LoadKind, Scenario, ScheduledLoad};
 use crate::simulated_mesh::SimulatedMesh;
 
 /// The interval between the oracles' inspections. A long run stretches it to fit `MIN_CHECKS` of them.
@@ -114,7 +114,7 @@ pub(super) fn next_load(now: Time, every: Duration, rng: &mut Seeded) -> Time {
 }
 
 /// Performs one action of a load, on one of its running nodes.
-pub(super) fn do_load(mesh: &mut SimulatedMesh, load: &Load) {
+pub(super) fn do_load(mesh: &mut SimulatedMesh, load: &ScheduledLoad) {
     let fits = |mesh: &SimulatedMesh, number: &usize| match &load.what {
         LoadKind::Call(plan) => match &plan.from {
             Some(from) => mesh.running(*number).contains(from),
@@ -141,8 +141,11 @@ pub(super) fn do_load(mesh: &mut SimulatedMesh, load: &Load) {
             let deletes = mesh.rng().random_range(0..1_000_000u32) < *deletes_ppm;
             let value = format!("{}", mesh.rng().random::<u64>());
             let Ok(config) = format!("rehearsal/load/k{key}").parse() else { return };
-            let body =
-                if deletes { RecordBody::Tombstone } else { RecordBody::Config(Config { value }) };
+            let body = if deletes {
+                RecordBody::Tombstone
+            } else {
+                RecordBody::Config(ConfigRecord { value })
+            };
             mesh.edit(number, RecordKey::Config(config), body);
         }
     }

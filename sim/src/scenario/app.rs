@@ -8,7 +8,7 @@ use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{App, ComponentSpec, ProviderKind, ProviderSpec, ReplicaRange};
 use wattle_mesh_core::placement::{Candidate, choose_home};
 
-use crate::simulated_mesh::{Plan, SimulatedMesh};
+use crate::simulated_mesh::{NodePlan, SimulatedMesh};
 
 /// An app that does not fit its scenario.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +24,7 @@ pub(super) enum AppError {
 }
 
 /// The app, with the homes of its stores among these nodes.
-pub(super) fn declared(manifest: Manifest, nodes: &[Plan]) -> Result<App, AppError> {
+pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, AppError> {
     let manifest = manifest.without_brokers();
     let ids = SimulatedMesh::ids_of(nodes.len());
     let candidates: Vec<Candidate<'_>> = nodes

@@ -11,7 +11,7 @@ use wattle_contracts::wire;
 use super::ScenarioError;
 use super::quantity::{time, time_or};
 use super::raw::RawNodes;
-use crate::simulated_mesh::Plan;
+use crate::simulated_mesh::NodePlan;
 use crate::simulated_mesh::nodes::NodeSet;
 
 /// Maximum number of nodes in a scenario.
@@ -19,7 +19,7 @@ const MAX_NODES: usize = 20_000;
 
 /// The nodes of a scenario.
 pub(super) struct Nodes {
-    pub(super) plans: Vec<Plan>,
+    pub(super) plans: Vec<NodePlan>,
     pub(super) starts: Vec<Duration>,
     pub(super) groups: BTreeMap<String, NodeSet>,
     pub(super) nats: Vec<NodeSet>,
@@ -70,7 +70,12 @@ impl Nodes {
         for index in 0..count {
             set.insert(self.plans.len());
             let name = if count == 1 { name.clone() } else { format!("{name}/{index}") };
-            self.plans.push(Plan { name, labels: raw.labels.clone(), reads, ..Plan::default() });
+            self.plans.push(NodePlan {
+                name,
+                labels: raw.labels.clone(),
+                reads,
+                ..NodePlan::default()
+            });
             let later = every.unwrap_or_default().saturating_mul(u32::try_from(index).unwrap_or(0));
             self.starts.push(start + later);
         }
@@ -91,7 +96,7 @@ impl Nodes {
             return self.draw_known_peers(width);
         }
         let firsts: Vec<usize> = self.groups.values().filter_map(|set| set.iter().next()).collect();
-        let cells: Vec<CellName> = self.plans.iter().map(Plan::cell).collect();
+        let cells: Vec<CellName> = self.plans.iter().map(NodePlan::cell).collect();
         for (number, plan) in self.plans.iter_mut().enumerate() {
             let is_first = firsts.contains(&number);
             let joins = |first: &usize| is_first || cells.get(*first) == cells.get(number);
@@ -136,7 +141,7 @@ impl Nodes {
         if let Some(set) = self.groups.get(name) {
             return Ok(set.clone());
         }
-        let fits = |plan: &Plan| match name.split_once('=') {
+        let fits = |plan: &NodePlan| match name.split_once('=') {
             Some((key, value)) => plan.labels.get(key).is_some_and(|has| has == value),
             None => plan.name == name,
         };

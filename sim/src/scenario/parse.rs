@@ -15,11 +15,13 @@ use super::quantity::{rate, share, size, time, time_or};
 use super::raw::{
     RawApp, RawCall, RawEdit, RawExpect, RawGossip, RawPublish, RawQuality, RawRequest, RawScenario,
 };
-use super::{Declared, Expect, Load, LoadKind, Read, Scenario, ScenarioError, app, fault, request};
+use super::{
+    Declared, Expect, LoadKind, Read, Scenario, ScenarioError, ScheduledLoad, app, fault, request,
+};
 use crate::machine::{Behaviour, GossipBy};
 use crate::oracle;
 use crate::simulated_mesh::CallPlan;
-use crate::simulated_mesh::fabric::{Link, Quality};
+use crate::simulated_mesh::fabric::{NetworkLink, Quality};
 use crate::simulated_mesh::nodes::NodeSet;
 
 type Written = Spanned<String>;
@@ -60,7 +62,7 @@ pub(super) fn scenario(file: &str, text: &str, read: &Read<'_>) -> Result<Scenar
             reorder: link.reorder.clone(),
             bandwidth: link.bandwidth.clone(),
         };
-        Ok(Link {
+        Ok(NetworkLink {
             one: nodes.named(at, one)?,
             other: nodes.named(at, other)?,
             quality: fault::quality(at, &quality, usual)?,
@@ -223,17 +225,17 @@ impl Names<'_> {
         on: NodeSet,
         (every, start, until): (&Written, &Option<Written>, &Option<Written>),
         what: LoadKind,
-    ) -> Result<Load, ScenarioError> {
+    ) -> Result<ScheduledLoad, ScenarioError> {
         let apart = time(self.at, every)?;
         if apart.is_zero() {
             return Err(self.at.error(every.span(), "expected a time above zero"));
         }
         let start = time_or(self.at, start, LOAD_FROM)?;
         let until = time_or(self.at, until, self.until)?.min(self.until);
-        Ok(Load { on, every: Some(apart), start, until, what })
+        Ok(ScheduledLoad { on, every: Some(apart), start, until, what })
     }
 
-    fn call(&self, raw: &RawCall) -> Result<Load, ScenarioError> {
+    fn call(&self, raw: &RawCall) -> Result<ScheduledLoad, ScenarioError> {
         let from = raw.from.as_ref().map(|text| self.component(text)).transpose()?;
         let to = raw.to.as_ref().map(|text| self.component(text)).transpose()?;
         let contract = match (&raw.contract, &from, &to) {
@@ -262,7 +264,7 @@ impl Names<'_> {
         self.load(on, (&raw.every, &raw.start, &raw.until), LoadKind::Call(plan))
     }
 
-    fn request(&self, table: &Spanned<RawRequest>) -> Result<Load, ScenarioError> {
+    fn request(&self, table: &Spanned<RawRequest>) -> Result<ScheduledLoad, ScenarioError> {
         let raw = table.get_ref();
         let Some(timing) = raw.at.as_ref().or(raw.every.as_ref()) else {
             return Err(self.at.error(table.span(), "missing field `every`"));
@@ -283,10 +285,10 @@ impl Names<'_> {
             let message = format!("expected a time before {:?}, when the load ends", self.until);
             return Err(self.at.error(timing.span(), message));
         }
-        Ok(Load { on, every: None, start, until: self.until, what })
+        Ok(ScheduledLoad { on, every: None, start, until: self.until, what })
     }
 
-    fn publish(&self, raw: &RawPublish) -> Result<Load, ScenarioError> {
+    fn publish(&self, raw: &RawPublish) -> Result<ScheduledLoad, ScenarioError> {
         let bytes = raw.size.as_ref().map_or(Ok(200), |text| size(self.at, text))?;
         let what = LoadKind::Publish {
             subject: parsed(self.at, &raw.subject)?,
@@ -297,7 +299,7 @@ impl Names<'_> {
         self.load(on, (&raw.every, &raw.start, &raw.until), what)
     }
 
-    fn edit(&self, raw: &RawEdit) -> Result<Load, ScenarioError> {
+    fn edit(&self, raw: &RawEdit) -> Result<ScheduledLoad, ScenarioError> {
         let what = LoadKind::Edit {
             keys: raw.keys.as_ref().map_or(10, |keys| *keys.get_ref()).max(1),
             deletes_ppm: raw.deletes.as_ref().map_or(Ok(0), |text| share(self.at, text))?,

@@ -48,7 +48,9 @@ fn a_request_is_for_a_route_of_an_app() {
     let more = "[[request]]\non = \"dc\"\nmethod = \"POST\"\nhost = \"Shop.example\"\npath = \"/shop/x?y=1\"\n\
                 headers = { accept = \"text/plain\" }\nbody = \"tea\"\nevery = \"1s\"\ndeadline = \"5s\"\n";
     let scenario = read(&format!("{GOOD}{more}")).unwrap();
-    let Load { on, what: LoadKind::Request(plan), .. } = &scenario.load[0] else { panic!() };
+    let ScheduledLoad { on, what: LoadKind::Request(plan), .. } = &scenario.load[0] else {
+        panic!()
+    };
     assert_eq!((on, plan.host(), plan.path()), (&NodeSet::of([3]), "Shop.example", "/shop/x"));
 }
 

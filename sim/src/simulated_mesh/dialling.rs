@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::redial::Target;
+use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
 use super::pipes::{Pipe, micros};
@@ -17,14 +17,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDSHAKE_PACKETS: u64 = 4;
 
 impl SimulatedMesh {
-    pub(super) fn dial(&mut self, from: usize, target: Target, addresses: &[String]) {
+    pub(super) fn dial(&mut self, from: usize, target: DialTarget, addresses: &[String]) {
         self.traffic.dials += HANDSHAKE_PACKETS;
         if self.quic.is_some() {
             return self.quic_dial(from, target, addresses);
         }
         let number = match &target {
-            Target::Node(node) => self.number_of(*node),
-            Target::Address(text) => self.by_address.get(text).copied(),
+            DialTarget::Node(node) => self.number_of(*node),
+            DialTarget::Address(text) => self.by_address.get(text).copied(),
         };
         let known = addresses.iter().any(|text| self.by_address.get(text).copied() == number);
         let fails = self.now.plus(HANDSHAKE_TIMEOUT);
@@ -58,7 +58,7 @@ impl SimulatedMesh {
     pub(super) fn dial_together(&mut self, from: usize, node: NodeId) {
         let Some(to) = self.number_of(node) else { return };
         self.unfinished_handshakes.insert((from, to), self.now);
-        self.dial(from, Target::Node(node), &[address(node)]);
+        self.dial(from, DialTarget::Node(node), &[address(node)]);
     }
 
     /// Whether the NAT in front of `to` admits packets from `from`.
@@ -72,7 +72,7 @@ impl SimulatedMesh {
         &mut self,
         (from, from_life): (usize, u64),
         (to, to_life): (usize, u64),
-        target: &Target,
+        target: &DialTarget,
     ) {
         let life = |number: usize| self.nodes.get(number).map(|node| node.life);
         if life(from) != Some(from_life) {

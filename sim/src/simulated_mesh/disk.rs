@@ -66,7 +66,7 @@ pub enum Op {
 
 /// The durable contents of a node's disk.
 #[derive(Debug, Default)]
-pub struct Kept {
+pub struct DiskContents {
     records: RecordDisk,
     messages: BTreeMap<u64, StoredMessage>,
     groups: BTreeMap<Group, StoredGroup>,
@@ -89,7 +89,7 @@ struct Batch {
 /// A disk.
 #[derive(Debug, Default)]
 pub struct Disk {
-    kept: Kept,
+    kept: DiskContents,
     pending: VecDeque<Batch>,
     next: u64,
     is_full: bool,
@@ -144,12 +144,12 @@ impl Disk {
     }
 
     /// The durable contents.
-    pub fn kept(&self) -> &Kept {
+    pub fn kept(&self) -> &DiskContents {
         &self.kept
     }
 }
 
-impl Kept {
+impl DiskContents {
     /// The records.
     pub fn records(&self) -> Vec<Stored> {
         self.records.read()

@@ -43,7 +43,7 @@ impl Default for Quality {
 
 /// The links between two sets of nodes, in both directions.
 #[derive(Debug, Clone)]
-pub struct Link {
+pub struct NetworkLink {
     /// One side.
     pub one: NodeSet,
     /// The other side.
@@ -55,7 +55,7 @@ pub struct Link {
 #[derive(Debug)]
 struct Rule {
     id: u64,
-    link: Link,
+    link: NetworkLink,
     /// The time until which earlier traffic occupies the link, in each direction.
     busy: [Time; 2],
 }
@@ -103,7 +103,7 @@ impl Fabric {
     }
 
     /// Overrides the quality of the links between two sets of nodes, until undone.
-    pub fn set(&mut self, link: Link) -> u64 {
+    pub fn set(&mut self, link: NetworkLink) -> u64 {
         self.next += 1;
         self.rules.push(Rule { id: self.next, link, busy: [Time::ZERO; 2] });
         self.next
@@ -219,7 +219,7 @@ impl Rule {
     }
 
     fn direction(&self, from: usize, to: usize) -> Option<usize> {
-        let Link { one, other, .. } = &self.link;
+        let NetworkLink { one, other, .. } = &self.link;
         match () {
             () if one.has(from) && other.has(to) => Some(0),
             () if other.has(from) && one.has(to) => Some(1),
@@ -295,7 +295,7 @@ mod tests {
             bandwidth: Some(1000),
             ..Quality::default()
         };
-        fabric.set(Link { one: NodeSet::of([0]), other: NodeSet::of([1, 2]), quality });
+        fabric.set(NetworkLink { one: NodeSet::of([0]), other: NodeSet::of([1, 2]), quality });
         let mut rng = Seeded::new(1);
         let mut takes =
             |from, to| fabric.transit(Time::ZERO, (from, to), 500, &mut rng).takes.as_millis();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use wattle_contracts::wire;
 
 use super::event::SimEvent;
-use super::fabric::Link;
+use super::fabric::NetworkLink;
 use super::nodes::NodeSet;
 use super::{ForNode, SimulatedMesh};
 use crate::machine::{Cx, Machine};
@@ -102,7 +102,7 @@ impl SimulatedMesh {
     }
 
     /// Overrides the quality of links, until undone.
-    pub fn set_links(&mut self, link: Link) -> u64 {
+    pub fn set_links(&mut self, link: NetworkLink) -> u64 {
         self.fabric.set(link)
     }
 

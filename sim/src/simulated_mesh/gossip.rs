@@ -11,7 +11,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::gossip::{Config, GossipBudget};
-use wattle_mesh_core::node::Node;
+use wattle_mesh_core::node::MeshNode;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::gossip::is_urgent;
 
@@ -43,7 +43,7 @@ enum GossipProtocol {
 
 /// A protocol's access to its node during one step.
 struct GossipIo<'a, 'b> {
-    node: &'a mut Node<u64>,
+    node: &'a mut MeshNode<u64>,
     cx: &'a mut Cx<'b>,
     budget: &'a mut GossipBudget,
     floods: bool,
@@ -75,7 +75,7 @@ impl GossipTransport {
     }
 
     /// Starts the protocol at the first call, and runs the round that is due at each [`Wake::Gossip`].
-    pub(crate) fn advance(&mut self, node: &mut Node<u64>, cx: &mut Cx<'_>) {
+    pub(crate) fn advance(&mut self, node: &mut MeshNode<u64>, cx: &mut Cx<'_>) {
         let io = &mut GossipIo { node, cx, budget: &mut self.budget, floods: self.floods };
         match &mut self.protocol {
             GossipProtocol::Off => {}
@@ -85,7 +85,7 @@ impl GossipTransport {
     }
 
     /// Gossips at once with a peer that has just connected.
-    pub(crate) fn greet(&mut self, peer: NodeId, node: &mut Node<u64>, cx: &mut Cx<'_>) {
+    pub(crate) fn greet(&mut self, peer: NodeId, node: &mut MeshNode<u64>, cx: &mut Cx<'_>) {
         let io = &mut GossipIo { node, cx, budget: &mut self.budget, floods: self.floods };
         match &mut self.protocol {
             GossipProtocol::Off => {}
@@ -99,7 +99,7 @@ impl GossipTransport {
         &mut self,
         from: NodeId,
         payload: Payload,
-        node: &mut Node<u64>,
+        node: &mut MeshNode<u64>,
         cx: &mut Cx<'_>,
     ) {
         if !node.is_near(from) {

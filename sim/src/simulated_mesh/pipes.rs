@@ -10,7 +10,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::time::Time;
 
 use super::{Event, SimulatedMesh};
-use crate::machine::{Frame, Payload};
+use crate::machine::{Payload, SimFrame};
 
 /// Maximum number of messages queued on a stalled connection.
 const MAX_STALLED_MESSAGES: usize = 4096;
@@ -332,15 +332,15 @@ impl Payload {
             Payload::Control(control) => wire::encode(control),
             Payload::Gossip(message) => wire::encode(&**message),
             Payload::Call(frame) => match &**frame {
-                Frame::Request { id, header, body } => {
+                SimFrame::Request { id, header, body } => {
                     let CallHeader { time_left, trace, route, hops, relay } = header;
                     wire::encode(&(id, (time_left, trace, &**route, hops, relay), body.summary()))
                 }
-                Frame::Response { id, result } => {
+                SimFrame::Response { id, result } => {
                     let result = result.as_ref().map(crate::machine::answer_size);
                     wire::encode(&(id, result.map_err(|error| error.kind)))
                 }
-                Frame::Drain => wire::encode(&0u8),
+                SimFrame::Drain => wire::encode(&0u8),
             },
         };
         bytes.unwrap_or_default()

@@ -7,7 +7,7 @@ use wattle_contracts::id::{CellName, ComponentId, ContractId, Labels};
 
 /// The configuration of a node.
 #[derive(Debug, Clone, Default)]
-pub struct Plan {
+pub struct NodePlan {
     /// The display name.
     pub name: String,
     /// Its labels.
@@ -20,7 +20,7 @@ pub struct Plan {
     pub reads: Option<u16>,
 }
 
-impl Plan {
+impl NodePlan {
     /// The cell that it is in, by its labels.
     pub fn cell(&self) -> CellName {
         let label = self.labels.get(CellName::LABEL);

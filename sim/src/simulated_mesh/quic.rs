@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use rand::{Rng as _, RngCore as _};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::wire;
-use wattle_mesh_core::redial::Target;
+use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::Timing;
 
@@ -112,10 +112,10 @@ impl SimulatedMesh {
         self.nodes.get(number).map_or(0, |node| node.life)
     }
 
-    pub(super) fn quic_dial(&mut self, from: usize, target: Target, addresses: &[String]) {
+    pub(super) fn quic_dial(&mut self, from: usize, target: DialTarget, addresses: &[String]) {
         let number = match &target {
-            Target::Node(node) => self.number_of(*node),
-            Target::Address(text) => self.by_address.get(text).copied(),
+            DialTarget::Node(node) => self.number_of(*node),
+            DialTarget::Address(text) => self.by_address.get(text).copied(),
         };
         let known = addresses.iter().any(|text| self.by_address.get(text).copied() == number);
         let patience = self.settings.timing.admission;
@@ -228,7 +228,7 @@ impl SimulatedMesh {
         }
     }
 
-    fn came_to_nothing(&mut self, number: usize, target: Option<Target>, peer: usize) {
+    fn came_to_nothing(&mut self, number: usize, target: Option<DialTarget>, peer: usize) {
         match (target, self.id_of(peer)) {
             (Some(target), _) => {
                 self.with(number, |machine, cx| machine.dial_failed(&target, cx));
@@ -331,7 +331,7 @@ impl SimulatedMesh {
         }
     }
 
-    fn is_up_now(&mut self, number: usize, id: u64, target: Option<&Target>) {
+    fn is_up_now(&mut self, number: usize, id: u64, target: Option<&DialTarget>) {
         let Some(end) = self.host(number).and_then(|host| host.end(id)) else { return };
         let (other, peer) = end.peer;
         let Some(cell) = self.cell_of(other) else { return };

@@ -10,7 +10,7 @@ use wattle_mesh_core::records::Records;
 use wattle_mesh_core::time::Time;
 
 use super::event::TimedEvent;
-use super::{Node, SimulatedMesh, Traffic};
+use super::{SimulatedMesh, SimulatedNode, Traffic};
 use crate::machine::Machine;
 use crate::rng::Seeded;
 
@@ -111,7 +111,8 @@ impl SimulatedMesh {
 
     /// The hash of all records of a node that is up.
     pub fn root_of(&mut self, number: usize) -> Option<[u8; 32]> {
-        let machine = |node: &mut Node| node.machine.as_mut().and_then(|m| m.records_root());
+        let machine =
+            |node: &mut SimulatedNode| node.machine.as_mut().and_then(|m| m.records_root());
         self.nodes.get_mut(number).and_then(machine)
     }
 
@@ -128,7 +129,7 @@ impl SimulatedMesh {
     }
 
     /// The state machine of a node that is up: its members, connections and cells.
-    pub fn mesh_state(&self, number: usize) -> Option<&wattle_mesh_core::node::Node<u64>> {
+    pub fn mesh_state(&self, number: usize) -> Option<&wattle_mesh_core::node::MeshNode<u64>> {
         self.machine(number).map(|machine| &machine.node)
     }
 

@@ -16,12 +16,14 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::time::Time;
 use wattle_runtime::{Actor, CallContext, CallStats, Component, Engine, HttpBody};
 
-use super::host_call_queue::{HostCall, HostCallQueue, ImportCall, Moment, Publication, Shared};
+use super::host_call_queue::{
+    HostCall, HostCallQueue, ImportCall, Moment, QueuedPublication, Shared,
+};
 use super::http::{BODY, pack_response, unpack_request};
 use super::store::client::BLOBSTORE;
 use super::store::server::serve_with;
 use super::tasks::Tasks;
-use super::{Input, Message, Output, TimerFiring, code, internal, time_of};
+use super::{CallResults, Input, Message, TimerFiring, code, internal, time_of};
 use crate::simulated_mesh::event::SimEvent;
 
 /// The timeout of a call that nobody awaits, such as the rollback of a dropped transaction.
@@ -49,11 +51,11 @@ pub(crate) enum GuestOutput<T> {
         asked_by: Option<(u64, u64)>,
     },
     Publish {
-        message: Publication,
+        message: QueuedPublication,
         asked_by: (u64, u64),
     },
     /// The execution with this token has ended.
-    Ended(T, Result<Output, CallError>),
+    Ended(T, Result<CallResults, CallError>),
 }
 
 /// The executions of one node. Each has a token of type `T`, which is returned when it ends.
@@ -84,7 +86,7 @@ struct Execution<T> {
 enum ExecutionState {
     Running(CallFuture),
     /// The call has returned, and the time of its last fuel is passing.
-    Returned(Result<Output, CallError>),
+    Returned(Result<CallResults, CallError>),
 }
 
 /// Records that a component has yielded rather than blocked.
@@ -206,7 +208,7 @@ impl<T> Guests<T> {
             }
             let outcome = result.as_deref().map(Digest::of).map_err(|error| error.kind);
             // This drops the instance, whose open transactions queue their rollbacks.
-            execution.state = ExecutionState::Returned(result.map(Output::from));
+            execution.state = ExecutionState::Returned(result.map(CallResults::from));
             let fuel = self.queue.lock().take_used();
             let (function, fuel) = (execution.function.clone(), if is_late { 0 } else { fuel });
             out.push(GuestOutput::Event(SimEvent::Ran { component, function, fuel, outcome }));

@@ -34,7 +34,7 @@ pub(super) enum HostCall {
     Import(ImportCall),
     /// A call whose result nobody awaits, and which may outlive its caller.
     Detached(ImportCall),
-    Publish(Publication),
+    Publish(QueuedPublication),
     /// A request to be polled again at this time of the node's clock, in nanoseconds.
     Sleep {
         until: u64,
@@ -56,7 +56,7 @@ pub(crate) struct ImportCall {
 
 /// A message that a component publishes.
 #[derive(Debug)]
-pub(crate) struct Publication {
+pub(crate) struct QueuedPublication {
     pub(crate) from: ComponentId,
     pub(crate) subject: String,
     pub(crate) body: Vec<u8>,
@@ -299,7 +299,7 @@ impl HostServices for Shared {
         durable: bool,
     ) -> BoxFuture<'a, Result<Option<MessageId>, PublishError>> {
         Box::pin(async move {
-            let message = Publication { from: source.clone(), subject, body, durable };
+            let message = QueuedPublication { from: source.clone(), subject, body, durable };
             let refused = |error: CallError| match error.kind {
                 ErrorKind::NotAllowed => PublishError::NotAllowed(error.message),
                 ErrorKind::NotLinked => PublishError::BadSubject(error.message),

@@ -17,7 +17,7 @@ use wattle_contracts::provider::{
     BlobReply, BlobRequest, KeyValueReply, KeyValueRequest, SqlOperation, SqlReply, SqlRequest,
 };
 use wattle_contracts::record::{AccessRequest, ProviderKind};
-use wattle_mesh_core::links::{Import, Target as Link};
+use wattle_mesh_core::links::{Import, ImportTarget};
 use wattle_mesh_core::time::Time;
 
 /// Creates an empty store for a provider, or returns `None` if its backend can't be simulated.
@@ -140,7 +140,7 @@ impl StoreRequest {
 
 impl StoreCall {
     /// The link that the call takes, which the name of its bucket, database or container selects.
-    pub(crate) fn link<'t>(&self, import: &'t Import) -> Result<&'t Link, ErrorKind> {
+    pub(crate) fn link<'t>(&self, import: &'t Import) -> Result<&'t ImportTarget, ErrorKind> {
         let name = match &self.request {
             StoreRequest::KeyValue(request) => &request.bucket,
             StoreRequest::Sql(request) => &request.database,
@@ -153,7 +153,7 @@ impl StoreCall {
         // The later checks also accept the links of the app's other version, which would hide a narrowed grant from a probe.
         if let Some((_, function, asked, _)) = self.request.access() {
             let is_blob = matches!(self.request, StoreRequest::Blob(_));
-            let grants = |other: &Link| {
+            let grants = |other: &ImportTarget| {
                 (if is_blob { other == link } else { other.to == link.to })
                     && other.options.grant.allows(function, &asked, 0).is_ok()
             };

@@ -8,7 +8,7 @@ use wattle_mesh_core::cells::ranked;
 use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
-use wattle_sim::simulated_mesh::{CallPlan, Plan};
+use wattle_sim::simulated_mesh::{CallPlan, NodePlan};
 use wattle_sim::{GossipBy, Scenario, Settings, SimulatedMesh};
 
 use crate::common::*;
@@ -35,14 +35,14 @@ fn chain_of_cells(seed: u64, cells: usize, size: usize, gossip_by: GossipBy) -> 
         let labels =
             [(CellName::LABEL, cell_name(cell).to_string()), ("rank", format!("{cell}-{rank}"))];
         let joins = if rank == 0 { cell.checked_sub(1) } else { Some(cell) };
-        Plan {
+        NodePlan {
             name: format!("n{number}"),
             labels: labels.map(|(name, value)| (name.to_owned(), value)).into(),
             join: joins.map(|cell| ranks[cell][0]).into_iter().collect(),
-            ..Plan::default()
+            ..NodePlan::default()
         }
     };
-    let plans: Vec<Plan> = (0..cells * size).map(plan).collect();
+    let plans: Vec<NodePlan> = (0..cells * size).map(plan).collect();
     let links = Quality { latency: 20 * MILLI, ..Quality::default() };
     SimulatedMesh::new(seed, &plans, links, Settings { gossip_by, ..Settings::default() })
 }

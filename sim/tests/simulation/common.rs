@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rand::Rng as _;
-use wattle_contracts::record::{Config, RecordBody, RecordKey};
-use wattle_sim::simulated_mesh::Plan;
+use wattle_contracts::record::{ConfigRecord, RecordBody, RecordKey};
+use wattle_sim::simulated_mesh::NodePlan;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::{Settings, SimulatedMesh};
 
@@ -20,8 +20,8 @@ pub(crate) fn mesh_without_gossip(seed: u64, nodes: usize, links: Quality) -> Si
     let pace = u32::try_from(nodes.div_ceil(10)).unwrap();
     settings.timing.ping *= pace;
     settings.timing.idle_timeout *= pace;
-    let plan = |number| Plan { name: format!("n{number}"), ..Plan::default() };
-    let plans: Vec<Plan> = (0..nodes).map(plan).collect();
+    let plan = |number| NodePlan { name: format!("n{number}"), ..NodePlan::default() };
+    let plans: Vec<NodePlan> = (0..nodes).map(plan).collect();
     let mut mesh = SimulatedMesh::new(seed, &plans, links, settings);
     (0..nodes).for_each(|number| start(&mut mesh, number));
     mesh
@@ -38,7 +38,7 @@ pub(crate) fn key(name: &str) -> RecordKey {
 }
 
 pub(crate) fn value() -> RecordBody {
-    RecordBody::Config(Config { value: "1".into() })
+    RecordBody::Config(ConfigRecord { value: "1".into() })
 }
 
 /// Writes a record at a node that is up.

@@ -6,12 +6,12 @@ use wattle_contracts::id::Digest;
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
-use wattle_sim::simulated_mesh::{Plan, SimulatedMesh};
+use wattle_sim::simulated_mesh::{NodePlan, SimulatedMesh};
 use wattle_sim::{GossipBy, Scenario, Settings};
 
 fn mesh(seed: u64, nodes: usize, gossip_by: GossipBy) -> SimulatedMesh {
-    let plan = |n: usize| Plan { name: format!("n{n}"), join: vec![0], ..Plan::default() };
-    let plans: Vec<Plan> = (0..nodes).map(plan).collect();
+    let plan = |n: usize| NodePlan { name: format!("n{n}"), join: vec![0], ..NodePlan::default() };
+    let plans: Vec<NodePlan> = (0..nodes).map(plan).collect();
     let settings = Settings { gossip_by, ..Settings::default() };
     let quality = Quality { loss_ppm: 5_000, ..Quality::default() };
     let mut mesh = SimulatedMesh::new(seed, &plans, quality, settings);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use wattle_sim::{Options, Outcome, Scenario, run};
+use wattle_sim::{Options, RunOutcome, Scenario, run};
 
 fn library() -> Vec<(String, PathBuf)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
@@ -33,7 +33,7 @@ fn load(name: &str, path: &Path) -> Scenario {
     scenario
 }
 
-fn with_seed(scenario: &Scenario, seed: u64) -> Outcome {
+fn with_seed(scenario: &Scenario, seed: u64) -> RunOutcome {
     run(scenario, &Options { seed: Some(seed), ..Options::default() }, |_| {})
 }
 
@@ -68,7 +68,7 @@ fn every_scenario_of_the_library_holds() {
 }
 
 /// Describes the first violations of a run.
-fn breaches(name: &str, seed: u64, outcome: &Outcome) -> Vec<String> {
+fn breaches(name: &str, seed: u64, outcome: &RunOutcome) -> Vec<String> {
     let all = outcome.verdicts.iter().flat_map(|verdict| &verdict.breaches);
     let told = all.take(5).map(|breach| {
         let at = breach.at_micros / 1_000_000;

@@ -7,12 +7,12 @@ use wattle_mesh_core::membership::NodeStatus;
 use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
-use wattle_sim::simulated_mesh::{Plan, SimulatedMesh};
+use wattle_sim::simulated_mesh::{NodePlan, SimulatedMesh};
 use wattle_sim::{Fidelity, Options, Scenario, Settings, run};
 
 fn mesh(seed: u64, nodes: usize, loss_ppm: u32) -> SimulatedMesh {
-    let plan = |n: usize| Plan { name: format!("n{n}"), join: vec![0], ..Plan::default() };
-    let plans: Vec<Plan> = (0..nodes).map(plan).collect();
+    let plan = |n: usize| NodePlan { name: format!("n{n}"), join: vec![0], ..NodePlan::default() };
+    let plans: Vec<NodePlan> = (0..nodes).map(plan).collect();
     let settings = Settings { fidelity: Fidelity::Quic, ..Settings::default() };
     let quality = Quality { loss_ppm, ..Quality::default() };
     let mut mesh = SimulatedMesh::new(seed, &plans, quality, settings);
@@ -136,7 +136,7 @@ fn what_becomes_of_a_scenario_is_the_same_with_both() {
     let go = |fidelity| run(&scenario, &Options { fidelity, ..Options::default() }, |_| {});
     let (pipes, quic) = (go(Fidelity::Pipes), go(Fidelity::Quic));
     assert_ne!(pipes.trace, quic.trace);
-    let found = |outcome: &wattle_sim::Outcome| {
+    let found = |outcome: &wattle_sim::RunOutcome| {
         let all = outcome.verdicts.iter();
         all.map(|v| (v.oracle, v.checked > 0, v.breaches.len())).collect::<Vec<_>>()
     };

@@ -11,7 +11,7 @@ use wattle_contracts::record::{RecordBody, RecordKey, Version};
 use wattle_sim::SimulatedMesh;
 use wattle_sim::rng::Seeded;
 use wattle_sim::simulated_mesh::event::SimEvent;
-use wattle_sim::simulated_mesh::fabric::{Link, Quality};
+use wattle_sim::simulated_mesh::fabric::{NetworkLink, Quality};
 use wattle_sim::simulated_mesh::nodes::NodeSet;
 
 use crate::common::*;
@@ -96,7 +96,11 @@ fn run(seed: u64) -> Result<Ending, String> {
     }
     blocks.into_iter().for_each(|block| mesh.undo(block));
     let quality = Quality { duplicate_ppm: 50_000, ..Quality::default() };
-    mesh.set_links(Link { one: NodeSet::of(0..nodes), other: NodeSet::of(0..nodes), quality });
+    mesh.set_links(NetworkLink {
+        one: NodeSet::of(0..nodes),
+        other: NodeSet::of(0..nodes),
+        quality,
+    });
     mesh.set_record_loss(50_000);
     (0..nodes).for_each(|number| start(&mut mesh, number));
     // The last edit reaches its disk.

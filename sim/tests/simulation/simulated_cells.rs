@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wattle_contracts::record::{Config, RecordBody, RecordKey};
+use wattle_contracts::record::{ConfigRecord, RecordBody, RecordKey};
 use wattle_mesh_core::time::Time;
 use wattle_sim::simulated_mesh::CallPlan;
 use wattle_sim::simulated_mesh::event::SimEvent;
@@ -32,7 +32,7 @@ fn run_to(mesh: &mut SimulatedMesh, seconds: u64) {
 
 fn edit(mesh: &mut SimulatedMesh, number: usize, name: &str) -> RecordKey {
     let key = RecordKey::Config(format!("test/load/{name}").parse().unwrap());
-    let body = RecordBody::Config(Config { value: "1".into() });
+    let body = RecordBody::Config(ConfigRecord { value: "1".into() });
     assert!(mesh.edit(number, key.clone(), body));
     key
 }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, Digest, Labels, PublisherKey};
 use wattle_contracts::record::{
-    App, ComponentSpec, Config, LimitSpec, RecordBody, RecordKey, ReplicaRange,
+    App, ComponentSpec, ConfigRecord, LimitSpec, RecordBody, RecordKey, ReplicaRange,
 };
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
-use wattle_sim::simulated_mesh::{CallPlan, Plan, SimulatedMesh};
+use wattle_sim::simulated_mesh::{CallPlan, NodePlan, SimulatedMesh};
 use wattle_sim::{Behaviour, Settings};
 
 fn mesh(seed: u64, nodes: usize) -> SimulatedMesh {
@@ -18,8 +18,8 @@ fn mesh(seed: u64, nodes: usize) -> SimulatedMesh {
 }
 
 fn mesh_with(seed: u64, nodes: usize, settings: Settings) -> SimulatedMesh {
-    let plan = |n: usize| Plan { name: format!("n{n}"), join: vec![0], ..Plan::default() };
-    let plans: Vec<Plan> = (0..nodes).map(plan).collect();
+    let plan = |n: usize| NodePlan { name: format!("n{n}"), join: vec![0], ..NodePlan::default() };
+    let plans: Vec<NodePlan> = (0..nodes).map(plan).collect();
     let mut mesh = SimulatedMesh::new(seed, &plans, Quality::default(), settings);
     (0..nodes).for_each(|n| mesh.start(n));
     run(&mut mesh, 20);
@@ -36,7 +36,7 @@ fn key(name: &str) -> RecordKey {
 }
 
 fn set(mesh: &mut SimulatedMesh, node: usize, name: &str) -> bool {
-    mesh.edit(node, key(name), RecordBody::Config(Config { value: "x".into() }))
+    mesh.edit(node, key(name), RecordBody::Config(ConfigRecord { value: "x".into() }))
 }
 
 fn holders(mesh: &SimulatedMesh, name: &str) -> Vec<usize> {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use wattle_contracts::record::{Config, Open, RecordBody, RecordKey};
+use wattle_contracts::record::{ConfigRecord, Open, RecordBody, RecordKey};
 use wattle_contracts::wire;
 use wattle_sim::Settings;
 use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
-use wattle_sim::simulated_mesh::{Plan, SimulatedMesh};
+use wattle_sim::simulated_mesh::{NodePlan, SimulatedMesh};
 
 /// Odd-numbered nodes are old. The last one joins late.
 const NODES: usize = 7;
@@ -16,13 +16,13 @@ const OLD: [usize; 3] = [1, 3, 5];
 const LATE: usize = 6;
 
 fn mesh() -> SimulatedMesh {
-    let plan = |n: usize| Plan {
+    let plan = |n: usize| NodePlan {
         name: format!("n{n}"),
         join: vec![0],
         reads: (OLD.contains(&n) || n == LATE).then_some(wire::VERSION),
-        ..Plan::default()
+        ..NodePlan::default()
     };
-    let plans: Vec<Plan> = (0..NODES).map(plan).collect();
+    let plans: Vec<NodePlan> = (0..NODES).map(plan).collect();
     let mut mesh = SimulatedMesh::new(3, &plans, Quality::default(), Settings::default());
     (0..LATE).for_each(|n| mesh.start(n));
     run(&mut mesh, 20);
@@ -66,7 +66,7 @@ fn what_an_old_node_can_not_read_is_refused_until_the_last_one_is_upgraded() {
     run(&mut mesh, 30);
     let keys = ["a/b/old", "a/b/new"].map(|key| RecordKey::Config(key.parse().unwrap()));
     for (node, key) in [1, 0].into_iter().zip(&keys) {
-        let value = RecordBody::Config(Config { value: "x".into() });
+        let value = RecordBody::Config(ConfigRecord { value: "x".into() });
         assert!(mesh.edit(node, key.clone(), value));
     }
     run(&mut mesh, 5);

@@ -12,7 +12,7 @@ use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_sim::simulated_mesh::CallPlan;
 use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::wasm::{Code, CodeError};
-use wattle_sim::{Options, Outcome, Scenario, Settings, SimulatedMesh, run};
+use wattle_sim::{Options, RunOutcome, Scenario, Settings, SimulatedMesh, run};
 
 /// A manifest with these guests, each on the nodes of the group of the same name.
 fn manifest(components: &[&str], more: &str) -> String {
@@ -240,7 +240,7 @@ fn a_component_publishes_only_the_subjects_that_its_link_grants() {
 }
 
 /// A scenario of the library, with the real components.
-fn rehearsed(scenario: &str, seed: u64) -> Outcome {
+fn rehearsed(scenario: &str, seed: u64) -> RunOutcome {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(scenario);
     let scenario = Scenario::load(&path).unwrap();
     let code = Some(Code::load(&scenario).unwrap());

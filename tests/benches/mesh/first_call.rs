@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
-use wattle_runtime::value::{Shape, Signature};
+use wattle_runtime::value::{FunctionSignature, Shape};
 use wattle_runtime::{
     CacheConfig, CallContext, Component, Destination, Engine, EngineConfig, Limits, Remote, Val,
 };
@@ -67,7 +67,7 @@ async fn first(engine: &Engine, bytes: &[u8]) -> Result<Times> {
     let component = Component::load(engine, &digest, bytes)?;
     let load = nanos_since(begun);
 
-    let far = Arc::new(Far { echo: Signature::new([Shape::Bytes], [Shape::Bytes]) });
+    let far = Arc::new(Far { echo: FunctionSignature::new([Shape::Bytes], [Shape::Bytes]) });
     let asked = Arc::new(Mutex::new(None));
     let begun = Instant::now();
     let actor = bind(&component, Limits::default(), {
@@ -98,7 +98,7 @@ async fn first(engine: &Engine, bytes: &[u8]) -> Result<Times> {
 
 /// Echoes the bytes immediately. Its time is not measured.
 struct Far {
-    echo: Signature,
+    echo: FunctionSignature,
 }
 
 impl Remote for Far {

@@ -10,7 +10,7 @@ use wattle_node_providers::backends::{Service, Settings};
 use wattle_node_providers::inference::Models;
 use wattle_runtime::value::inference::{
     Classification, Embeddings, Finish, Generation, InferenceError, InferenceReply,
-    InferenceRequest as Request, Message, Role,
+    InferenceRequest as Request, Message, MessageRole,
 };
 
 use crate::backends::{INFERENCE, NamedBackend};
@@ -39,7 +39,8 @@ pub(crate) fn texts(texts: &[&str]) -> Vec<String> {
 /// A chat request that asks for a brief answer.
 pub(crate) fn question(text: &str, max_tokens: Option<u32>) -> Request {
     let message = |role, text: &str| Message { role, text: text.into() };
-    let messages = vec![message(Role::System, "Be brief."), message(Role::User, text)];
+    let messages =
+        vec![message(MessageRole::System, "Be brief."), message(MessageRole::User, text)];
     Request::Generate { messages, max_tokens, temperature: Some(0.0) }
 }
 

@@ -22,7 +22,7 @@ use wattle_contracts::message::MessageId;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::messaging::patterns::subscribed_for;
 use wattle_node_providers::messaging::{
-    Broker, Incoming, MAX_INCOMING, NotPublished, Outgoing, Report, Session,
+    Broker, Incoming, MAX_INCOMING, NotPublished, Outgoing, Session, SessionReporter,
 };
 use wattle_tests::requirement::left_out;
 
@@ -102,7 +102,7 @@ async fn answers(broker: &dyn Broker) {
 struct Connected {
     received: mpsc::Receiver<Incoming>,
     served: AbortOnDropHandle<String>,
-    report: Report,
+    report: SessionReporter,
 }
 
 impl Connected {
@@ -119,7 +119,7 @@ impl Connected {
     ) -> Self {
         let parse = |all: &[&str]| all.iter().map(|pattern| pattern.parse().unwrap()).collect();
         let lists = earlier.iter().copied().chain([patterns]);
-        let report = Report::default();
+        let report = SessionReporter::default();
         let (incoming, received) = mpsc::channel(MAX_INCOMING);
         let (up, is_up) = oneshot::channel();
         let session = Session {

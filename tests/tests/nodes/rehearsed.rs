@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::Value;
-use wattle_contracts::record::{Config, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{ConfigRecord, Record, RecordBody, RecordKey};
 use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
 use wattle_sim::{Scenario, Settings, SimulatedMesh};
@@ -258,7 +258,7 @@ impl Simulated {
             let taken = match step {
                 Put(node, name, value) => {
                     let value = (*value).to_owned();
-                    self.mesh.edit(*node, key(name), RecordBody::Config(Config { value }))
+                    self.mesh.edit(*node, key(name), RecordBody::Config(ConfigRecord { value }))
                 }
                 Delete(node, name) => self.mesh.edit(*node, key(name), RecordBody::Tombstone),
                 Publish(node) => self.mesh.publish(*node, &"notes.all".parse().unwrap(), 2),
@@ -271,7 +271,7 @@ impl Simulated {
     fn seen(&self) -> Seen {
         let mut seen = Seen::new();
         let text = |record: &Record| match &record.body {
-            RecordBody::Config(Config { value }) => value.clone(),
+            RecordBody::Config(ConfigRecord { value }) => value.clone(),
             RecordBody::Tombstone => "deleted".into(),
             other => panic!("{other:?}"),
         };

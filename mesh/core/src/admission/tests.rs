@@ -27,8 +27,8 @@ fn talk(
     theirs: MeshId,
 ) -> [(Result<Step, HandshakeError>, Vec<AdmissionMessage>); 2] {
     let mut sides = [
-        Admission::new(Role::Dialler, ours, node(1), node(2)),
-        Admission::new(Role::Listener, theirs, node(2), node(1)),
+        Admission::new(ConnectionSide::Dialler, ours, node(1), node(2)),
+        Admission::new(ConnectionSide::Listener, theirs, node(2), node(1)),
     ];
     let mut said = [Vec::new(), Vec::new()];
     let mut ends = [None, None];
@@ -91,7 +91,7 @@ fn a_proof_that_was_made_for_others_opens_nothing() {
     let heard = MeshIdProof::new(mesh(7), node(1), node(2));
     // The proof is replayed by another node, replayed to another node, and reflected.
     for (me, them) in [(node(2), node(9)), (node(9), node(1)), (node(1), node(2))] {
-        let mut listener = Admission::new(Role::Listener, mesh(7), me, them);
+        let mut listener = Admission::new(ConnectionSide::Listener, mesh(7), me, them);
         let answer = listener.received(AdmissionMessage::MeshIdProof(heard.clone()));
         assert_eq!(answer, Err(HandshakeError::UnknownMesh), "{me} hears it of {them}");
         assert_eq!(
@@ -99,7 +99,7 @@ fn a_proof_that_was_made_for_others_opens_nothing() {
             AdmissionMessage::unknown_mesh()
         );
     }
-    let mut dialler = Admission::new(Role::Dialler, mesh(7), node(1), node(2));
+    let mut dialler = Admission::new(ConnectionSide::Dialler, mesh(7), node(1), node(2));
     assert_eq!(
         dialler.received(AdmissionMessage::MeshIdProof(heard)),
         Err(HandshakeError::UnknownMesh)
@@ -108,7 +108,7 @@ fn a_proof_that_was_made_for_others_opens_nothing() {
 
 #[test]
 fn another_version_is_named_to_who_knows_the_mesh_and_the_mesh_is_not() {
-    for role in [Role::Dialler, Role::Listener] {
+    for role in [ConnectionSide::Dialler, ConnectionSide::Listener] {
         let mut side = Admission::new(role, mesh(7), node(2), node(1));
         let proof = MeshIdProof { version: 99, ..MeshIdProof::new(mesh(7), node(1), node(2)) };
         let why = side.received(AdmissionMessage::MeshIdProof(proof)).unwrap_err();
@@ -134,8 +134,14 @@ fn a_node_that_reads_what_its_mesh_needs_is_admitted_before_it_knows_of_that() {
     let knows = |role, me, them| Admission::new(role, mesh(7), me, them).needing(NEWEST);
     let fresh = |role, me, them| Admission::new(role, mesh(7), me, them);
     for (dialler, listener) in [
-        (knows(Role::Dialler, node(1), node(2)), fresh(Role::Listener, node(2), node(1))),
-        (fresh(Role::Dialler, node(1), node(2)), knows(Role::Listener, node(2), node(1))),
+        (
+            knows(ConnectionSide::Dialler, node(1), node(2)),
+            fresh(ConnectionSide::Listener, node(2), node(1)),
+        ),
+        (
+            fresh(ConnectionSide::Dialler, node(1), node(2)),
+            knows(ConnectionSide::Listener, node(2), node(1)),
+        ),
     ] {
         let (mut dialler, mut listener) = (dialler, listener);
         let Step::Send(proof) = dialler.begin() else { panic!("it does not knock") };
@@ -147,7 +153,7 @@ fn a_node_that_reads_what_its_mesh_needs_is_admitted_before_it_knows_of_that() {
 
 #[test]
 fn a_refusal_names_the_mesh_to_nobody_and_says_nothing_to_strangers() {
-    let mut side = Admission::new(Role::Listener, mesh(7), node(2), node(1));
+    let mut side = Admission::new(ConnectionSide::Listener, mesh(7), node(2), node(1));
     let (id, number) = (mesh(7).to_string(), mesh(7).to_string().split_off("mesh:".len()));
     let why = format!("the certificate is not signed by {id}, but by authority:{number}");
     assert_eq!(side.refusal(&why), AdmissionMessage::unknown_mesh());
@@ -186,7 +192,7 @@ proptest! {
         is_good in any::<bool>(),
         said in prop::collection::vec(anything(), 0..8),
     ) {
-        let role = if is_dialler { Role::Dialler } else { Role::Listener };
+        let role = if is_dialler { ConnectionSide::Dialler } else { ConnectionSide::Listener };
         let mut side = Admission::new(role, mesh(7), node(2), node(1));
         let (mut proven, mut judged, mut over) = (false, false, false);
         for message in said {

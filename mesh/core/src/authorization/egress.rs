@@ -5,7 +5,7 @@ use wattle_contracts::record::{AccessRequest, Denial, ProviderKind, Rule};
 
 use super::Granted;
 use crate::desired_state::{DesiredState, Target};
-use crate::links::{Import, Target as Link};
+use crate::links::{Import, ImportTarget};
 
 /// A call that a component of this node wants to make.
 pub struct EgressCall<'a> {
@@ -43,7 +43,7 @@ impl<'a> EgressCall<'a> {
     }
 
     /// Checks that `link` grants the call, leaving aside the size of its arguments and rate limits.
-    pub fn fits(&self, link: &Link) -> Result<(), Denial> {
+    pub fn fits(&self, link: &ImportTarget) -> Result<(), Denial> {
         link.options.grant.allows(self.function, &self.asked, 0)
     }
 
@@ -52,7 +52,7 @@ impl<'a> EgressCall<'a> {
     pub fn fitting_links<'t>(
         &self,
         import: &'t Import,
-    ) -> Result<Vec<&'t Link>, (Denial, &'t ComponentId)> {
+    ) -> Result<Vec<&'t ImportTarget>, (Denial, &'t ComponentId)> {
         let mut denial = None;
         let mut links = Vec::with_capacity(import.targets().len());
         for link in import.targets() {
@@ -75,7 +75,7 @@ impl<'a> EgressCall<'a> {
         (&'t ComponentId, MessageSink, impl Iterator<Item = Granted<'t>> + use<'a, 't>),
         Denial,
     > {
-        let accepting = |link: &'t Link| Some((link, sink(desired, &link.to, subject)?));
+        let accepting = |link: &'t ImportTarget| Some((link, sink(desired, &link.to, subject)?));
         let targets: Vec<_> = import.targets().iter().filter_map(accepting).collect();
         let fitting = targets.iter().find(|(link, _)| self.fits(link).is_ok());
         let Some(&(chosen, chosen_sink)) = fitting.or(targets.first()) else {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::trust::UnixMillis;
 
-use super::{Cells, MAX_CELLS, Near, Report, ranked};
+use super::{Cells, MAX_CELLS, Near, ReachReport, ranked};
 use crate::time::Time;
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub(super) struct Neighbour {
     pub(super) linked: bool,
     /// The cells to which it holds a connection, according to `report`.
     pub(super) holds: BTreeSet<CellName>,
-    report: Option<Arc<Report>>,
+    report: Option<Arc<ReachReport>>,
 }
 
 /// The nodes of another cell.

@@ -7,7 +7,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::trust::UnixMillis;
 
 use super::plan_inputs::{CellMembers, PlanInputs};
-use super::{Cells, Plan, rank};
+use super::{CellPlan, Cells, rank};
 
 /// Another cell, seen from here.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl PlanInputs {
 }
 
 impl Cells {
-    pub(super) fn plan_links(&self, remote: &RemoteCell<'_>, step: usize, plan: &mut Plan) {
+    pub(super) fn plan_links(&self, remote: &RemoteCell<'_>, step: usize, plan: &mut CellPlan) {
         let (own, count) = (&self.inputs.own, self.config.bridges);
         let RemoteCell { members, linked, holders } = remote;
         let holds = |node: &NodeId| {

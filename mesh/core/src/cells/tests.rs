@@ -64,10 +64,10 @@ struct Now {
 }
 
 impl ReferencePlan {
-    fn look(&mut self, now: Time, wall: UnixMillis, known: &Cells, inputs: &Now) -> Plan {
+    fn look(&mut self, now: Time, wall: UnixMillis, known: &Cells, inputs: &Now) -> CellPlan {
         let live: BTreeSet<NodeId> = inputs.near.iter().map(|near| near.node).collect();
         let own = ranked(&self.cell, live.iter().copied().chain([self.me]));
-        let mut plan = Plan { is_first: own[0] == self.me, ..Plan::default() };
+        let mut plan = CellPlan { is_first: own[0] == self.me, ..CellPlan::default() };
         let remote_cells = self.remote_cells(known, inputs, &live);
         self.unreached.retain(|cell, _| remote_cells.contains_key(cell));
         for (cell, remote) in &remote_cells {
@@ -147,7 +147,7 @@ impl ReferencePlan {
         remote_cells
     }
 
-    fn plan_links(&self, own: &[NodeId], remote: &RemoteCell, step: usize, plan: &mut Plan) {
+    fn plan_links(&self, own: &[NodeId], remote: &RemoteCell, step: usize, plan: &mut CellPlan) {
         let count = self.config.bridges;
         let holds = |node: &&NodeId| {
             if **node == self.me {
@@ -278,7 +278,7 @@ impl Schedule {
             Step::Reports(number, of, rtt_millis) => {
                 let inputs = of.into_iter().map(|of| (numbered(of), Seen::Direct { rtt_millis }));
                 if let Some(near) = self.inputs.near.iter_mut().find(near(number)) {
-                    near.report = Some(Arc::new(Report::new(inputs)));
+                    near.report = Some(Arc::new(ReachReport::new(inputs)));
                 }
             }
             Step::Linked(number) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, ContractId};
 
-use crate::links::{Links, Target as Link};
+use crate::links::{ImportTarget, Links};
 use crate::time::Time;
 
 /// The grace period of a replaced link. No new call takes such a link, and a link that was only removed has none.
@@ -19,7 +19,7 @@ pub(super) struct ReplacedLinks(BTreeMap<ComponentId, Arc<[Replaced]>>);
 #[derive(Debug)]
 struct Replaced {
     contract: ContractId,
-    link: Link,
+    link: ImportTarget,
     until: Time,
 }
 
@@ -60,7 +60,7 @@ impl ReplacedLinks {
         from: &ComponentId,
         contract: &ContractId,
         now: Time,
-    ) -> impl Iterator<Item = (&'t ContractId, &'t Link)> {
+    ) -> impl Iterator<Item = (&'t ContractId, &'t ImportTarget)> {
         let all = self.0.get(from).into_iter().flat_map(|all| all.iter());
         all.filter(move |one| one.contract.covers(contract) && now < one.until)
             .map(|one| (&one.contract, &one.link))

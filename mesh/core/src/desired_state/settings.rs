@@ -5,27 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::id::{AppName, ComponentId, ConfigName, Digest};
-use wattle_contracts::record::{App, Config, ConfigKey, Version};
+use wattle_contracts::record::{App, ConfigKey, ConfigRecord, Version};
 
 use super::with_replaced;
 
 /// The configuration overrides of all components.
 #[derive(Debug, Default)]
-pub struct Settings {
+pub struct ConfigOverrides {
     components: BTreeMap<ComponentId, Arc<Values>>,
 }
 
 /// The overrides of one component.
 #[derive(Debug, Default, Clone)]
 struct Values {
-    by_name: BTreeMap<ConfigName, Setting>,
+    by_name: BTreeMap<ConfigName, OverrideValue>,
     /// A hash of the names and versions; 0 while the component is not declared.
     hash: u64,
 }
 
 /// A configuration override.
 #[derive(Debug, Clone)]
-pub struct Setting {
+pub struct OverrideValue {
     /// The value.
     pub value: String,
     /// The version of its record.
@@ -34,9 +34,9 @@ pub struct Setting {
     pub instead_of: Option<String>,
 }
 
-impl Settings {
-    pub(super) fn insert(&mut self, key: &ConfigKey, config: &Config, version: Version) {
-        let setting = Setting { value: config.value.clone(), version, instead_of: None };
+impl ConfigOverrides {
+    pub(super) fn insert(&mut self, key: &ConfigKey, config: &ConfigRecord, version: Version) {
+        let setting = OverrideValue { value: config.value.clone(), version, instead_of: None };
         let values = self.components.entry(key.component.clone()).or_default();
         Arc::make_mut(values).by_name.insert(key.name.clone(), setting);
     }
@@ -68,14 +68,14 @@ impl Settings {
     }
 
     /// The value of `id` under `name`.
-    pub fn get(&self, id: &ComponentId, name: &str) -> Option<&Setting> {
+    pub fn get(&self, id: &ComponentId, name: &str) -> Option<&OverrideValue> {
         let values = self.components.get(id)?;
         let name = name.parse::<ConfigName>().ok()?;
         values.by_name.get(&name)
     }
 
     /// Every value: by component, then name.
-    pub fn iter(&self) -> impl Iterator<Item = (&ComponentId, &ConfigName, &Setting)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&ComponentId, &ConfigName, &OverrideValue)> {
         self.components.iter().flat_map(|(id, values)| {
             values.by_name.iter().map(move |(name, setting)| (id, name, setting))
         })

@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use wattle_contracts::id::PublisherKey;
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Config, Hlc, HttpRoute, LinkKey, LinkOptions, LinkSpec};
+use wattle_contracts::record::{ConfigRecord, Hlc, HttpRoute, LinkKey, LinkOptions, LinkSpec};
 
 use super::*;
 
@@ -60,7 +60,7 @@ fn app() -> Record {
 
 fn config(name: &str, millis: u64, value: Option<&str>) -> Record {
     let body = match value {
-        Some(value) => RecordBody::Config(Config { value: value.into() }),
+        Some(value) => RecordBody::Config(ConfigRecord { value: value.into() }),
         None => RecordBody::Tombstone,
     };
     record(RecordKey::Config(format!("shop/basket/{name}").parse().unwrap()), millis, body)
@@ -171,7 +171,7 @@ fn change(millis: u64, (app, kind, is_removed): (u8, u8, bool)) -> Record {
         }
         _ => {
             let key = format!("{name}/basket/currency").parse().unwrap();
-            (RecordKey::Config(key), RecordBody::Config(Config { value: millis.to_string() }))
+            (RecordKey::Config(key), RecordBody::Config(ConfigRecord { value: millis.to_string() }))
         }
     };
     record(key, millis, if is_removed { RecordBody::Tombstone } else { body })

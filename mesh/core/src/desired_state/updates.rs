@@ -7,7 +7,7 @@ use std::sync::Arc;
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName};
 use wattle_contracts::record::{App, ComponentSpec, Declaration, Link, LinkKey, Update, Version};
 
-use super::{DesiredState, Settings, artifacts_of};
+use super::{ConfigOverrides, DesiredState, artifacts_of};
 use crate::links::Links;
 use crate::rollout::{InForce, Outcome, StartupCheck, before, on_trial};
 use crate::routes::Routes;
@@ -53,7 +53,7 @@ impl AppUpdate {
     }
 
     /// Applies the configuration overrides to the fallbacks.
-    pub(super) fn configure(&mut self, settings: &mut Settings) {
+    pub(super) fn configure(&mut self, settings: &mut ConfigOverrides) {
         let components = std::mem::take(&mut self.fallbacks);
         let mut app = App { components, ..App::new(self.declared.name.clone()) };
         settings.lay_over(&mut app);

@@ -67,7 +67,7 @@ impl Config {
 }
 
 #[derive(Debug)]
-struct Target {
+struct PunchTarget {
     attempts: u32,
     next: Time,
     /// The neighbour that was asked last, until it responds.
@@ -81,7 +81,7 @@ struct Target {
 #[derive(Debug)]
 pub struct Initiator {
     config: Config,
-    targets: BTreeMap<NodeId, Target>,
+    targets: BTreeMap<NodeId, PunchTarget>,
     /// This node's address as each neighbour observes it.
     seen_at: BTreeMap<NodeId, String>,
 }
@@ -106,7 +106,7 @@ impl Initiator {
         self.targets.retain(|node, _| away.contains(node));
         for node in away {
             let next = now.plus(self.config.first);
-            let fresh = || Target { attempts: 0, next, asked: None, asked_at: None };
+            let fresh = || PunchTarget { attempts: 0, next, asked: None, asked_at: None };
             self.targets.entry(node).or_insert_with(fresh);
         }
         let mut due: Vec<(Time, NodeId)> =
@@ -198,7 +198,7 @@ impl Initiator {
     }
 }
 
-impl Target {
+impl PunchTarget {
     fn ask(
         &mut self,
         now: Time,

@@ -14,7 +14,7 @@ use wattle_contracts::record::LinkOptions;
 use wattle_contracts::wire::reasons::Reason;
 
 use crate::desired_state::Target;
-use crate::routing::{self, Candidate, KnownNode, MeshView, NodeSelector};
+use crate::routing::{self, KnownNode, MeshView, NodeSelector, RouteCandidate};
 use crate::time::Time;
 
 /// The time for which calls wait for a node that has become unreachable: a restart takes seconds.
@@ -195,7 +195,7 @@ impl Retry {
         &mut self,
         now: Time,
         context: &RetryContext<'_, impl MeshView>,
-        mut pick: impl FnMut(&[Candidate]) -> Option<NodeId>,
+        mut pick: impl FnMut(&[RouteCandidate]) -> Option<NodeId>,
     ) -> RetryStep {
         let RetryContext { selector, target, options, runs_here, .. } = context;
         if std::mem::take(&mut self.has_waited) {
@@ -239,7 +239,7 @@ impl Retry {
     fn choose(
         &self,
         context: &RetryContext<'_, impl MeshView>,
-        pick: impl FnOnce(&[Candidate]) -> Option<NodeId>,
+        pick: impl FnOnce(&[RouteCandidate]) -> Option<NodeId>,
     ) -> Result<NodeId, CallError> {
         let RetryContext { selector, target, options, .. } = context;
         let is_home = matches!(selector.desired.target(target), Ok(Target::Provider(spec))

@@ -25,7 +25,7 @@ fn began(step: Step) -> bool {
 #[test]
 fn who_answers_is_asked_once() {
     for outcome in [Ok(()), Err(ErrorKind::Trapped), Err(ErrorKind::NotAllowed)] {
-        let (mut call, mut budget) = (Call::new(at(0), at(1000), None), Budget::default());
+        let (mut call, mut budget) = (Invocation::new(at(0), at(1000), None), Budget::default());
         assert_eq!(call.next(at(0), &mut budget), Step::Begin { attempt: 0, hedge: false });
         assert_eq!(call.next(at(0), &mut budget), Step::Wait(at(1000)));
         assert_eq!(call.ended(at(5), None, outcome, &mut rng()), Verdict::Over);
@@ -34,7 +34,7 @@ fn who_answers_is_asked_once() {
 
 #[test]
 fn who_can_not_be_reached_is_asked_again_after_a_wait_that_grows() {
-    let (mut call, mut budget) = (Call::new(at(0), at(60_000), None), Budget::default());
+    let (mut call, mut budget) = (Invocation::new(at(0), at(60_000), None), Budget::default());
     let mut now = at(0);
     for attempt in 0..MAX_ATTEMPTS {
         assert_eq!(call.next(now, &mut budget), Step::Begin { attempt, hedge: false });
@@ -51,7 +51,7 @@ fn who_can_not_be_reached_is_asked_again_after_a_wait_that_grows() {
 #[test]
 fn a_slow_answer_is_hedged_and_the_first_one_counts() {
     let mut budget = Budget::default();
-    let mut call = Call::new(at(0), at(1000), Some(50 * MILLI));
+    let mut call = Invocation::new(at(0), at(1000), Some(50 * MILLI));
     assert!(began(call.next(at(0), &mut budget)));
     assert_eq!(call.next(at(49), &mut budget), Step::Wait(at(50)));
     assert_eq!(call.next(at(50), &mut budget), Step::Begin { attempt: 1, hedge: true });
@@ -64,7 +64,7 @@ fn a_slow_answer_is_hedged_and_the_first_one_counts() {
 #[test]
 fn where_there_is_one_node_only_nothing_is_hedged_nor_paid() {
     let mut budget = Budget::default();
-    let mut call = Call::new(at(0), at(1000), Some(50 * MILLI));
+    let mut call = Invocation::new(at(0), at(1000), Some(50 * MILLI));
     call.next(at(0), &mut budget);
     let before = budget.clone();
     assert!(began(call.next(at(50), &mut budget)));
@@ -109,7 +109,7 @@ proptest! {
         let (made, mut attempts) = (calls.len(), 0);
         for (time, hedge, answers) in calls {
             let deadline = at(time);
-            let mut call = Call::new(at(0), deadline, hedge.map(Duration::from_millis));
+            let mut call = Invocation::new(at(0), deadline, hedge.map(Duration::from_millis));
             let mut under_way: Vec<(Time, Result<(), ErrorKind>)> = Vec::new();
             let (mut now, mut own) = (at(0), 0);
             loop {
@@ -152,7 +152,7 @@ proptest! {
 #[test]
 fn an_attempt_at_a_node_that_falls_silent_is_joined_by_one_elsewhere_at_once() {
     let mut budget = Budget::default();
-    let mut call = Call::new(at(0), at(10_000), None);
+    let mut call = Invocation::new(at(0), at(10_000), None);
     assert!(began(call.next(at(0), &mut budget)));
     assert_eq!(call.next(at(1), &mut budget), Step::Wait(at(10_000)));
     call.unheard(at(3000));
@@ -167,14 +167,14 @@ fn an_attempt_at_a_node_that_falls_silent_is_joined_by_one_elsewhere_at_once() {
     assert_eq!(call.ended(at(3002), None, Ok(()), &mut rng()), Verdict::Over);
 
     // Without another node, no hedge begins, and none is requested again.
-    let mut call = Call::new(at(0), at(10_000), None);
+    let mut call = Invocation::new(at(0), at(10_000), None);
     assert!(began(call.next(at(0), &mut budget)));
     call.unheard(at(3000));
     assert!(began(call.next(at(3000), &mut budget)));
     call.skipped(&mut budget);
     assert_eq!(call.next(at(3000), &mut budget), Step::Wait(at(10_000)));
     // Before the first attempt, no node can be silent.
-    let mut call = Call::new(at(0), at(10_000), None);
+    let mut call = Invocation::new(at(0), at(10_000), None);
     call.unheard(at(0));
     assert_eq!(call.next(at(0), &mut budget), Step::Begin { attempt: 0, hedge: false });
 }
@@ -183,7 +183,7 @@ fn an_attempt_at_a_node_that_falls_silent_is_joined_by_one_elsewhere_at_once() {
 fn an_attempt_goes_to_a_node_that_was_not_tried_and_only_a_retry_to_one_that_was() {
     let all = [node(1), node(2)];
     let other = |tried: &[NodeId]| all.into_iter().find(|node| !tried.contains(node)).ok_or(());
-    let mut call = Call::new(at(0), at(1000), None);
+    let mut call = Invocation::new(at(0), at(1000), None);
     for number in [1, 2] {
         assert_eq!(call.place(true, other), Some(Ok(node(number))));
         call.asked(node(number));
@@ -196,7 +196,7 @@ fn an_attempt_goes_to_a_node_that_was_not_tried_and_only_a_retry_to_one_that_was
 #[test]
 fn who_has_not_answered_is_known_and_its_silence_counts_once() {
     let mut budget = Budget::default();
-    let mut call = Call::new(at(0), at(10_000), None);
+    let mut call = Invocation::new(at(0), at(10_000), None);
     for number in [1, 2] {
         assert!(began(call.next(at(0), &mut budget)));
         call.asked(node(number));

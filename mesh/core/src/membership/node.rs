@@ -9,13 +9,13 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
 
 use super::probe::Probed;
-use super::reach::{self, Report, Seen};
+use super::reach::{self, ReachReport, Seen};
 use super::{Config, LEFT, NodeStatus};
 use crate::time::Time;
 
 /// One node of the mesh, as this one knows it.
 #[derive(Debug)]
-pub struct Node {
+pub struct MemberState {
     id: NodeId,
     admitted: bool,
     linked: bool,
@@ -28,7 +28,7 @@ pub struct Node {
     left: bool,
     round_trip: Option<Duration>,
     statements: BTreeMap<String, SignedStatement>,
-    report: Option<Arc<Report>>,
+    report: Option<Arc<ReachReport>>,
     heard: Time,
     status: NodeStatus,
     since: Time,
@@ -42,7 +42,7 @@ pub(super) enum Gossip {
     Dead,
 }
 
-impl Node {
+impl MemberState {
     pub(super) fn new(id: NodeId, now: Time, admitted: bool) -> Self {
         Self {
             id,
@@ -102,7 +102,7 @@ impl Node {
     }
 
     /// Its reachability report, if it has sent one.
-    pub fn report(&self) -> Option<&Arc<Report>> {
+    pub fn report(&self) -> Option<&Arc<ReachReport>> {
         self.report.as_ref()
     }
 

@@ -26,7 +26,7 @@ const MAX_KEPT: usize = 64;
 
 /// The node behind an address at which this node's own key answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answered {
+pub enum OwnKeyHolder {
     /// This node.
     Itself(String),
     /// Another node with the same key.
@@ -61,17 +61,17 @@ impl OwnKey {
     }
 
     /// Returns the dialled addresses whose node has been identified by now.
-    pub fn tick(&mut self, now: Time) -> Vec<Answered> {
+    pub fn tick(&mut self, now: Time) -> Vec<OwnKeyHolder> {
         let mut answered = Vec::new();
         while !self.accepted.is_empty()
             && let Some((_, address)) = self.dialled.pop_front()
         {
             self.accepted.pop_front();
-            answered.push(Answered::Itself(address));
+            answered.push(OwnKeyHolder::Itself(address));
         }
         let is_over = |then: Time| now.since(then) >= BOTH_ENDS_WITHIN;
         while let Some((_, address)) = self.dialled.pop_front_if(|(then, _)| is_over(*then)) {
-            answered.push(Answered::Another(address));
+            answered.push(OwnKeyHolder::Another(address));
             self.sign(now);
         }
         while self.accepted.pop_front_if(|then| is_over(*then)).is_some() {
@@ -121,7 +121,7 @@ mod tests {
                 now += apart;
                 ends(&mut own, !accepted_first, now);
                 answered.extend(own.tick(at(now)));
-                prop_assert_eq!(answered, [Answered::Itself("here".into())]);
+                prop_assert_eq!(answered, [OwnKeyHolder::Itself("here".into())]);
                 prop_assert!(!own.is_used_twice());
             }
         }
@@ -134,7 +134,7 @@ mod tests {
             one.dialled(at(second * 1000), "there".into());
             other.accepted(at(second * 1000));
             let later = at(second * 1000 + 2000);
-            assert_eq!(one.tick(later), [Answered::Another("there".into())]);
+            assert_eq!(one.tick(later), [OwnKeyHolder::Another("there".into())]);
             assert_eq!(other.tick(later), []);
             assert_eq!([&one, &other].map(OwnKey::is_used_twice), [second > 0; 2]);
         }

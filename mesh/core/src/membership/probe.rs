@@ -71,7 +71,7 @@ pub enum Probed {
 
 /// A node to monitor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Member {
+pub struct ProbedMember {
     /// The node.
     pub node: NodeId,
     /// Whether there is a connection to it.
@@ -203,7 +203,7 @@ impl Prober {
     pub fn tick(
         &mut self,
         now: Time,
-        members: &[Member],
+        members: &[ProbedMember],
         rng: &mut impl Rng,
         out: &mut Vec<Action>,
     ) {
@@ -252,7 +252,7 @@ impl Prober {
         watched.chain(asked).chain(relayed).min().unwrap_or(Time::NEVER)
     }
 
-    fn update_members(&mut self, now: Time, members: &[Member], out: &mut Vec<Action>) {
+    fn update_members(&mut self, now: Time, members: &[ProbedMember], out: &mut Vec<Action>) {
         let again = self.config.again;
         let known: BTreeMap<NodeId, bool> =
             members.iter().map(|member| (member.node, member.linked)).collect();

@@ -81,8 +81,8 @@ impl World {
 
     fn step(&mut self, node: usize, weather: Weather) {
         let others = (0..self.probers.len()).filter(|other| *other != node);
-        let members: Vec<Member> =
-            others.map(|o| Member { node: id(o), linked: self.linked[node][o] }).collect();
+        let members: Vec<ProbedMember> =
+            others.map(|o| ProbedMember { node: id(o), linked: self.linked[node][o] }).collect();
         let mut out = Vec::new();
         // The transport's own pings.
         if self.now.elapsed().as_millis().is_multiple_of(2000) {
@@ -235,7 +235,8 @@ fn after_a_cut_in_the_middle_there_is_no_storm() {
 fn nobody_answers_for_another() {
     let mut prober = Prober::new(Config::default());
     let mut rng = SmallRng::seed_from_u64(1);
-    let (mut out, members) = (Vec::new(), [1, 2, 3].map(|n| Member { node: id(n), linked: n > 1 }));
+    let (mut out, members) =
+        (Vec::new(), [1, 2, 3].map(|n| ProbedMember { node: id(n), linked: n > 1 }));
     prober.tick(Time::ZERO, &members, &mut rng, &mut out);
     let Some(Action::Send(_, Probe::PingFor { nonce, target })) = out.first().cloned() else {
         panic!("{out:?}")
@@ -256,7 +257,9 @@ fn an_answer_from_before_the_connection_does_not_outlive_it() {
         let (near, far) = (id(1), id(2));
         let mut prober = Prober::new(Config::default());
         let mut rng = SmallRng::seed_from_u64(1);
-        let members = |linked| [Member { node: near, linked: true }, Member { node: far, linked }];
+        let members = |linked| {
+            [ProbedMember { node: near, linked: true }, ProbedMember { node: far, linked }]
+        };
         let mut at = |millis, linked, answer: Option<u64>| {
             let now = Time::since_start(Duration::from_millis(millis));
             let mut out = Vec::new();

@@ -66,11 +66,11 @@ impl Seen {
 /// chance once in 10^14 meshes. An attacker who generates such a key only gains a wrong row in a
 /// table and calls that fail.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Report {
+pub struct ReachReport {
     seen: BTreeMap<u64, Seen>,
 }
 
-impl Report {
+impl ReachReport {
     /// A report with these entries, truncated to the first [`MAX_REPORTED`].
     pub fn new(seen: impl IntoIterator<Item = (NodeId, Seen)>) -> Self {
         let seen = seen.into_iter().take(MAX_REPORTED);
@@ -102,7 +102,7 @@ impl Report {
     }
 
     /// Whether both are equal apart from round trips.
-    pub fn is_like(&self, other: &Report) -> bool {
+    pub fn is_like(&self, other: &ReachReport) -> bool {
         self.seen.len() == other.seen.len()
             && self.seen.iter().zip(&other.seen).all(|((node, seen), (other_node, other_seen))| {
                 node == other_node && seen.is_like(*other_seen)
@@ -124,7 +124,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// A node's last reachability report, and the time at which the next is due.
 #[derive(Debug, Default)]
 pub struct Reporter {
-    told: Report,
+    told: ReachReport,
     told_at: Time,
 }
 
@@ -142,7 +142,7 @@ impl Reporter {
 
     /// Whether `report` should be published: soon after a real change, and rarely for changed round
     /// trips.
-    pub fn is_news(&self, now: Time, report: &Report) -> bool {
+    pub fn is_news(&self, now: Time, report: &ReachReport) -> bool {
         let wait = now.since(self.told_at);
         wait >= REPORT_INTERVAL
             && *report != self.told
@@ -150,7 +150,7 @@ impl Reporter {
     }
 
     /// Records that `report` was published.
-    pub fn told(&mut self, now: Time, report: Report) {
+    pub fn told(&mut self, now: Time, report: ReachReport) {
         (self.told, self.told_at) = (report, now);
     }
 }
@@ -173,10 +173,10 @@ mod tests {
     #[test]
     fn a_report_is_small_and_survives_the_wire() {
         let direct = |rtt_millis| Seen::Direct { rtt_millis };
-        let report = Report::new((0..100).map(|byte| (node(byte), direct(u16::from(byte)))));
+        let report = ReachReport::new((0..100).map(|byte| (node(byte), direct(u16::from(byte)))));
         let bytes = wire::encode(&report).unwrap();
         assert!(bytes.len() <= 1_150, "{} bytes", bytes.len());
-        let read: Report = wire::decode(&bytes).unwrap();
+        let read: ReachReport = wire::decode(&bytes).unwrap();
         assert_eq!(read, report);
         assert_eq!(read.direct(node(7)), Some(Duration::from_millis(7)));
         assert_eq!(read.of(node(200)), None);
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn others_are_told_soon_what_is_new_and_seldom_another_round_trip() {
         let at = |millis| Time::since_start(Duration::from_millis(millis));
-        let direct = |rtt_millis| Report::new([(node(1), Seen::Direct { rtt_millis })]);
+        let direct = |rtt_millis| ReachReport::new([(node(1), Seen::Direct { rtt_millis })]);
         let mut reporter = Reporter::default();
         assert!(!reporter.is_due(at(499)) && !reporter.is_news(at(499), &direct(1)));
         assert!(reporter.is_due(at(500)) && reporter.is_news(at(500), &direct(1)));
@@ -195,16 +195,16 @@ mod tests {
         assert!(
             !reporter.is_news(at(30_499), &direct(2)) && reporter.is_news(at(30_500), &direct(2))
         );
-        let relayed = Report::new([(node(1), Seen::Relayed)]);
+        let relayed = ReachReport::new([(node(1), Seen::Relayed)]);
         assert!(reporter.is_news(at(1_000), &relayed));
     }
 
     #[test]
     fn another_round_trip_is_no_news() {
-        let report = |seen| Report::new([(node(1), seen)]);
+        let report = |seen| ReachReport::new([(node(1), seen)]);
         let direct = |rtt_millis| report(Seen::Direct { rtt_millis });
         assert!(direct(1).is_like(&direct(9)));
         assert!(!direct(1).is_like(&report(Seen::Relayed)));
-        assert!(!direct(1).is_like(&Report::default()));
+        assert!(!direct(1).is_like(&ReachReport::default()));
     }
 }

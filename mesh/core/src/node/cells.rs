@@ -8,12 +8,12 @@ use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::record::{CellMember, Record, RecordBody, RecordKey, Summary};
 use wattle_contracts::trust::UnixMillis;
 
-use super::{Host, Node, Output};
+use super::{Host, MeshNode, Output};
 use crate::cells::author::{Author, Current, draft};
-use crate::cells::{Cells, Config, Near, Plan};
+use crate::cells::{CellPlan, Cells, Config, Near};
 use crate::live_nodes::{LiveNode, LiveNodes};
 use crate::membership::{self, NodeStatus};
-use crate::redial::{Source, Target};
+use crate::redial::{DialTarget, HintSource};
 use crate::statement::Runs;
 use crate::time::Time;
 
@@ -29,7 +29,7 @@ pub(super) struct RemoteCells {
     announced: BTreeMap<NodeId, CellName>,
     cells: Cells,
     author: Author,
-    plan: Arc<Plan>,
+    plan: Arc<CellPlan>,
     last_check: Time,
     /// The summary records, if they have changed since they were last read.
     news: Option<Vec<Arc<Record>>>,
@@ -169,7 +169,7 @@ impl RemoteCells {
     }
 }
 
-impl<C: Copy + Ord> Node<C> {
+impl<C: Copy + Ord> MeshNode<C> {
     /// Whether a node is in this node's cell. A node that was never met counts as near, since such
     /// nodes are only heard of within a cell.
     pub fn is_near(&self, node: NodeId) -> bool {
@@ -180,7 +180,7 @@ impl<C: Copy + Ord> Node<C> {
     /// cell.
     pub fn remote_member(&self, node: NodeId) -> Option<&RemoteMember> {
         let member = self.cells.members.get(&node).filter(|_| node != self.config.id)?;
-        let is_seen = |known: &membership::Node| known.status() != NodeStatus::Unreachable;
+        let is_seen = |known: &membership::MemberState| known.status() != NodeStatus::Unreachable;
         let is_seen = self.membership.node(node).is_some_and(is_seen);
         (!self.is_near(node) || !is_seen).then_some(member)
     }
@@ -194,7 +194,7 @@ impl<C: Copy + Ord> Node<C> {
     pub fn everybody(&self) -> impl Iterator<Item = NodeId> + '_ {
         let remote = self.cells.members.keys();
         let remote = remote.filter(|node| self.membership.node(**node).is_none());
-        self.membership.nodes().map(membership::Node::id).chain(remote.copied())
+        self.membership.nodes().map(membership::MemberState::id).chain(remote.copied())
     }
 
     /// The status of a node in any cell.
@@ -202,7 +202,7 @@ impl<C: Copy + Ord> Node<C> {
         match self.remote_member(node).filter(|_| !self.is_connected(node)) {
             Some(remote) if remote.is_reached => Some(NodeStatus::Alive),
             Some(_) => Some(NodeStatus::Unreachable),
-            None => self.membership.node(node).map(membership::Node::status),
+            None => self.membership.node(node).map(membership::MemberState::status),
         }
     }
 
@@ -234,7 +234,7 @@ impl<C: Copy + Ord> Node<C> {
     }
 
     /// The current plan for the other cells.
-    pub fn cell_plan(&self) -> &Plan {
+    pub fn cell_plan(&self) -> &CellPlan {
         &self.cells.plan
     }
 
@@ -313,9 +313,9 @@ impl<C: Copy + Ord> Node<C> {
         self.cells.refused = refused;
     }
 
-    fn plan_cells(&mut self, now: Time, wall: UnixMillis) -> Arc<Plan> {
+    fn plan_cells(&mut self, now: Time, wall: UnixMillis) -> Arc<CellPlan> {
         let answers =
-            |node: NodeId| self.membership.node(node).is_some_and(membership::Node::answers);
+            |node: NodeId| self.membership.node(node).is_some_and(membership::MemberState::answers);
         let is_usable = |node: NodeId| self.is_connected(node) && answers(node);
         let linked: BTreeSet<NodeId> = self.remote_peers().filter(|node| answers(*node)).collect();
         let others = self.membership.nodes().filter(|node| node.id() != self.config.id);
@@ -333,7 +333,7 @@ impl<C: Copy + Ord> Node<C> {
     }
 
     /// Adds the addresses of the nodes that are to be dialled.
-    fn hint_members(&mut self, now: Time, plan: &Plan) {
+    fn hint_members(&mut self, now: Time, plan: &CellPlan) {
         // Most nodes need no connection to another cell.
         let all = (!plan.wanted.is_empty()).then(|| self.cells.cells.addresses());
         let remote = all.into_iter().flatten().filter(|(node, _)| plan.wanted.contains(node));
@@ -352,7 +352,7 @@ impl<C: Copy + Ord> Node<C> {
             .map(|(node, addresses)| (node, addresses.to_vec()))
             .collect();
         for (node, addresses) in new {
-            self.add_hint(now, Target::Node(node), addresses, Source::Told);
+            self.add_hint(now, DialTarget::Node(node), addresses, HintSource::Told);
         }
     }
 
@@ -362,12 +362,12 @@ impl<C: Copy + Ord> Node<C> {
         if !is_author || !host.may_write_records() {
             return;
         }
-        let is_there = |node: &&membership::Node| {
+        let is_there = |node: &&membership::MemberState| {
             matches!(node.status(), NodeStatus::Alive | NodeStatus::Suspect)
                 && self.is_near(node.id())
                 && host.is_member(node.id())
         };
-        let member = |node: &membership::Node| {
+        let member = |node: &membership::MemberState| {
             let said = self.statements(node.id());
             let addresses = said.map(|said| said.about.addresses.as_slice()).unwrap_or_default();
             CellMember {

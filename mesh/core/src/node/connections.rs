@@ -7,9 +7,9 @@ use std::time::Duration;
 use rand::Rng;
 use wattle_contracts::id::{CellName, NodeId};
 
-use super::{Dialled, Node, Output};
+use super::{Dialled, MeshNode, Output};
 use crate::membership::Evidence;
-use crate::redial::{Connection as Candidate, by_preference, superfluous};
+use crate::redial::{DuplicateConnection, by_preference, superfluous};
 use crate::time::Time;
 
 /// Time to wait for the last responses of a peer that has said goodbye.
@@ -120,8 +120,8 @@ impl<C: Copy + Ord> Connections<C> {
     }
 
     /// The connections to a peer, for the decision which one stays.
-    fn candidates(&self, peer: NodeId, host: &impl Host<C>) -> Vec<Candidate<C>> {
-        let candidate = |(id, one): (C, &Connection)| Candidate {
+    fn candidates(&self, peer: NodeId, host: &impl Host<C>) -> Vec<DuplicateConnection<C>> {
+        let candidate = |(id, one): (C, &Connection)| DuplicateConnection {
             id,
             dialler: one.dialler,
             since: one.since,
@@ -201,7 +201,7 @@ impl<C: Copy + Ord> Connections<C> {
     }
 }
 
-impl<C: Copy + Ord> Node<C> {
+impl<C: Copy + Ord> MeshNode<C> {
     /// Handles a new admitted connection to a node that has announced its cell.
     pub fn handle_connected(
         &mut self,

@@ -8,8 +8,8 @@ use rand::Rng;
 use wattle_contracts::control::{Control, PeerHint};
 use wattle_contracts::id::NodeId;
 
-use super::{Config, Node, Output};
-use crate::redial::{self, MAX_HINTS, PeerExchange, Redial, Source, Target, hints_for};
+use super::{Config, MeshNode, Output};
+use crate::redial::{self, DialTarget, HintSource, MAX_HINTS, PeerExchange, Redial, hints_for};
 use crate::time::Time;
 
 /// Maximum wait between two attempts to dial a node. A longer one would delay the recovery from a
@@ -20,7 +20,7 @@ const MAX_REDIAL_INTERVAL: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Copy)]
 pub struct Dialled<'a> {
     /// The dialled target; `None` for hole punching.
-    pub target: Option<&'a Target>,
+    pub target: Option<&'a DialTarget>,
     /// The address at which the peer answered.
     pub address: &'a str,
 }
@@ -45,7 +45,12 @@ impl Dialling {
         let redial = redial::Config { slowest: MAX_REDIAL_INTERVAL, ..Default::default() };
         let mut redial = Redial::new(config.id, redial);
         for (node, addresses) in remembered {
-            redial.hint(now, Target::Node(*node), addresses.iter().cloned(), Source::Remembered);
+            redial.hint(
+                now,
+                DialTarget::Node(*node),
+                addresses.iter().cloned(),
+                HintSource::Remembered,
+            );
         }
         Self {
             redial,
@@ -64,7 +69,7 @@ impl Dialling {
     }
 
     pub(super) fn connected(&mut self, now: Time, peer: NodeId, dialled: Option<Dialled<'_>>) {
-        if let Some(Dialled { target: Some(Target::Address(text)), .. }) = dialled {
+        if let Some(Dialled { target: Some(DialTarget::Address(text)), .. }) = dialled {
             self.redial.answered(now, text, peer);
         }
         (self.has_news, self.due) = (true, Time::ZERO);
@@ -100,15 +105,15 @@ impl Dialling {
     }
 }
 
-impl<C: Copy + Ord> Node<C> {
+impl<C: Copy + Ord> MeshNode<C> {
     /// Adds a hint from a peer, an operator or a discovery service that `target` may be reached at
     /// `addresses`.
     pub fn add_hint(
         &mut self,
         now: Time,
-        target: Target,
+        target: DialTarget,
         addresses: impl IntoIterator<Item = String>,
-        source: Source,
+        source: HintSource,
     ) {
         self.dialling.due = Time::ZERO;
         self.dialling.has_news |= self.dialling.redial.hint(now, target, addresses, source);
@@ -127,13 +132,13 @@ impl<C: Copy + Ord> Node<C> {
             return;
         }
         for PeerHint { node, addresses } in hints.into_iter().take(MAX_HINTS) {
-            self.add_hint(now, Target::Node(node), addresses, Source::Told);
+            self.add_hint(now, DialTarget::Node(node), addresses, HintSource::Told);
         }
         self.dial_due(now, rng);
     }
 
     /// Handles a failed attempt.
-    pub fn handle_dial_failed(&mut self, now: Time, target: &Target, rng: &mut impl Rng) {
+    pub fn handle_dial_failed(&mut self, now: Time, target: &DialTarget, rng: &mut impl Rng) {
         self.dialling.due = Time::ZERO;
         self.dialling.redial.failed(now, target, rng);
     }

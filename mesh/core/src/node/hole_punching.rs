@@ -8,7 +8,7 @@ use rand::Rng;
 use wattle_contracts::control::{Control, HolePunch};
 use wattle_contracts::id::NodeId;
 
-use super::{Node, Output};
+use super::{MeshNode, Output};
 use crate::hole_punching::{
     Action, Config, Initiator, MAX_DIRECT_ADDRESSES, Rendezvous, RendezvousAction,
 };
@@ -41,7 +41,7 @@ impl HolePunching {
     }
 }
 
-impl<C: Copy + Ord> Node<C> {
+impl<C: Copy + Ord> MeshNode<C> {
     /// Asks neighbours to introduce this node to the nodes that it doesn't reach directly.
     pub(super) fn find_rendezvous(&mut self, now: Time, rng: &mut impl Rng) {
         if now < self.hole_punching.due {

@@ -8,11 +8,11 @@ use wattle_contracts::control::{Control, Probe};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
 
-use super::{Node, Output, Statements};
-use crate::membership::probe::{Action, Config, Member, Prober};
-use crate::membership::reach::{Report, Reporter};
-use crate::membership::{self, Change, Evidence, LEFT, NodeStatus};
-use crate::redial::{Source, Target};
+use super::{MeshNode, Output, Statements};
+use crate::membership::probe::{Action, Config, ProbedMember, Prober};
+use crate::membership::reach::{ReachReport, Reporter};
+use crate::membership::{self, Evidence, LEFT, MembershipChange, NodeStatus};
+use crate::redial::{DialTarget, HintSource};
 use crate::time::Time;
 
 /// Time by which a ping must be overdue before its peer is probed.
@@ -57,7 +57,7 @@ impl Liveness {
     }
 }
 
-impl<C: Copy + Ord> Node<C> {
+impl<C: Copy + Ord> MeshNode<C> {
     /// A node's statements about itself, if it has made any.
     pub fn statements(&self, node: NodeId) -> Option<&Statements> {
         self.liveness.statements.get(&node)
@@ -86,7 +86,12 @@ impl<C: Copy + Ord> Node<C> {
             let node = statement.node;
             if self.handle_statement(now, statement) && !self.is_connected(node) {
                 let said = self.statements(node).map(|said| said.about.addresses.clone());
-                self.add_hint(now, Target::Node(node), said.unwrap_or_default(), Source::Told);
+                self.add_hint(
+                    now,
+                    DialTarget::Node(node),
+                    said.unwrap_or_default(),
+                    HintSource::Told,
+                );
             }
         }
         self.dial_due(now, rng);
@@ -97,7 +102,8 @@ impl<C: Copy + Ord> Node<C> {
         let mut changes = Vec::new();
         let statement = Evidence::SignedStatement(Box::new(statement));
         self.membership.handle(now, statement, &mut changes);
-        let is_news = changes.iter().any(|change| matches!(change, Change::SignedStatement { .. }));
+        let is_news =
+            changes.iter().any(|change| matches!(change, MembershipChange::SignedStatement { .. }));
         self.note(changes);
         is_news
     }
@@ -147,7 +153,7 @@ impl<C: Copy + Ord> Node<C> {
     }
 
     /// This node's reachability report.
-    pub fn report(&self, now: Time) -> Report {
+    pub fn report(&self, now: Time) -> ReachReport {
         let mut report = self.membership.report(now, |node| self.is_connected(node));
         for node in self.membership.nodes() {
             if !node.is_linked() && !self.is_near(node.id()) {
@@ -205,8 +211,8 @@ impl<C: Copy + Ord> Node<C> {
         let others = self.membership.nodes().filter(|node| node.id() != self.config.id);
         let others = others.filter(|node| node.is_linked() || self.is_near(node.id()));
         let here = others.filter(|node| node.status() != NodeStatus::Left);
-        let members: Vec<Member> =
-            here.map(|node| Member { node: node.id(), linked: node.is_linked() }).collect();
+        let members: Vec<ProbedMember> =
+            here.map(|node| ProbedMember { node: node.id(), linked: node.is_linked() }).collect();
         let mut actions = Vec::new();
         self.liveness.prober.tick(now, &members, rng, &mut actions);
         self.execute_probe_actions(now, actions);
@@ -243,11 +249,11 @@ impl<C: Copy + Ord> Node<C> {
         }
     }
 
-    fn note(&mut self, changes: Vec<Change>) {
+    fn note(&mut self, changes: Vec<MembershipChange>) {
         for change in changes {
             (self.has_changed, self.liveness.has_moved) = (true, true);
             self.hole_punching.schedule_check();
-            if let Change::SignedStatement { node, topic } = &change
+            if let MembershipChange::SignedStatement { node, topic } = &change
                 && let Some(statement) =
                     self.membership.node(*node).and_then(|known| known.signed_statement(topic))
             {

@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use wattle_contracts::control::{HolePunch, PeerHint, Probe};
 
 use super::*;
-use crate::redial::{Source, Target};
+use crate::redial::{DialTarget, HintSource};
 
 /// A driver over whose connections nobody calls.
 struct Idle;
@@ -47,7 +47,7 @@ fn address(byte: u8) -> String {
     format!("at {byte}")
 }
 
-fn node(byte: u8) -> Node<u64> {
+fn node(byte: u8) -> MeshNode<u64> {
     let config = Config {
         id: id(byte),
         cell: CellName::default(),
@@ -56,14 +56,14 @@ fn node(byte: u8) -> Node<u64> {
         peer_exchange_interval: Duration::from_secs(30),
         punches_holes: true,
     };
-    Node::new(config, Time::ZERO, &[])
+    MeshNode::new(config, Time::ZERO, &[])
 }
 
-fn outputs(node: &mut Node<u64>) -> Vec<Output<u64>> {
+fn outputs(node: &mut MeshNode<u64>) -> Vec<Output<u64>> {
     std::iter::from_fn(|| node.poll_output()).collect()
 }
 
-fn connect(node: &mut Node<u64>, now: Time, connection: u64, peer: u8) {
+fn connect(node: &mut MeshNode<u64>, now: Time, connection: u64, peer: u8) {
     let peer = (id(peer), &CellName::default(), address(peer));
     node.handle_connected(now, connection, peer, None);
     node.handle_usable(now, connection, &Idle);
@@ -73,14 +73,17 @@ fn connect(node: &mut Node<u64>, now: Time, connection: u64, peer: u8) {
 fn a_peer_that_comes_is_told_of_the_others_and_they_are_told_when_it_leaves() {
     let (mut a, mut rng) = (node(1), SmallRng::seed_from_u64(1));
     let now = Time::since_start(Duration::from_secs(1));
-    a.add_hint(now, Target::Node(id(2)), [address(2)], Source::Mdns);
+    a.add_hint(now, DialTarget::Node(id(2)), [address(2)], HintSource::Mdns);
     a.dial_due(now, &mut rng);
     let dialled = outputs(&mut a).into_iter().find_map(|output| match output {
         Output::Dial(dial) => Some(dial),
         _ => None,
     });
-    assert_eq!(dialled, Some(Dial { target: Target::Node(id(2)), addresses: vec![address(2)] }));
-    let target = Target::Node(id(2));
+    assert_eq!(
+        dialled,
+        Some(Dial { target: DialTarget::Node(id(2)), addresses: vec![address(2)] })
+    );
+    let target = DialTarget::Node(id(2));
     let dialled = Dialled { target: Some(&target), address: &address(2) };
     a.handle_connected(now, 7, (id(2), &CellName::default(), address(2)), Some(dialled));
     assert!(!a.is_connected(id(2)), "it can't be talked to yet");
@@ -145,7 +148,7 @@ proptest! {
         for (input, micros) in steps {
             match input {
                 Input::Hint(peer) => {
-                    node.add_hint(now, Target::Node(id(peer)), [address(peer)], Source::Told);
+                    node.add_hint(now, DialTarget::Node(id(peer)), [address(peer)], HintSource::Told);
                 }
                 Input::Connected(peer) => {
                     next_connection += 1;
@@ -178,7 +181,7 @@ proptest! {
                     node.handle_hole_punch(now, id(by), ask, &mut rng);
                 }
                 Input::DialFailed(peer) => {
-                    node.handle_dial_failed(now, &Target::Node(id(peer)), &mut rng);
+                    node.handle_dial_failed(now, &DialTarget::Node(id(peer)), &mut rng);
                 }
                 Input::UnfinishedHandshake(peer) => {
                     node.handle_unfinished_handshake(now, id(peer));

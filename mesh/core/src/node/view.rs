@@ -3,17 +3,17 @@
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::Declaration;
 
-use super::Node;
+use super::MeshNode;
 use crate::membership::NodeStatus;
-use crate::routing::{Candidate, KnownNode, MeshView};
+use crate::routing::{KnownNode, MeshView, RouteCandidate};
 
 /// The node `id` as `by` knows it.
 struct SeenNode<'a, C> {
-    by: &'a Node<C>,
+    by: &'a MeshNode<C>,
     id: NodeId,
 }
 
-impl<C: Copy + Ord> MeshView for Node<C> {
+impl<C: Copy + Ord> MeshView for MeshNode<C> {
     fn known_nodes(&self) -> impl Iterator<Item = impl KnownNode> {
         self.everybody().map(|id| SeenNode { by: self, id })
     }
@@ -48,9 +48,9 @@ impl<C: Copy + Ord> KnownNode for SeenNode<'_, C> {
         Some(&self.by.runs(self.id)?.failing.get(target)?.declaration)
     }
 
-    fn candidate(&self, target: &ComponentId) -> Candidate {
+    fn candidate(&self, target: &ComponentId) -> RouteCandidate {
         let load = self.by.statements(self.id).and_then(|said| said.load.as_deref());
-        Candidate {
+        RouteCandidate {
             node: self.id,
             rtt: self.by.round_trip(self.id),
             detour: self.by.via(self.id).is_some(),

@@ -9,7 +9,7 @@ use rand::Rng;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group};
 
-use super::{Action, Config, Outcome, Sending, Settled, StoredGroup, backoff};
+use super::{Action, Config, SendOutcome, Sending, Settled, StoredGroup, backoff};
 use crate::time::Time;
 
 /// Maximum delay before resending to a node that did not respond, since it may be back.
@@ -143,7 +143,7 @@ impl Queue {
         &mut self,
         now: Time,
         sending: &Sending,
-        outcome: Outcome,
+        outcome: SendOutcome,
         config: &Config,
         random: &mut impl Rng,
         actions: &mut Vec<Action>,
@@ -161,14 +161,14 @@ impl Queue {
             }
         }
         let again = match outcome {
-            Outcome::Lost(why) => {
+            SendOutcome::Lost(why) => {
                 self.lost = self.lost.saturating_add(1);
                 let most = config.last_retry.min(MAX_RESEND_DELAY);
                 self.held_until = now.plus(backoff(self.lost, config.first_retry, most, random));
                 self.problem = Some(why);
                 None
             }
-            Outcome::Answered(reply) => {
+            SendOutcome::Answered(reply) => {
                 (self.lost, self.held_until) = (0, Time::ZERO);
                 let not_here = matches!(reply.stopped, Some(DeliveryStop::NotHere));
                 self.refused = not_here.then(|| self.refused.unwrap_or(now));

@@ -15,7 +15,7 @@ pub trait Reach {
 
 /// Another node that might receive messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Candidate {
+pub struct DeliveryCandidate {
     /// The node.
     pub node: NodeId,
     /// Whether calls can be sent to it.
@@ -30,7 +30,7 @@ pub struct Candidate {
 /// runs the handler, and then the nearest.
 pub fn by_preference(
     own: Option<NodeId>,
-    others: impl IntoIterator<Item = Candidate>,
+    others: impl IntoIterator<Item = DeliveryCandidate>,
 ) -> Vec<NodeId> {
     let serving = others.into_iter().filter(|other| other.is_reachable && other.runs_handler);
     let mut others: Vec<(Duration, NodeId)> =
@@ -46,7 +46,7 @@ mod tests {
     #[test]
     fn messages_go_to_this_node_or_to_the_nearest_that_runs_their_handler() {
         let node = |byte| NodeId::from_bytes([byte; 32]);
-        let candidate = |byte, millis: Option<u64>| Candidate {
+        let candidate = |byte, millis: Option<u64>| DeliveryCandidate {
             node: node(byte),
             is_reachable: true,
             runs_handler: true,
@@ -56,8 +56,8 @@ mod tests {
             candidate(2, None),
             candidate(3, Some(20)),
             candidate(4, Some(10)),
-            Candidate { is_reachable: false, ..candidate(5, Some(1)) },
-            Candidate { runs_handler: false, ..candidate(6, Some(1)) },
+            DeliveryCandidate { is_reachable: false, ..candidate(5, Some(1)) },
+            DeliveryCandidate { runs_handler: false, ..candidate(6, Some(1)) },
         ];
         assert_eq!(by_preference(None, others), [node(4), node(3), node(2)]);
         assert_eq!(by_preference(Some(node(9)), others), [node(9), node(4), node(3), node(2)]);

@@ -4,7 +4,7 @@ use wattle_contracts::call::CallHeader;
 use wattle_contracts::id::{ComponentId, NodeId, Subject};
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group};
 
-use super::{Outcome, Subscriptions};
+use super::{SendOutcome, Subscriptions};
 
 /// Why a delivery can't begin now. Its publisher tries again later.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,7 +53,7 @@ impl From<Refused> for DeliveryReply {
     }
 }
 
-impl From<Refused> for Outcome {
+impl From<Refused> for SendOutcome {
     fn from(refused: Refused) -> Self {
         Self::Answered(refused.into())
     }

@@ -13,7 +13,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::App;
 
 use super::{Candidate, order};
-use crate::scaling::{Report, Scaling};
+use crate::scaling::{ReplicaReport, Scaling};
 use crate::time::Time;
 
 /// Time for which a component may be pending on its node, which may be fetching and compiling it,
@@ -54,7 +54,7 @@ impl Assignments {
         now: Time,
         apps: impl Iterator<Item = &'a App>,
         candidates: &[Candidate<'_>],
-        report: impl Fn(&ComponentId, NodeId) -> Report,
+        report: impl Fn(&ComponentId, NodeId) -> ReplicaReport,
     ) {
         self.scaling.update(now, apps, candidates, report);
     }

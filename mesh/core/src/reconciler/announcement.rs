@@ -9,7 +9,7 @@ use wattle_contracts::record::ComponentSpec;
 use super::replicas::is_declared;
 use super::{FIRST_RETRY_DELAY, Reconciler, ReplicaTable};
 use crate::desired_state::DesiredState;
-use crate::statement::{Failure, Runs};
+use crate::statement::{Runs, StartFailure};
 use crate::time::Time;
 
 /// Maximum length of an announced reason, in characters.
@@ -63,7 +63,7 @@ impl ReplicaTable {
         let unavailable = unavailable.iter().map(|(id, why)| (id, why.as_str()));
         let failing = failed.chain(unavailable).map(|(id, why)| {
             let why = why.chars().take(MAX_WHY).collect();
-            (id.clone(), Failure { declaration: declared(id), why })
+            (id.clone(), StartFailure { declaration: declared(id), why })
         });
         Runs { components, artifacts, failing: failing.collect() }
     }

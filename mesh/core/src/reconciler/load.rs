@@ -6,7 +6,7 @@ use std::time::Duration;
 use wattle_contracts::id::{ComponentId, NodeId};
 
 use crate::live_nodes::LiveNodes;
-use crate::scaling::{Meter, Report, Sample};
+use crate::scaling::{Meter, ReplicaReport, Sample};
 use crate::statement::{ComponentLoad, Load};
 use crate::time::Time;
 
@@ -100,15 +100,15 @@ pub(super) fn report(
     component: &ComponentId,
     of: NodeId,
     is_called: impl Fn(&ComponentId) -> bool,
-) -> Report {
-    let Some(node) = nodes.get(of) else { return Report::default() };
+) -> ReplicaReport {
+    let Some(node) = nodes.get(of) else { return ReplicaReport::default() };
     let mut percent = node.load.map_or(0, |load| load.of(component).busy_percent);
     // Every node counts announced loads, its own included, so that all get the same result. But a
     // component that has just woken up is not stopped because its load has not been announced yet.
     if of == nodes.me() && percent == 0 && is_called(component) {
         percent = WAITING_PERCENT;
     }
-    Report {
+    ReplicaReport {
         is_running: node.runs.components.contains_key(component),
         is_failing: node.runs.failing.contains_key(component),
         busy_percent: (!node.from_summary).then_some(percent.into()),

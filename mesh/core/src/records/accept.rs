@@ -8,7 +8,7 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::rights::AffectsRights;
 use super::set::{self, Report};
-use super::{Moment, Output, Records, Refusal, Write};
+use super::{Moment, Output, RecordRefusal, Records, Write};
 use crate::rights::Rights;
 
 /// The fraction of the limits that is reserved for records about members and operators; and the
@@ -25,7 +25,7 @@ impl Records {
         record: Record,
         newer_here: &mut Vec<ElementId>,
         out: &mut Vec<Output>,
-    ) -> Result<Vec<ElementId>, Refusal> {
+    ) -> Result<Vec<ElementId>, RecordRefusal> {
         let version = record.version;
         if self.is_held_back(&record.key, version) {
             return Ok(Vec::new());
@@ -65,7 +65,7 @@ impl Records {
         known: &Record,
         other: Record,
         out: &mut Vec<Output>,
-    ) -> Result<Vec<ElementId>, Refusal> {
+    ) -> Result<Vec<ElementId>, RecordRefusal> {
         let key = other.key.clone();
         let digests = (other.digest(), known.digest());
         if let (Ok(other_digest), Ok(known_digest)) = digests
@@ -73,7 +73,7 @@ impl Records {
         {
             self.accept(moment, other, out)?;
         }
-        Err(Refusal::Ambiguous { key })
+        Err(RecordRefusal::Ambiguous { key })
     }
 
     /// Verifies a record and makes it current. The caller has checked that no newer one is known.
@@ -83,7 +83,7 @@ impl Records {
         (now, wall): Moment,
         record: Record,
         out: &mut Vec<Output>,
-    ) -> Result<Vec<ElementId>, Refusal> {
+    ) -> Result<Vec<ElementId>, RecordRefusal> {
         self.check_right(&record)?;
         self.check_node_is_known(&record)?;
         record.verify()?;
@@ -91,17 +91,17 @@ impl Records {
         if let Err(why) = self.check_date(wall, &record) {
             let key = record.key.clone();
             self.hold_back(record);
-            return Err(Refusal::TooFarAhead { key, why });
+            return Err(RecordRefusal::TooFarAhead { key, why });
         }
         let size = set::size(&record).map_err(RecordError::from)?;
         let instead_of = self.report_to_evict(&record)?;
         if !self.has_room_for(&record, size) {
             let (records, bytes) = self.size();
-            return Err(Refusal::Full { key: record.key, records, bytes });
+            return Err(RecordRefusal::Full { key: record.key, records, bytes });
         }
         let id = set::current_id(&record.key).map_err(RecordError::from)?;
         if self.set.ranges.get(&id).is_some_and(|other| other.record.key != record.key) {
-            return Err(Refusal::Malformed("a key whose hash collides with another key"));
+            return Err(RecordRefusal::Malformed("a key whose hash collides with another key"));
         }
         if let Some(key) = instead_of {
             let previous = self.set.remove(&key);
@@ -141,7 +141,7 @@ impl Records {
         wall: UnixMillis,
         record: Arc<Record>,
         out: &mut Vec<Output>,
-    ) -> Result<Vec<ElementId>, Refusal> {
+    ) -> Result<Vec<ElementId>, RecordRefusal> {
         if self.set.has_lost(&record.key, record.version) {
             return Ok(Vec::new());
         }
@@ -149,7 +149,7 @@ impl Records {
         record.verify()?;
         self.check_proof(&record)?;
         if let Err(why) = self.check_date(wall, &record) {
-            return Err(Refusal::TooFarAhead { key: record.key.clone(), why });
+            return Err(RecordRefusal::TooFarAhead { key: record.key.clone(), why });
         }
         self.keep_lost(record, out)
     }
@@ -159,14 +159,14 @@ impl Records {
         &mut self,
         record: Arc<Record>,
         out: &mut Vec<Output>,
-    ) -> Result<Vec<ElementId>, Refusal> {
+    ) -> Result<Vec<ElementId>, RecordRefusal> {
         let (key, version) = (record.key.clone(), record.version);
         if record.is_node_report() {
             return Ok(Vec::new());
         }
         let size = set::size(&record).map_err(RecordError::from)?;
         if size > set::MAX_LOST_BYTES {
-            return Err(Refusal::LostTooLarge { key, size });
+            return Err(RecordRefusal::LostTooLarge { key, size });
         }
         let is_full = self.set.lost_len() >= self.limits.history;
         if is_full && self.set.oldest_lost().is_some_and(|oldest| version < oldest) {
@@ -209,7 +209,7 @@ impl Records {
     /// The record to evict for this one, if its writer has written too many records of a kind that
     /// any member may write. Every node keeps the latest ones. Fails if this record is older than
     /// those.
-    fn report_to_evict(&self, record: &Record) -> Result<Option<RecordKey>, Refusal> {
+    fn report_to_evict(&self, record: &Record) -> Result<Option<RecordKey>, RecordRefusal> {
         let Some(report) = Report::of(&record.key) else { return Ok(None) };
         let writer = record.version.writer;
         let others = self.set.reports_by(writer, report).filter(|(_, key)| *key != record.key);
@@ -217,7 +217,7 @@ impl Records {
         match others.first().filter(|_| others.len() >= report.limit()) {
             None => Ok(None),
             Some((oldest, _)) if record.version < *oldest => {
-                Err(Refusal::TooManyReports { key: record.key.clone(), writer })
+                Err(RecordRefusal::TooManyReports { key: record.key.clone(), writer })
             }
             Some((_, key)) => Ok(Some(key.clone())),
         }

@@ -48,7 +48,7 @@ pub enum Output {
         /// The peer that sent it; `None` for the node's own store.
         from: Option<NodeId>,
         /// The reason.
-        reason: Refusal,
+        reason: RecordRefusal,
     },
 }
 
@@ -80,7 +80,7 @@ pub struct Stored {
 /// The reason why a record, or a message about records, is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Refusal {
+pub enum RecordRefusal {
     /// It is not what its writer signed, or breaks a limit of its own.
     #[error(transparent)]
     Record(#[from] RecordError),
@@ -159,14 +159,14 @@ pub enum Refusal {
     Malformed(&'static str),
 }
 
-impl Refusal {
+impl RecordRefusal {
     /// Whether no honest peer sends this.
     pub fn is_fault(&self) -> bool {
         match self {
-            Refusal::Record(_) | Refusal::Malformed(_) => true,
+            RecordRefusal::Record(_) | RecordRefusal::Malformed(_) => true,
             // A peer that lacks a revocation forwards revoked records in good faith, but a forgery
             // was never valid.
-            Refusal::Unauthorized { why, .. } => {
+            RecordRefusal::Unauthorized { why, .. } => {
                 matches!(**why, Unauthorized::NodeCertificate(_) | Unauthorized::Invitation(_))
             }
             _ => false,

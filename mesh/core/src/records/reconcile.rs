@@ -20,7 +20,7 @@ use wattle_contracts::trust::UnixMillis;
 use super::ranges::{self, Element};
 use super::{
     FAST_ROUND_DELAY, FRESH_BYTES, MAX_UNPRODUCTIVE_ROUNDS, MAX_WANTED, Output,
-    RECORD_REQUEST_TIMEOUT, Records, Refusal, SYNC_RESTART_DELAY,
+    RECORD_REQUEST_TIMEOUT, RecordRefusal, Records, SYNC_RESTART_DELAY,
 };
 use crate::time::Time;
 
@@ -358,7 +358,7 @@ impl Records {
         if apart && named.iter().all(|range| ranges::is_well_formed(*range)) {
             return true;
         }
-        let reason = Refusal::Malformed("invalid or overlapping ranges");
+        let reason = RecordRefusal::Malformed("invalid or overlapping ranges");
         out.push(Output::Refused { from: Some(from), reason });
         false
     }

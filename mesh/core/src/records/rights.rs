@@ -8,7 +8,7 @@ use wattle_contracts::id::{MeshId, NodeId};
 use wattle_contracts::record::{Record, RecordBody, RecordKey, Version};
 use wattle_contracts::trust::KeyRotationChain;
 
-use super::{Output, Records, Refusal, Write};
+use super::{Output, RecordRefusal, Records, Write};
 use crate::rights::Rights;
 use crate::time::Time;
 
@@ -48,24 +48,24 @@ impl Records {
         self.rights.as_ref()
     }
 
-    pub(super) fn check_right(&self, record: &Record) -> Result<(), Refusal> {
+    pub(super) fn check_right(&self, record: &Record) -> Result<(), RecordRefusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
         let key = record.key.clone();
-        rights.check(record).map_err(|why| Refusal::Unauthorized { key, why: Box::new(why) })
+        rights.check(record).map_err(|why| RecordRefusal::Unauthorized { key, why: Box::new(why) })
     }
 
     /// Checks that a key rotation, or a certificate by invitation, belongs to a node with a
     /// membership record. Anybody can generate a key and a successor for it, so only a few
     /// rotations of unknown nodes are kept, for a node that has met nobody yet. A refused record
     /// comes again once the membership is recorded.
-    pub(super) fn check_node_is_known(&self, record: &Record) -> Result<(), Refusal> {
+    pub(super) fn check_node_is_known(&self, record: &Record) -> Result<(), RecordRefusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
         let former = match (&record.key, &record.body) {
             (RecordKey::NodeKeyRotation(former), _) => former,
             (_, RecordBody::Renewed(certificate))
                 if !rights.is_membership_recorded(certificate) =>
             {
-                return Err(Refusal::UnknownNode { key: record.key.clone() });
+                return Err(RecordRefusal::UnknownNode { key: record.key.clone() });
             }
             _ => return Ok(()),
         };
@@ -80,7 +80,7 @@ impl Records {
                 .get(MAX_ROTATIONS_OF_UNKNOWN_NODES - 1)
                 .is_some_and(is_later)
         {
-            Err(Refusal::UnknownNode { key: record.key.clone() })
+            Err(RecordRefusal::UnknownNode { key: record.key.clone() })
         } else {
             Ok(())
         }
@@ -96,10 +96,10 @@ impl Records {
         others.chain(rights.without_membership()).collect()
     }
 
-    pub(super) fn check_proof(&self, record: &Record) -> Result<(), Refusal> {
+    pub(super) fn check_proof(&self, record: &Record) -> Result<(), RecordRefusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
         let key = record.key.clone();
-        rights.prove(record).map_err(|why| Refusal::Unauthorized { key, why: Box::new(why) })
+        rights.prove(record).map_err(|why| RecordRefusal::Unauthorized { key, why: Box::new(why) })
     }
 
     /// Applies a record that has become current. Returns whether it affects the rights of others,

@@ -91,7 +91,7 @@ fn check_batch(out: &[Output]) {
     }
 }
 
-fn refusals(out: &[Output]) -> Vec<&Refusal> {
+fn refusals(out: &[Output]) -> Vec<&RecordRefusal> {
     out.iter()
         .filter_map(|output| match output {
             Output::Refused { reason, .. } => Some(reason),
@@ -245,7 +245,7 @@ fn a_record_that_its_writer_did_not_sign_is_refused_and_the_rest_of_the_message_
     forged.version.writer = NodeId::from_bytes(key(2).public());
     let mut records = empty(Limits::default());
     let out = hear(&mut records, push(vec![forged, record(1, 2, 0)]));
-    assert!(matches!(refusals(&out)[..], [Refusal::Record(RecordError::BadSignature(_))]));
+    assert!(matches!(refusals(&out)[..], [RecordRefusal::Record(RecordError::BadSignature(_))]));
     assert!(records.get(&about(1)).is_none() && records.get(&about(2)).is_some());
 }
 
@@ -253,7 +253,7 @@ fn a_record_that_its_writer_did_not_sign_is_refused_and_the_rest_of_the_message_
 fn a_change_that_was_refused_for_its_date_does_not_come_true_later() {
     let (mut records, mut out) = (empty(Limits::default()), Vec::new());
     let refused = records.put(Time::ZERO, WALL, record(1, 1, 100_000), &mut rng(), &mut out);
-    assert!(matches!(refused, Err(Refusal::TooFarAhead { .. })));
+    assert!(matches!(refused, Err(RecordRefusal::TooFarAhead { .. })));
     let later = UnixMillis(WALL.0 + 200_000);
     records.tick(Time::ZERO.plus(Duration::from_secs(200)), later, &mut rng(), &mut out);
     assert!(records.get(&about(1)).is_none() && records.held_back().count() == 0);
@@ -265,7 +265,7 @@ fn a_record_from_the_future_is_reported_once_and_taken_when_its_time_has_come() 
     records.peer_up(Time::ZERO, node(3), &mut Vec::new());
     let future = record(1, 1, 100_000);
     let out = hear(&mut records, push(vec![future.clone()]));
-    assert!(matches!(refusals(&out)[..], [Refusal::TooFarAhead { .. }]));
+    assert!(matches!(refusals(&out)[..], [RecordRefusal::TooFarAhead { .. }]));
     assert_eq!(out.len(), 1);
     assert!(hear(&mut records, push(vec![future.clone()])).is_empty());
     assert_eq!(records.held_back().count(), 1);
@@ -297,7 +297,7 @@ fn what_is_held_back_is_bounded_and_does_not_move_the_clock() {
 fn a_full_node_refuses_new_keys_but_takes_changes_and_deletes() {
     let mut records = empty(Limits { records: 2, ..Limits::default() });
     let out = hear(&mut records, push(vec![record(1, 1, 0), record(1, 2, 0), record(1, 3, 0)]));
-    assert!(matches!(refusals(&out)[..], [Refusal::Full { records: 2, .. }]));
+    assert!(matches!(refusals(&out)[..], [RecordRefusal::Full { records: 2, .. }]));
     let out = hear(&mut records, push(vec![record(1, 1, 4), record(1, 2, 7)]));
     assert!(refusals(&out).is_empty());
     let (_, bytes) = records.size();
@@ -319,7 +319,7 @@ fn two_records_with_one_version_end_alike_everywhere() {
         let mut records = empty(Limits::default());
         hear(&mut records, push(vec![first.clone()]));
         let out = hear(&mut records, push(vec![second.clone()]));
-        assert!(matches!(refusals(&out)[..], [Refusal::Ambiguous { .. }]));
+        assert!(matches!(refusals(&out)[..], [RecordRefusal::Ambiguous { .. }]));
         records.get(&about(1)).unwrap().body.clone()
     };
     assert_eq!(end(&one, &other), end(&other, &one));
@@ -347,7 +347,7 @@ fn messages_that_make_no_sense_change_nothing() {
         },
     ] {
         let out = hear(&mut records, message);
-        assert!(matches!(refusals(&out)[..], [Refusal::Malformed(_)]), "{out:?}");
+        assert!(matches!(refusals(&out)[..], [RecordRefusal::Malformed(_)]), "{out:?}");
         assert!(sent(&out).is_empty());
     }
     let nobody = set::current_id(&about(9)).unwrap();
@@ -402,7 +402,7 @@ fn a_damaged_record_in_the_store_is_reported_and_comes_back_from_a_peer() {
     let mut out = Vec::new();
     let on_disk = [damaged, record(1, 2, 0)].map(stored);
     let mut here = Records::load(node(1), Limits::default(), on_disk, &mut out);
-    assert!(matches!(refusals(&out)[..], [Refusal::Record(RecordError::BadSignature(_))]));
+    assert!(matches!(refusals(&out)[..], [RecordRefusal::Record(RecordError::BadSignature(_))]));
     assert_eq!(here.size().0, 1);
     let mut there = holding(2, [record(1, 1, 0)]);
     exchange(&mut here, &mut there, Time::ZERO);
@@ -413,7 +413,7 @@ fn a_damaged_record_in_the_store_is_reported_and_comes_back_from_a_peer() {
 fn a_local_record_must_be_newer_than_what_is_known() {
     let mut records = holding(1, [record(9, 1, 500)]);
     let mut put = |record| records.put(Time::ZERO, WALL, record, &mut rng(), &mut Vec::new());
-    assert!(matches!(put(record(1, 1, 400)), Err(Refusal::Older { .. })));
+    assert!(matches!(put(record(1, 1, 400)), Err(RecordRefusal::Older { .. })));
     let mine = records.sign(WALL, &key(1), about(1), RecordBody::Tombstone).unwrap();
     assert!(mine.version.at > record(9, 1, 500).version.at && mine.knew(record(9, 1, 500).version));
     let mut out = Vec::new();

@@ -13,7 +13,7 @@ const CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 /// One of several connections between the same two nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Connection<C> {
+pub struct DuplicateConnection<C> {
     /// The driver's id of the connection.
     pub id: C,
     /// The node that dialled it.
@@ -35,13 +35,13 @@ pub struct Connection<C> {
 /// that was killed and restarted dials again while its old connection still looks alive, so a
 /// connection only counts as responding if something arrived on it since the newest came up.
 pub fn which_stays<C: Copy + Ord>(
-    connections: &[Connection<C>],
+    connections: &[DuplicateConnection<C>],
     now: Time,
     grace: Duration,
 ) -> Option<(C, Time)> {
     let newest = connections.iter().map(|one| one.since).max()?;
     let since = newest.plus(grace);
-    let rank = |one: &&Connection<C>| {
+    let rank = |one: &&DuplicateConnection<C>| {
         let answers = one.heard >= newest;
         (Reverse(answers), one.is_drained, one.dialler, Reverse(one.since), one.id)
     };
@@ -53,19 +53,19 @@ pub fn which_stays<C: Copy + Ord>(
 /// is settled, or if it is unusable, the newest is preferred, because it has just proven that it
 /// works.
 pub fn by_preference<C: Copy + Ord>(
-    connections: &[Connection<C>],
+    connections: &[DuplicateConnection<C>],
     now: Time,
     grace: Duration,
 ) -> Vec<C> {
     let stays = which_stays(connections, now, grace).map(|(stays, _)| stays);
-    let mut all: Vec<&Connection<C>> = connections.iter().collect();
+    let mut all: Vec<&DuplicateConnection<C>> = connections.iter().collect();
     all.sort_by_key(|one| (Some(one.id) != stays, Reverse(one.since), Reverse(one.id)));
     all.into_iter().map(|one| one.id).collect()
 }
 
 /// The connections that are to be drained and closed: all but the one that stays.
 pub fn superfluous<C: Copy + Ord>(
-    connections: &[Connection<C>],
+    connections: &[DuplicateConnection<C>],
     now: Time,
     grace: Duration,
 ) -> Vec<C> {
@@ -90,10 +90,10 @@ mod tests {
         Time::since_start(Duration::from_secs(second))
     }
 
-    fn connection(id: u8, dialler: u8, second: u64, answers: bool) -> Connection<u8> {
+    fn connection(id: u8, dialler: u8, second: u64, answers: bool) -> DuplicateConnection<u8> {
         let since = at(second);
         let heard = if answers { since.plus(GRACE * 100) } else { since };
-        Connection {
+        DuplicateConnection {
             id,
             dialler: NodeId::from_bytes([dialler; 32]),
             since,
@@ -102,7 +102,7 @@ mod tests {
         }
     }
 
-    fn stays(connections: &[Connection<u8>]) -> Option<u8> {
+    fn stays(connections: &[DuplicateConnection<u8>]) -> Option<u8> {
         which_stays(connections, at(1000), GRACE).map(|(stays, _)| stays)
     }
 
@@ -144,8 +144,8 @@ mod tests {
             let ours: Vec<_> =
                 list.iter().zip(0..).map(|((d, s), id)| connection(id, *d, *s, true)).collect();
             let later = Duration::from_secs(77);
-            let shifted = |c: &Connection<u8>| {
-                Connection { since: c.since.plus(later), heard: c.heard.plus(later), ..*c }
+            let shifted = |c: &DuplicateConnection<u8>| {
+                DuplicateConnection { since: c.since.plus(later), heard: c.heard.plus(later), ..*c }
             };
             let mut theirs: Vec<_> = ours.iter().map(shifted).collect();
             let cut = order.index(theirs.len());

@@ -11,7 +11,7 @@ use crate::time::Time;
 
 /// A target to dial.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Target {
+pub enum DialTarget {
     /// A node.
     Node(NodeId),
     /// The node that answers at this address. Kept forever, also after a node answered there:
@@ -22,7 +22,7 @@ pub enum Target {
 /// The source of a hint, the most trustworthy first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
-pub enum Source {
+pub enum HintSource {
     /// An operator gave it at the start, or an invitation holds it.
     Flag,
     /// The directory of the nodes on this machine.
@@ -37,21 +37,21 @@ pub enum Source {
     Told,
 }
 
-impl Source {
+impl HintSource {
     /// Whether it shows that the target is up now, rather than that it once was.
     pub(super) fn is_first_hand(self) -> bool {
-        matches!(self, Source::Flag | Source::HostDirectory | Source::Mdns)
+        matches!(self, HintSource::Flag | HintSource::HostDirectory | HintSource::Mdns)
     }
 
     /// Whether the target most likely has the same hint about this node.
     pub(super) fn is_mutual(self) -> bool {
-        matches!(self, Source::HostDirectory | Source::Mdns | Source::Told)
+        matches!(self, HintSource::HostDirectory | HintSource::Mdns | HintSource::Told)
     }
 }
 
 #[derive(Debug)]
 struct Address {
-    source: Source,
+    source: HintSource,
     heard: Time,
     /// When a connection was last made there.
     worked: Option<Time>,
@@ -61,8 +61,8 @@ struct Address {
 #[derive(Debug)]
 pub(super) struct Entry {
     addresses: BTreeMap<String, Address>,
-    found_by: Source,
-    source: Source,
+    found_by: HintSource,
+    source: HintSource,
     heard: Time,
     admitted: bool,
     /// The time at which it was first admitted, or last gained an address.
@@ -77,7 +77,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn new(next: Time, source: Source, now: Time) -> Self {
+    pub(super) fn new(next: Time, source: HintSource, now: Time) -> Self {
         Self {
             addresses: BTreeMap::new(),
             found_by: source,
@@ -94,9 +94,9 @@ impl Entry {
         }
     }
 
-    pub(super) fn hinted(&mut self, now: Time, source: Source) {
+    pub(super) fn hinted(&mut self, now: Time, source: HintSource) {
         // Only admitted nodes are remembered.
-        if source == Source::Remembered {
+        if source == HintSource::Remembered {
             self.belongs(now);
         }
         self.source = self.source.min(source);
@@ -104,7 +104,7 @@ impl Entry {
     }
 
     /// True if the address was not known.
-    pub(super) fn add_address(&mut self, now: Time, address: String, source: Source) -> bool {
+    pub(super) fn add_address(&mut self, now: Time, address: String, source: HintSource) -> bool {
         if address.is_empty() || address.len() > MAX_ADDRESS {
             return false;
         }
@@ -148,7 +148,7 @@ impl Entry {
         self.belongs(now);
         self.failures = 0;
         if let Some(address) = address {
-            self.add_address(now, address.clone(), Source::Remembered);
+            self.add_address(now, address.clone(), HintSource::Remembered);
             if let Some(known) = self.addresses.get_mut(&address) {
                 known.worked = Some(now);
             }
@@ -218,11 +218,11 @@ impl Entry {
         self.begun
     }
 
-    pub(super) fn source(&self) -> Source {
+    pub(super) fn source(&self) -> HintSource {
         self.source
     }
 
-    pub(super) fn found_by(&self) -> Source {
+    pub(super) fn found_by(&self) -> HintSource {
         self.found_by
     }
 
@@ -240,7 +240,7 @@ impl Entry {
 
     /// Whether it is trusted, rather than a hint that anybody could forge.
     pub(super) fn is_trusted(&self) -> bool {
-        self.admitted || matches!(self.source, Source::Flag | Source::HostDirectory)
+        self.admitted || matches!(self.source, HintSource::Flag | HintSource::HostDirectory)
     }
 
     pub(super) fn led_to(&self) -> Option<NodeId> {

@@ -61,7 +61,7 @@ fn is_late(update: &Update, at: UnixMillis) -> bool {
 
 /// The progress of an update.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct RolloutProgress {
     /// Number of nodes on which the new version has proven itself.
     pub proven: usize,
     /// Number of nodes on which it is to run.
@@ -70,14 +70,14 @@ pub struct Progress {
     pub unplaced: usize,
 }
 
-impl Progress {
+impl RolloutProgress {
     /// Whether the update can't proceed before another node is reachable.
     pub fn waits_for_nodes(&self) -> bool {
         self.proven == self.nodes && (self.unplaced > 0 || self.nodes == 0)
     }
 }
 
-impl fmt::Display for Progress {
+impl fmt::Display for RolloutProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { proven, nodes, .. } = self;
         write!(f, "{proven} of {nodes} {}", if *nodes == 1 { "node" } else { "nodes" })
@@ -85,7 +85,7 @@ impl fmt::Display for Progress {
 }
 
 /// Describes the state of an app's update for operators.
-pub fn in_words(update: &Update, outcome: &Outcome, progress: Progress) -> String {
+pub fn in_words(update: &Update, outcome: &Outcome, progress: RolloutProgress) -> String {
     match outcome {
         Outcome::UnderWay if progress.waits_for_nodes() => {
             "the update waits: no reachable node can run the new version".into()

@@ -12,7 +12,7 @@
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{Declaration, LinkOptions, ProviderSpec};
 
-use super::Candidate;
+use super::RouteCandidate;
 use super::link::{carries, narrow, prefer, provides};
 use crate::membership::NodeStatus;
 
@@ -42,7 +42,7 @@ pub trait KnownNode {
     fn fails(&self, target: &ComponentId) -> Option<&Declaration>;
 
     /// The data that the router compares for a call of `target`.
-    fn candidate(&self, target: &ComponentId) -> Candidate;
+    fn candidate(&self, target: &ComponentId) -> RouteCandidate;
 }
 
 /// A component or provider that is called.
@@ -67,7 +67,7 @@ impl CallTarget<'_> {
         options: &LinkOptions,
         tried: &[NodeId],
         others: impl Iterator<Item = N>,
-    ) -> Result<Vec<Candidate>, LabelsMissing> {
+    ) -> Result<Vec<RouteCandidate>, LabelsMissing> {
         let may_answer = |node: &N| self.is_reached_on(node) && !tried.contains(&node.id());
         let mut serving: Vec<N> = others.filter(may_answer).collect();
         prefer(&mut serving, |node| node.serves(self.id) == current.as_ref());

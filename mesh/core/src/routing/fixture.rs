@@ -7,13 +7,13 @@ use wattle_contracts::record::{
     App, ComponentSpec, Declaration, Hlc, LinkOptions, ProviderSpec, Record, RecordBody, RecordKey,
 };
 
-use super::{Candidate, KnownNode, MeshView};
+use super::{KnownNode, MeshView, RouteCandidate};
 use crate::desired_state::DesiredState;
 use crate::membership::NodeStatus;
 
 /// A node as it might be known.
 #[derive(Debug, Clone)]
-pub(crate) struct Known {
+pub(crate) struct NodeFixture {
     pub(crate) id: NodeId,
     pub(crate) is_reachable: bool,
     pub(crate) is_alive: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Known {
     pub(crate) fails: Option<Declaration>,
 }
 
-impl Known {
+impl NodeFixture {
     /// A reachable node that runs nothing.
     pub(crate) fn idle(number: u8) -> Self {
         let (id, labels) = (node(number), Labels::new());
@@ -39,7 +39,7 @@ impl Known {
     }
 }
 
-impl MeshView for Vec<Known> {
+impl MeshView for Vec<NodeFixture> {
     fn known_nodes(&self) -> impl Iterator<Item = impl KnownNode> {
         self.iter()
     }
@@ -49,7 +49,7 @@ impl MeshView for Vec<Known> {
     }
 }
 
-impl KnownNode for &Known {
+impl KnownNode for &NodeFixture {
     fn id(&self) -> NodeId {
         self.id
     }
@@ -74,8 +74,8 @@ impl KnownNode for &Known {
         self.fails.as_ref()
     }
 
-    fn candidate(&self, _: &ComponentId) -> Candidate {
-        Candidate { node: self.id, rtt: None, detour: false, busy: 0 }
+    fn candidate(&self, _: &ComponentId) -> RouteCandidate {
+        RouteCandidate { node: self.id, rtt: None, detour: false, busy: 0 }
     }
 }
 
@@ -99,12 +99,12 @@ pub(crate) fn options() -> impl Strategy<Value = LinkOptions> {
 }
 
 /// Most nodes can be called, so that several are often left to choose among.
-pub(crate) fn nodes() -> impl Strategy<Value = Vec<Known>> {
+pub(crate) fn nodes() -> impl Strategy<Value = Vec<NodeFixture>> {
     let often = || prop::bool::weighted(0.8);
     let serves = prop::option::weighted(0.8, (0..2u64).prop_map(declaration));
     let known = (often(), often(), labels(), serves);
     proptest::collection::vec(known, 0..8).prop_map(|nodes| {
-        let known = |(number, (is_reachable, is_alive, labels, serves))| Known {
+        let known = |(number, (is_reachable, is_alive, labels, serves))| NodeFixture {
             id: node(number),
             is_reachable,
             is_alive,

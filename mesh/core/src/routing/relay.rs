@@ -18,7 +18,7 @@ pub const MAX_RELAYED_CALLS: usize = 4096;
 /// The reason why a call is not relayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Refusal {
+pub enum RelayRefusal {
     /// It has been here already.
     #[error("the call is in a relay loop")]
     GoesRound,
@@ -42,7 +42,7 @@ pub fn from_relay(error: CallError, to: NodeId) -> CallError {
     }
 }
 
-impl Refusal {
+impl RelayRefusal {
     /// The error with which the node `relay` refuses a call to `to`.
     pub fn error(self, relay: NodeId, to: NodeId) -> CallError {
         let (kind, reason) = (self.kind(), Reason::NotRelayed(to).with(self));
@@ -52,20 +52,20 @@ impl Refusal {
     /// The error that the caller gets.
     pub fn kind(self) -> ErrorKind {
         match self {
-            Refusal::GoesRound | Refusal::TooFar => ErrorKind::NotAllowed,
-            Refusal::Full => ErrorKind::Overloaded,
-            Refusal::NoWay => ErrorKind::Unreachable,
+            RelayRefusal::GoesRound | RelayRefusal::TooFar => ErrorKind::NotAllowed,
+            RelayRefusal::Full => ErrorKind::Overloaded,
+            RelayRefusal::NoWay => ErrorKind::Unreachable,
         }
     }
 }
 
 /// Checks that a relayed call may be forwarded to `peer`, which must relay it further if
 /// `is_relayed`.
-pub fn check_next(relay: &Relay, peer: NodeId, is_relayed: bool) -> Result<(), Refusal> {
+pub fn check_next(relay: &Relay, peer: NodeId, is_relayed: bool) -> Result<(), RelayRefusal> {
     if is_relayed && relay.path.len() >= Relay::MAX {
-        return Err(Refusal::NoWay);
+        return Err(RelayRefusal::NoWay);
     }
-    if relay.path.contains(&peer) { Err(Refusal::GoesRound) } else { Ok(()) }
+    if relay.path.contains(&peer) { Err(RelayRefusal::GoesRound) } else { Ok(()) }
 }
 
 /// The calls that a node is relaying.
@@ -77,20 +77,24 @@ pub struct RelayGuard {
 impl RelayGuard {
     /// Accepts a call from the authenticated peer `from`, and adds that peer to its path. The
     /// returned id must be passed to [`RelayGuard::end`].
-    pub fn begin(&mut self, from: NodeId, relay: &mut Relay) -> Result<(NodeId, u64), Refusal> {
+    pub fn begin(
+        &mut self,
+        from: NodeId,
+        relay: &mut Relay,
+    ) -> Result<(NodeId, u64), RelayRefusal> {
         if relay.path.len() >= Relay::MAX {
-            return Err(Refusal::TooFar);
+            return Err(RelayRefusal::TooFar);
         }
         if relay.path.contains(&from) {
-            return Err(Refusal::GoesRound);
+            return Err(RelayRefusal::GoesRound);
         }
         // Numbers are per caller, so two callers that draw the same one don't collide.
         let id = (relay.path.first().copied().unwrap_or(from), relay.call);
         if self.under_way.contains(&id) {
-            return Err(Refusal::GoesRound);
+            return Err(RelayRefusal::GoesRound);
         }
         if self.under_way.len() >= MAX_RELAYED_CALLS {
-            return Err(Refusal::Full);
+            return Err(RelayRefusal::Full);
         }
         relay.path.push(from);
         self.under_way.insert(id);
@@ -129,11 +133,11 @@ mod tests {
     fn a_call_goes_on_to_who_has_not_had_it_and_not_through_too_many() {
         let short = call(1, &[1]);
         assert_eq!(check_next(&short, node(2), true), Ok(()));
-        assert_eq!(check_next(&short, node(1), false), Err(Refusal::GoesRound));
+        assert_eq!(check_next(&short, node(1), false), Err(RelayRefusal::GoesRound));
         let path: Vec<u8> = (1..).take(Relay::MAX).collect();
         let long = call(1, &path);
         assert_eq!(check_next(&long, node(99), false), Ok(()));
-        assert_eq!(check_next(&long, node(99), true), Err(Refusal::NoWay));
+        assert_eq!(check_next(&long, node(99), true), Err(RelayRefusal::NoWay));
     }
 
     #[test]
@@ -142,13 +146,13 @@ mod tests {
         let mut relay = call(1, &[]);
         let id = passing.begin(node(3), &mut relay).unwrap();
         assert_eq!(relay.path, [node(3)]);
-        assert_eq!(passing.begin(node(3), &mut call(1, &[])), Err(Refusal::GoesRound));
+        assert_eq!(passing.begin(node(3), &mut call(1, &[])), Err(RelayRefusal::GoesRound));
         // It comes back through another node.
-        assert_eq!(passing.begin(node(4), &mut call(1, &[3])), Err(Refusal::GoesRound));
+        assert_eq!(passing.begin(node(4), &mut call(1, &[3])), Err(RelayRefusal::GoesRound));
         passing.begin(node(4), &mut call(1, &[])).unwrap();
         passing.end(id);
         passing.begin(node(3), &mut call(1, &[])).unwrap();
-        assert_eq!(passing.begin(node(5), &mut call(2, &[3, 4])), Err(Refusal::TooFar));
+        assert_eq!(passing.begin(node(5), &mut call(2, &[3, 4])), Err(RelayRefusal::TooFar));
     }
 
     #[test]
@@ -158,8 +162,8 @@ mod tests {
             passing.begin(node(1), &mut call(number, &[])).unwrap();
         }
         let refused = passing.begin(node(2), &mut call(0, &[]));
-        assert_eq!(refused, Err(Refusal::Full));
-        assert_eq!(Refusal::Full.kind(), ErrorKind::Overloaded);
+        assert_eq!(refused, Err(RelayRefusal::Full));
+        assert_eq!(RelayRefusal::Full.kind(), ErrorKind::Overloaded);
     }
 
     proptest! {

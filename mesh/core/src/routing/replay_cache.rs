@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wattle_contracts::id::OperatorKey;
 use wattle_contracts::trust::UnixMillis;
 
-use super::replay_window::{MAX_AGE, Refusal};
+use super::replay_window::{MAX_AGE, ReplayRefusal};
 
 /// Maximum number of remembered calls.
 pub const MAX: usize = 1 << 18;
@@ -61,19 +61,19 @@ impl ReplayCache {
         key: OperatorKey,
         at: UnixMillis,
         nonce: [u8; 16],
-    ) -> Result<(), Refusal> {
-        Refusal::check_age(now, at)?;
+    ) -> Result<(), ReplayRefusal> {
+        ReplayRefusal::check_age(now, at)?;
         if at < self.since.max(self.started) {
-            return Err(Refusal::BeforeStart);
+            return Err(ReplayRefusal::BeforeStart);
         }
         self.forget(now);
         let call = (at, key, nonce);
         if self.taken.contains(&call) {
-            return Err(Refusal::Repeated);
+            return Err(ReplayRefusal::Repeated);
         }
         if self.taken.len() >= self.max || self.of.get(&key).is_some_and(|n| *n >= self.max_of_one)
         {
-            return Err(Refusal::TooMany);
+            return Err(ReplayRefusal::TooMany);
         }
         self.taken.insert(call);
         *self.of.entry(key).or_default() += 1;
@@ -122,13 +122,13 @@ mod tests {
         let mut once = ReplayCache::new(NOW);
         once.take(minutes(1), person(1), NOW, [1; 16]).unwrap();
         let again = once.take(minutes(1), person(1), NOW, [1; 16]);
-        assert_eq!(again, Err(Refusal::Repeated));
+        assert_eq!(again, Err(ReplayRefusal::Repeated));
         let before = UnixMillis(NOW.0 - 1);
-        assert_eq!(once.take(NOW, person(1), before, [2; 16]), Err(Refusal::BeforeStart));
+        assert_eq!(once.take(NOW, person(1), before, [2; 16]), Err(ReplayRefusal::BeforeStart));
         let old = once.take(minutes(16), person(1), NOW, [2; 16]);
-        assert!(matches!(old, Err(Refusal::Old(_))), "{old:?}");
+        assert!(matches!(old, Err(ReplayRefusal::Old(_))), "{old:?}");
         let ahead = once.take(NOW, person(1), minutes(16), [2; 16]);
-        assert!(matches!(ahead, Err(Refusal::Ahead(_))), "{ahead:?}");
+        assert!(matches!(ahead, Err(ReplayRefusal::Ahead(_))), "{ahead:?}");
     }
 
     #[test]
@@ -137,11 +137,11 @@ mod tests {
         for nonce in 0..3 {
             once.take(NOW, person(1), NOW, [nonce; 16]).unwrap();
         }
-        assert_eq!(once.take(NOW, person(1), NOW, [9; 16]), Err(Refusal::TooMany));
+        assert_eq!(once.take(NOW, person(1), NOW, [9; 16]), Err(ReplayRefusal::TooMany));
         once.take(NOW, person(2), NOW, [0; 16]).unwrap();
         once.take(NOW, person(3), NOW, [0; 16]).unwrap();
-        assert_eq!(once.take(NOW, person(4), NOW, [0; 16]), Err(Refusal::TooMany));
-        assert_eq!(once.take(NOW, person(1), NOW, [0; 16]), Err(Refusal::Repeated));
+        assert_eq!(once.take(NOW, person(4), NOW, [0; 16]), Err(ReplayRefusal::TooMany));
+        assert_eq!(once.take(NOW, person(1), NOW, [0; 16]), Err(ReplayRefusal::Repeated));
         once.take(minutes(16), person(4), minutes(16), [0; 16]).unwrap();
         assert_eq!((once.taken.len(), once.of.len()), (1, 1));
     }
@@ -155,7 +155,7 @@ mod tests {
         once.set_start(NOW);
         once.take(minutes(21), person(1), minutes(21), [2; 16]).unwrap();
         let again = once.take(minutes(120), person(1), minutes(120), [1; 16]);
-        assert_eq!(again, Err(Refusal::Repeated));
+        assert_eq!(again, Err(ReplayRefusal::Repeated));
     }
 
     proptest! {

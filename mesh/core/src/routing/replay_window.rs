@@ -37,7 +37,7 @@ const RUN_LIFETIME: Duration = Duration::from_secs(2 * MAX_AGE.as_secs());
 /// The reason why a call is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Refusal {
+pub enum ReplayRefusal {
     /// It was received before, or might have been.
     #[error("it was already received")]
     Repeated,
@@ -58,7 +58,7 @@ pub enum Refusal {
     TooMany,
 }
 
-impl Refusal {
+impl ReplayRefusal {
     /// Checks that a call signed at `at` is acceptable at `now`.
     pub(super) fn check_age(now: UnixMillis, at: UnixMillis) -> Result<(), Self> {
         let apart = Duration::from_millis(now.0.abs_diff(at.0));
@@ -95,8 +95,8 @@ impl Taken {
         run: u64,
         at: UnixMillis,
         number: u64,
-    ) -> Result<(), Refusal> {
-        Refusal::check_age(now, at)?;
+    ) -> Result<(), ReplayRefusal> {
+        ReplayRefusal::check_age(now, at)?;
         if !self.runs.contains_key(&(caller, run)) {
             self.make_room(now, caller)?;
         }
@@ -106,7 +106,7 @@ impl Taken {
         window.take(number)
     }
 
-    fn make_room(&mut self, now: UnixMillis, caller: NodeId) -> Result<(), Refusal> {
+    fn make_room(&mut self, now: UnixMillis, caller: NodeId) -> Result<(), ReplayRefusal> {
         let own = self.runs.range((caller, 0)..=(caller, u64::MAX));
         let (count, oldest) = (own.clone().count(), own.min_by_key(|(_, window)| window.used));
         let oldest = oldest.filter(|_| count >= MAX_OF_ONE).map(|(run, _)| *run);
@@ -114,14 +114,14 @@ impl Taken {
         if self.runs.len() >= MAX_RUNS {
             self.runs.retain(|_, window| window.used.plus(RUN_LIFETIME) >= now);
         }
-        if self.runs.len() >= MAX_RUNS { Err(Refusal::TooMany) } else { Ok(()) }
+        if self.runs.len() >= MAX_RUNS { Err(ReplayRefusal::TooMany) } else { Ok(()) }
     }
 }
 
 impl Window {
-    fn take(&mut self, number: u64) -> Result<(), Refusal> {
+    fn take(&mut self, number: u64) -> Result<(), ReplayRefusal> {
         if self.highest.saturating_sub(number) >= WINDOW {
-            return Err(Refusal::Repeated);
+            return Err(ReplayRefusal::Repeated);
         }
         // The numbers that enter the window have not arrived yet.
         let moved = number.saturating_sub(self.highest).min(WINDOW);
@@ -129,7 +129,7 @@ impl Window {
             self.set(number - step, false);
         }
         self.highest = self.highest.max(number);
-        if self.set(number, true) { Err(Refusal::Repeated) } else { Ok(()) }
+        if self.set(number, true) { Err(ReplayRefusal::Repeated) } else { Ok(()) }
     }
 
     /// Sets whether `number` has arrived, and returns the previous value.
@@ -192,10 +192,13 @@ mod tests {
         taken.take(NOW, node(1), 7, NOW, 5).unwrap();
         taken.take(NOW, node(1), 8, NOW, 5).unwrap();
         taken.take(NOW, node(2), 7, NOW, 5).unwrap();
-        assert_eq!(taken.take(NOW, node(1), 7, NOW, 5), Err(Refusal::Repeated));
+        assert_eq!(taken.take(NOW, node(1), 7, NOW, 5), Err(ReplayRefusal::Repeated));
         let minutes = |count: u64| UnixMillis(NOW.0 + count * 60_000);
-        assert!(matches!(taken.take(minutes(16), node(1), 7, NOW, 6), Err(Refusal::Old(_))));
-        assert!(matches!(taken.take(NOW, node(1), 7, minutes(16), 6), Err(Refusal::Ahead(_))));
+        assert!(matches!(taken.take(minutes(16), node(1), 7, NOW, 6), Err(ReplayRefusal::Old(_))));
+        assert!(matches!(
+            taken.take(NOW, node(1), 7, minutes(16), 6),
+            Err(ReplayRefusal::Ahead(_))
+        ));
         taken.take(minutes(14), node(1), 7, NOW, 6).unwrap();
     }
 
@@ -212,7 +215,7 @@ mod tests {
         assert_eq!(taken.runs.len(), 1 + MAX_OF_ONE);
         // The least recently used run is evicted, not the first.
         assert!(taken.runs.contains_key(&(node(1), 0)) && !taken.runs.contains_key(&(node(1), 1)));
-        assert_eq!(taken.take(later, node(2), 0, NOW, 1), Err(Refusal::Repeated));
+        assert_eq!(taken.take(later, node(2), 0, NOW, 1), Err(ReplayRefusal::Repeated));
     }
 
     #[test]
@@ -223,11 +226,11 @@ mod tests {
             bytes[..8].copy_from_slice(&(number / 8).to_le_bytes());
             taken.take(NOW, NodeId::from_bytes(bytes), number % 8, NOW, 1).unwrap();
         }
-        assert_eq!(taken.take(NOW, node(1), 0, NOW, 1), Err(Refusal::TooMany));
+        assert_eq!(taken.take(NOW, node(1), 0, NOW, 1), Err(ReplayRefusal::TooMany));
         let mut first = [9; 32];
         first[..8].copy_from_slice(&[0; 8]);
         let first = NodeId::from_bytes(first);
-        assert_eq!(taken.take(NOW, first, 0, NOW, 1), Err(Refusal::Repeated));
+        assert_eq!(taken.take(NOW, first, 0, NOW, 1), Err(ReplayRefusal::Repeated));
         // Room is made once all their calls are too old to be accepted.
         let late = NOW.plus(RUN_LIFETIME).plus(Duration::from_millis(1));
         taken.take(late, node(1), 0, late, 1).unwrap();

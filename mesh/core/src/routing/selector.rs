@@ -4,9 +4,9 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{ComponentSpec, LinkOptions};
 
-use super::{CallTarget, Candidate, KnownNode, LabelsMissing, Share, carries};
+use super::{CallTarget, KnownNode, LabelsMissing, RouteCandidate, Share, carries};
 use crate::desired_state::{DesiredState, Target};
-use crate::links::Target as Link;
+use crate::links::ImportTarget;
 use crate::placement::{self, Placement};
 
 /// One node's knowledge of the mesh at one moment.
@@ -42,14 +42,14 @@ impl<V: MeshView> NodeSelector<'_, V> {
     /// the driver's randomness.
     pub fn choose_link<'t>(
         &self,
-        links: &[&'t Link],
+        links: &[&'t ImportTarget],
         runs: impl Fn(&ComponentId) -> bool,
         draw: impl FnOnce(&[Share]) -> Option<usize>,
-    ) -> Result<&'t Link, CallError> {
+    ) -> Result<&'t ImportTarget, CallError> {
         if let [only] = links {
             return Ok(only);
         }
-        let share = |link: &&Link| Share {
+        let share = |link: &&ImportTarget| Share {
             weight: link.options.weight,
             callable: self.desired.call_target(&link.to).is_ok_and(|target| {
                 self.with_own_labels(target, &runs, |own| {
@@ -85,7 +85,7 @@ impl<V: MeshView> NodeSelector<'_, V> {
     }
 
     /// Fails if `home`, the only node that can serve the target of `link`, lacks the labels that the link requires.
-    pub fn check_home(&self, link: &Link, home: NodeId) -> Result<(), CallError> {
+    pub fn check_home(&self, link: &ImportTarget, home: NodeId) -> Result<(), CallError> {
         let required = &link.options.require;
         let home = self.view.known_node(home);
         if required.is_empty() || home.is_some_and(|home| carries(home.labels(), required)) {
@@ -101,7 +101,7 @@ impl<V: MeshView> NodeSelector<'_, V> {
         target: &ComponentId,
         options: &LinkOptions,
         tried: &[NodeId],
-        pick: impl FnOnce(&[Candidate]) -> Option<NodeId>,
+        pick: impl FnOnce(&[RouteCandidate]) -> Option<NodeId>,
     ) -> Result<NodeId, CallError> {
         let candidates = self.candidates(target, options, tried)?;
         match self.or_wake(pick(&candidates), target, options) {
@@ -117,7 +117,7 @@ impl<V: MeshView> NodeSelector<'_, V> {
         target: &ComponentId,
         options: &LinkOptions,
         tried: &[NodeId],
-    ) -> Result<Vec<Candidate>, CallError> {
+    ) -> Result<Vec<RouteCandidate>, CallError> {
         let called = self.desired.call_target(target)?;
         let current = self.desired.preferred_declaration(target);
         let found = called.candidates(current, options, tried, self.others());
@@ -230,22 +230,22 @@ mod tests {
 
     use super::*;
     use crate::desired_state::tests::component;
-    use crate::routing::fixture::{Known, declared, node, nodes, options, target};
+    use crate::routing::fixture::{NodeFixture, declared, node, nodes, options, target};
 
-    fn first(candidates: &[Candidate]) -> Option<NodeId> {
+    fn first(candidates: &[RouteCandidate]) -> Option<NodeId> {
         candidates.first().map(|candidate| candidate.node)
     }
 
     #[test]
     fn the_error_names_the_nodes_that_are_unreachable() {
         let desired = declared(component());
-        let error = |view: &Vec<Known>| {
+        let error = |view: &Vec<NodeFixture>| {
             let selector = NodeSelector { me: node(0), desired: &desired, view };
             selector.choose(&target(), &LinkOptions::ONCE, &[], first).unwrap_err()
         };
-        let starting = error(&vec![Known::idle(0)]);
+        let starting = error(&vec![NodeFixture::idle(0)]);
         assert!(starting.is_unprocessed() && starting.message.ends_with("it is being started"));
-        let away = error(&vec![Known::idle(0), Known::serving(1).unreachable()]);
+        let away = error(&vec![NodeFixture::idle(0), NodeFixture::serving(1).unreachable()]);
         assert!(away.is_unprocessed() && away.message.contains(&node(1).short().to_string()));
     }
 
@@ -253,7 +253,7 @@ mod tests {
     fn a_sleeping_component_is_called_once_on_the_node_that_wakes_it() {
         let range = Some(ReplicaRange::new(0, 2));
         let desired = declared(ComponentSpec { replicas: 0, range, ..component() });
-        let view = vec![Known::idle(0), Known::idle(1)];
+        let view = vec![NodeFixture::idle(0), NodeFixture::idle(1)];
         let selector = |me| NodeSelector { me, desired: &desired, view: &view };
         let waker = selector(node(0)).waker(&target()).unwrap();
         let other = if waker == node(0) { node(1) } else { node(0) };

@@ -14,12 +14,12 @@ fn node(number: u16) -> NodeId {
     NodeId::from_bytes(bytes)
 }
 
-fn candidate(number: u16) -> Candidate {
-    Candidate { node: node(number), rtt: Some(MILLISECOND), detour: false, busy: 0 }
+fn candidate(number: u16) -> RouteCandidate {
+    RouteCandidate { node: node(number), rtt: Some(MILLISECOND), detour: false, busy: 0 }
 }
 
-fn at(number: u16, rtt_micros: u64) -> Candidate {
-    Candidate { rtt: Some(Duration::from_micros(rtt_micros)), ..candidate(number) }
+fn at(number: u16, rtt_micros: u64) -> RouteCandidate {
+    RouteCandidate { rtt: Some(Duration::from_micros(rtt_micros)), ..candidate(number) }
 }
 
 fn random(seed: u64) -> SmallRng {
@@ -38,7 +38,7 @@ fn break_node(router: &mut Router, now: Time, number: u16) {
 }
 
 /// The nodes that could be picked now, over many seeds.
-fn picked(router: &Router, now: Time, candidates: &[Candidate]) -> Vec<u16> {
+fn picked(router: &Router, now: Time, candidates: &[RouteCandidate]) -> Vec<u16> {
     let pick = |seed| router.clone().pick(now, candidates, &mut random(seed));
     let can_be = |number: &u16| (0..64).any(|seed| pick(seed) == Some(node(*number)));
     (0..16).filter(can_be).collect()
@@ -71,9 +71,9 @@ fn a_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn a_candidate() -> impl Strategy<Value = Candidate> {
+fn a_candidate() -> impl Strategy<Value = RouteCandidate> {
     let rtt = proptest::option::of((0..5000u64).prop_map(Duration::from_micros));
-    (0..5u16, rtt, any::<bool>(), 0..5u32).prop_map(|(number, rtt, detour, busy)| Candidate {
+    (0..5u16, rtt, any::<bool>(), 0..5u32).prop_map(|(number, rtt, detour, busy)| RouteCandidate {
         node: node(number),
         rtt,
         detour,
@@ -123,7 +123,7 @@ proptest! {
         (mut router, now) in a_past(),
         seed in any::<u64>(),
     ) {
-        let nodes: Vec<Candidate> = (0..5).map(candidate).collect();
+        let nodes: Vec<RouteCandidate> = (0..5).map(candidate).collect();
         let mut random = random(seed);
         let mut broken: Vec<NodeId> = nodes
             .iter()
@@ -153,10 +153,10 @@ proptest! {
         candidates in proptest::collection::vec(a_candidate(), 1..8),
         seed in any::<u64>(),
     ) {
-        let far = |c: &Candidate| Some(c.rtt? + if c.detour { DETOUR_PENALTY } else { Duration::ZERO });
+        let far = |c: &RouteCandidate| Some(c.rtt? + if c.detour { DETOUR_PENALTY } else { Duration::ZERO });
         let nearest = candidates.iter().filter_map(far).min();
         let picked = Router::new().pick(START, &candidates, &mut random(seed)).unwrap();
-        let is_near = |candidate: &Candidate| match (far(candidate), nearest) {
+        let is_near = |candidate: &RouteCandidate| match (far(candidate), nearest) {
             (_, None) => true,
             (None, Some(_)) => false,
             (Some(rtt), Some(nearest)) => rtt <= (nearest * 3 / 2).max(nearest + MAX_EXTRA_ROUND_TRIP),
@@ -168,7 +168,7 @@ proptest! {
 #[test]
 fn a_local_network_is_all_equally_near_and_a_far_site_is_not() {
     let mut router = Router::new();
-    let unknown = Candidate { rtt: None, ..candidate(4) };
+    let unknown = RouteCandidate { rtt: None, ..candidate(4) };
     let lan = [at(0, 200), at(1, 900), at(2, 1200), at(3, 1300), unknown];
     assert_eq!(picked(&router, START, &lan), [0, 1, 2]);
     let wan = [at(0, 20_000), at(1, 30_000), at(2, 31_000), unknown];
@@ -181,7 +181,7 @@ fn a_local_network_is_all_equally_near_and_a_far_site_is_not() {
 fn load_evens_out() {
     for seed in 0..16 {
         let (mut router, mut random) = (Router::new(), random(seed));
-        let nodes: Vec<Candidate> = (0..10).map(candidate).collect();
+        let nodes: Vec<RouteCandidate> = (0..10).map(candidate).collect();
         for _ in 0..5000 {
             let picked = router.pick(START, &nodes, &mut random).unwrap();
             router.began(picked);
@@ -194,7 +194,7 @@ fn load_evens_out() {
 #[test]
 fn the_node_that_reports_more_work_gets_less_until_this_one_has_made_up_for_it() {
     let mut router = Router::new();
-    let nodes = [Candidate { busy: 10, ..candidate(0) }, candidate(1)];
+    let nodes = [RouteCandidate { busy: 10, ..candidate(0) }, candidate(1)];
     let mut random = random(1);
     for _ in 0..10 {
         assert_eq!(router.pick(START, &nodes, &mut random), Some(node(1)));
@@ -316,7 +316,7 @@ fn a_node_that_others_outpace_again_and_again_is_asked_later() {
 #[test]
 fn who_is_reached_directly_is_preferred_to_who_is_not() {
     let router = Router::new();
-    let through = Candidate { detour: true, ..at(1, 200) };
+    let through = RouteCandidate { detour: true, ..at(1, 200) };
     assert_eq!(picked(&router, START, &[through, at(2, 900)]), [2]);
     assert_eq!(picked(&router, START, &[through]), [1]);
     // But not at any price.

@@ -11,7 +11,7 @@ use wattle_contracts::record::{CellMember, Hlc, Summary, Version};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::cells::author::{Author, Current, MIN_WRITE_INTERVAL, REWRITE_INTERVAL};
 use wattle_mesh_core::cells::*;
-use wattle_mesh_core::membership::reach::{Report, Seen};
+use wattle_mesh_core::membership::reach::{ReachReport, Seen};
 use wattle_mesh_core::time::Time;
 
 const WALL: UnixMillis = UnixMillis(1_800_000_000_000);
@@ -106,7 +106,7 @@ impl World {
         ends.collect()
     }
 
-    fn plan(&mut self, now: Time, of: NodeId) -> Arc<Plan> {
+    fn plan(&mut self, now: Time, of: NodeId) -> Arc<CellPlan> {
         let mine = self.live.iter().find(|nodes| nodes.contains(&of)).unwrap().clone();
         let near: Vec<Near> = mine
             .iter()
@@ -115,7 +115,11 @@ impl World {
                 let far = self.far_of(*other);
                 let inputs = mine.iter().chain(&far).filter(|inputs| *inputs != other);
                 let inputs = inputs.map(|inputs| (*inputs, Seen::Direct { rtt_millis: 1 }));
-                Near { node: *other, linked: true, report: Some(Arc::new(Report::new(inputs))) }
+                Near {
+                    node: *other,
+                    linked: true,
+                    report: Some(Arc::new(ReachReport::new(inputs))),
+                }
             })
             .collect();
         let linked = self.far_of(of);
@@ -127,7 +131,7 @@ impl World {
         self.nodes.get_mut(&of).unwrap().look(now, WALL, &near, &linked, &announced_cells)
     }
 
-    fn plans(&mut self, now: Time) -> BTreeMap<NodeId, Arc<Plan>> {
+    fn plans(&mut self, now: Time) -> BTreeMap<NodeId, Arc<CellPlan>> {
         let all: Vec<NodeId> = self.nodes.keys().copied().collect();
         all.into_iter().map(|node| (node, self.plan(now, node))).collect()
     }
@@ -157,7 +161,7 @@ impl World {
 fn one_cell_has_no_bridges_and_does_nothing() {
     let mut world = World::new(&[5]);
     for plan in world.plans(at(0)).into_values() {
-        let nothing = Plan { is_first: plan.is_first, ..Plan::default() };
+        let nothing = CellPlan { is_first: plan.is_first, ..CellPlan::default() };
         assert_eq!(*plan, nothing);
         assert!(!plan.is_author(false));
     }
@@ -192,7 +196,7 @@ fn who_is_called_is_dialled_and_let_go_of_later() {
     let mut world = World::new(&[4, 4]);
     world.connect(at(0), |_, _| true);
     let plans = world.plans(at(1));
-    let plain = |plans: &BTreeMap<NodeId, Arc<Plan>>, world: &World, number: usize| {
+    let plain = |plans: &BTreeMap<NodeId, Arc<CellPlan>>, world: &World, number: usize| {
         let is_plain = |node: &&NodeId| plans[*node].remote_peers.is_empty();
         *world.live[number].iter().find(is_plain).unwrap()
     };

@@ -8,7 +8,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_mesh_core::membership::probe::Probed;
-use wattle_mesh_core::membership::reach::Report;
+use wattle_mesh_core::membership::reach::ReachReport;
 use wattle_mesh_core::membership::*;
 use wattle_mesh_core::time::Time;
 
@@ -71,7 +71,7 @@ fn without_gossip_time_decides() {
     let changes: Vec<_> = out
         .iter()
         .map(|change| match change {
-            Change::NodeStatus { from, to, .. } => (*from, *to),
+            MembershipChange::NodeStatus { from, to, .. } => (*from, *to),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -143,10 +143,14 @@ fn only_newer_genuine_statements_are_taken() {
     take(forged);
     assert_eq!(members.node(id).unwrap().statement::<String>("about").as_deref(), Some("new"));
     assert_eq!(members.node(id).unwrap().status(), Unreachable);
-    let taken =
-        out.iter().filter(|change| matches!(change, Change::SignedStatement { .. })).count();
-    let refused =
-        out.iter().filter(|change| matches!(change, Change::StatementRefused { .. })).count();
+    let taken = out
+        .iter()
+        .filter(|change| matches!(change, MembershipChange::SignedStatement { .. }))
+        .count();
+    let refused = out
+        .iter()
+        .filter(|change| matches!(change, MembershipChange::StatementRefused { .. }))
+        .count();
     assert_eq!((taken, refused), (1, 1));
 }
 
@@ -220,7 +224,7 @@ fn a_detour_leads_over_who_just_asked_else_over_the_nearest_who_reports_a_connec
         take(&mut members, Evidence::RoundTrip(id, Duration::from_millis(1)));
     }
     assert!(members.detours().is_empty());
-    let report = |rtt_millis| Report::new([(node(9), reach::Seen::Direct { rtt_millis })]);
+    let report = |rtt_millis| ReachReport::new([(node(9), reach::Seen::Direct { rtt_millis })]);
     take(&mut members, says(&near, reach::TOPIC, 1, &report(5)));
     take(&mut members, says(&far, reach::TOPIC, 1, &report(50)));
     assert!(members.detours().is_empty(), "who is linked is not gone around");
@@ -284,7 +288,7 @@ fn a_report_that_is_none_is_refused() {
     let mut members = Membership::new(ME, Config::default(), at(0), [id]);
     let mut out = Vec::new();
     members.handle(at(1), says(&key, reach::TOPIC, 1, &"nonsense"), &mut out);
-    assert!(matches!(out.as_slice(), [Change::StatementRefused { .. }]));
+    assert!(matches!(out.as_slice(), [MembershipChange::StatementRefused { .. }]));
     assert!(members.node(id).unwrap().report().is_none());
 }
 
@@ -317,7 +321,7 @@ proptest! {
             members.tick(at(second), &mut out);
             members.handle(at(second), evidence, &mut out);
             for change in out {
-                if let Change::NodeStatus { node, from, to } = change {
+                if let MembershipChange::NodeStatus { node, from, to } = change {
                     prop_assert_eq!(status.insert(node, to), from, "changes make a chain");
                 }
             }

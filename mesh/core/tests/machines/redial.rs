@@ -49,7 +49,7 @@ fn attempts(redial: &mut Redial, from: Time, count: usize) -> Vec<Time> {
 #[test]
 fn the_dead_are_tried_for_ever_but_slowly() {
     let mut redial = redial();
-    redial.hint(at(0), Target::Node(node(9)), addresses("a"), Source::Flag);
+    redial.hint(at(0), DialTarget::Node(node(9)), addresses("a"), HintSource::Flag);
     let times = attempts(&mut redial, at(0), 200);
     let gaps: Vec<Duration> = times.windows(2).map(|pair| pair[1].since(pair[0])).collect();
     assert!(gaps[0] <= Duration::from_millis(500));
@@ -60,26 +60,26 @@ fn the_dead_are_tried_for_ever_but_slowly() {
 #[test]
 fn news_starts_the_attempts_afresh_but_not_more_often_than_allowed() {
     let mut redial = redial();
-    let target = Target::Node(node(9));
-    redial.hint(at(0), target.clone(), addresses("a"), Source::Mdns);
+    let target = DialTarget::Node(node(9));
+    redial.hint(at(0), target.clone(), addresses("a"), HintSource::Mdns);
     let failed_until = *attempts(&mut redial, at(0), 12).last().unwrap();
-    redial.hint(failed_until, target.clone(), addresses("a"), Source::Told);
+    redial.hint(failed_until, target.clone(), addresses("a"), HintSource::Told);
     assert!(redial.due(failed_until, &mut rng()).is_empty(), "hearsay is no news");
-    redial.hint(failed_until, target.clone(), addresses("a"), Source::Mdns);
+    redial.hint(failed_until, target.clone(), addresses("a"), HintSource::Mdns);
     assert_eq!(redial.due(failed_until, &mut rng()).len(), 1);
     redial.failed(failed_until, &target, &mut rng());
-    redial.hint(failed_until, target, addresses("a"), Source::Mdns);
+    redial.hint(failed_until, target, addresses("a"), HintSource::Mdns);
     assert!(redial.due(failed_until, &mut rng()).is_empty(), "a second alarm at once");
 }
 
 #[test]
 fn the_higher_of_two_nodes_lets_the_other_dial_first() {
     let mut redial = redial();
-    redial.hint(at(0), Target::Node(node(9)), addresses("a"), Source::Mdns);
-    redial.hint(at(0), Target::Node(node(1)), addresses("b"), Source::Mdns);
+    redial.hint(at(0), DialTarget::Node(node(9)), addresses("a"), HintSource::Mdns);
+    redial.hint(at(0), DialTarget::Node(node(1)), addresses("b"), HintSource::Mdns);
     let dials = redial.due(at(0), &mut rng());
     assert_eq!(dials.len(), 1);
-    assert_eq!(dials[0].target, Target::Node(node(9)));
+    assert_eq!(dials[0].target, DialTarget::Node(node(9)));
     redial.connected(at(100), node(1), None);
     assert!(redial.due(at(5000), &mut rng()).is_empty());
 }
@@ -91,7 +91,10 @@ fn a_lost_connection_is_dialled_again_and_a_held_one_is_not() {
     assert_eq!(redial.wake_at(), Time::NEVER);
     redial.disconnected(at(1000), node(9), &mut rng());
     let dials = redial.due(redial.wake_at(), &mut rng());
-    assert_eq!(dials, [Dial { target: Target::Node(node(9)), addresses: addresses("a").into() }]);
+    assert_eq!(
+        dials,
+        [Dial { target: DialTarget::Node(node(9)), addresses: addresses("a").into() }]
+    );
 }
 
 /// Connects and loses these nodes, and fails attempts until the next one is far off. Returns the
@@ -114,7 +117,7 @@ fn partition(redial: &mut Redial, ids: &[u8], lost: u64, far: u64) -> u64 {
 }
 
 /// The targets that are dialled within `millis`, each with its time.
-fn dialled(redial: &mut Redial, from: u64, millis: u64) -> BTreeMap<Target, u64> {
+fn dialled(redial: &mut Redial, from: u64, millis: u64) -> BTreeMap<DialTarget, u64> {
     let steps = (from..from + millis).step_by(100);
     let dials = steps.flat_map(|now| {
         let dials = redial.due(at(now), &mut rng());
@@ -128,7 +131,12 @@ fn a_node_that_is_late_begins_fewer_and_then_more_again() {
     let mut redial = Redial::new(node(50), Config::default());
     let mut rng = SmallRng::seed_from_u64(1);
     for other in 0..40 {
-        redial.hint(at(0), Target::Node(node(other)), ["a".to_string()], Source::HostDirectory);
+        redial.hint(
+            at(0),
+            DialTarget::Node(node(other)),
+            ["a".to_string()],
+            HintSource::HostDirectory,
+        );
     }
     let (busy, in_time) = (Duration::from_millis(300), Duration::from_millis(10));
     redial.late(busy);
@@ -155,7 +163,7 @@ fn when_one_is_back_those_that_were_lost_with_it_are_tried_soon_and_not_at_once(
     let at_once = |then: &u64| dialled.values().filter(|other| *other == then).count();
     assert!(dialled.values().all(|then| at_once(then) <= 10), "{dialled:?}");
     // The other side of those with a lower id dials them, if it can.
-    let mut lower = dialled.iter().filter(|(target, _)| **target < Target::Node(node(50)));
+    let mut lower = dialled.iter().filter(|(target, _)| **target < DialTarget::Node(node(50)));
     assert!(lower.all(|(_, then)| *then >= now + 2_000), "{dialled:?}");
 }
 
@@ -167,15 +175,15 @@ fn who_was_lost_at_another_time_is_not_tried_for_it() {
     let now = partition(&mut redial, &[20, 21, 22], earlier, 20_000);
     redial.connected(at(now), node(20), None);
     let dialled = dialled(&mut redial, now, 4_200);
-    let with_it = [21, 22].map(|id| Target::Node(node(id)));
+    let with_it = [21, 22].map(|id| DialTarget::Node(node(id)));
     assert!(dialled.keys().eq(&with_it), "{dialled:?}");
 }
 
 #[test]
 fn an_address_without_a_name_is_tried_until_a_node_answers_and_again_when_that_one_goes() {
     let mut redial = redial();
-    let target = Target::Address("10.0.0.1:7000".into());
-    redial.hint(at(0), target.clone(), [], Source::Flag);
+    let target = DialTarget::Address("10.0.0.1:7000".into());
+    redial.hint(at(0), target.clone(), [], HintSource::Flag);
     assert_eq!(redial.due(at(0), &mut rng())[0].target, target);
     redial.failed(at(10), &target, &mut rng());
     let again = redial.wake_at();
@@ -184,16 +192,16 @@ fn an_address_without_a_name_is_tried_until_a_node_answers_and_again_when_that_o
     redial.connected(again, node(9), Some("10.0.0.1:7000".into()));
     assert!(redial.due(at(100_000), &mut rng()).is_empty());
     redial.disconnected(at(200_000), node(9), &mut rng());
-    let targets: Vec<Target> =
+    let targets: Vec<DialTarget> =
         redial.due(at(300_000), &mut rng()).into_iter().map(|dial| dial.target).collect();
-    assert!(targets.contains(&target) && targets.contains(&Target::Node(node(9))));
+    assert!(targets.contains(&target) && targets.contains(&DialTarget::Node(node(9))));
 }
 
 #[test]
 fn a_node_does_not_dial_itself_again_and_again() {
     let mut redial = redial();
-    redial.hint(at(0), Target::Node(ME), addresses("a"), Source::Told);
-    redial.hint(at(0), Target::Address("me:1".into()), [], Source::Flag);
+    redial.hint(at(0), DialTarget::Node(ME), addresses("a"), HintSource::Told);
+    redial.hint(at(0), DialTarget::Address("me:1".into()), [], HintSource::Flag);
     assert_eq!(redial.due(at(0), &mut rng()).len(), 1);
     redial.answered(at(5), "me:1", ME);
     assert_eq!(redial.wake_at(), Time::NEVER);
@@ -203,7 +211,7 @@ fn a_node_does_not_dial_itself_again_and_again() {
 #[test]
 fn an_attempt_that_is_never_reported_ends() {
     let mut redial = redial();
-    redial.hint(at(0), Target::Node(node(9)), addresses("a"), Source::Flag);
+    redial.hint(at(0), DialTarget::Node(node(9)), addresses("a"), HintSource::Flag);
     assert_eq!(redial.due(at(0), &mut rng()).len(), 1);
     let woken = redial.wake_at();
     assert_eq!(woken, at(15_000));
@@ -214,7 +222,7 @@ fn an_attempt_that_is_never_reported_ends() {
 #[test]
 fn a_node_remembered_from_an_earlier_run_is_remembered_again() {
     let mut redial = redial();
-    redial.hint(at(0), Target::Node(node(9)), addresses("a"), Source::Remembered);
+    redial.hint(at(0), DialTarget::Node(node(9)), addresses("a"), HintSource::Remembered);
     let remembered: Vec<_> = redial.to_remember().collect();
     assert_eq!(remembered, [(node(9), vec!["a".to_string()])]);
 }
@@ -222,18 +230,18 @@ fn a_node_remembered_from_an_earlier_run_is_remembered_again() {
 #[test]
 fn a_flood_of_hearsay_does_not_drive_out_what_a_person_said() {
     let mut redial = redial();
-    redial.hint(at(0), Target::Address("given".into()), [], Source::Flag);
+    redial.hint(at(0), DialTarget::Address("given".into()), [], HintSource::Flag);
     for nth in 0..2 * MAX_HINTED {
-        redial.hint(at(1), Target::Address(format!("told-{nth}")), [], Source::Told);
+        redial.hint(at(1), DialTarget::Address(format!("told-{nth}")), [], HintSource::Told);
         assert!(redial.counts().0 <= MAX_HINTED);
     }
-    assert!(redial.found_by(&Target::Address("given".into())).is_some());
+    assert!(redial.found_by(&DialTarget::Address("given".into())).is_some());
     let last = format!("told-{}", 2 * MAX_HINTED - 1);
-    assert!(redial.found_by(&Target::Address(last)).is_some());
+    assert!(redial.found_by(&DialTarget::Address(last)).is_some());
 }
 
 /// The targets that are dialled within `seconds`, if none of them ever responds.
-fn tried(redial: &mut Redial, seconds: u64) -> BTreeMap<Target, u64> {
+fn tried(redial: &mut Redial, seconds: u64) -> BTreeMap<DialTarget, u64> {
     let mut tried = BTreeMap::new();
     for now in 10..10 + seconds {
         for dial in redial.due(at(now * 1000), &mut rng()) {
@@ -248,20 +256,21 @@ fn tried(redial: &mut Redial, seconds: u64) -> BTreeMap<Target, u64> {
 fn false_hints_do_not_keep_it_from_those_that_it_knows() {
     let mut redial = redial();
     for nth in 0..1000 {
-        let source = if nth % 2 == 0 { Source::Told } else { Source::Mdns };
-        redial.hint(at(0), Target::Address(format!("false-{nth}")), [], source);
+        let source = if nth % 2 == 0 { HintSource::Told } else { HintSource::Mdns };
+        redial.hint(at(0), DialTarget::Address(format!("false-{nth}")), [], source);
     }
     // The hints use all their slots, and each attempt runs until its timeout.
     assert_eq!(redial.due(at(5_000), &mut rng()).len(), 8);
     assert_eq!(redial.wake_at(), at(20_000), "it does not spin for those that have no place");
     // Later than all of them, and due after them.
-    redial.hint(at(9_000), Target::Address("given".into()), [], Source::Flag);
-    redial.hint(at(9_000), Target::Node(node(7)), addresses("a"), Source::Remembered);
+    redial.hint(at(9_000), DialTarget::Address("given".into()), [], HintSource::Flag);
+    redial.hint(at(9_000), DialTarget::Node(node(7)), addresses("a"), HintSource::Remembered);
     redial.connected(at(8_000), node(9), Some("b".into()));
     redial.disconnected(at(9_000), node(9), &mut rng());
     assert!(redial.wake_at() <= at(9_500));
     let tried = tried(&mut redial, 1);
-    let sure = [Target::Node(node(7)), Target::Node(node(9)), Target::Address("given".into())];
+    let sure =
+        [DialTarget::Node(node(7)), DialTarget::Node(node(9)), DialTarget::Address("given".into())];
     assert_eq!(tried.into_keys().collect::<Vec<_>>(), sure);
 }
 
@@ -269,18 +278,18 @@ fn false_hints_do_not_keep_it_from_those_that_it_knows() {
 fn those_that_are_gone_for_good_do_not_keep_it_from_who_is_new() {
     let mut redial = Redial::new(node(0), Config::default());
     for id in 1..200 {
-        redial.hint(at(0), Target::Node(node(id)), addresses("gone"), Source::Remembered);
+        redial.hint(at(0), DialTarget::Node(node(id)), addresses("gone"), HintSource::Remembered);
     }
-    redial.hint(at(9_000), Target::Node(node(250)), addresses("new"), Source::Told);
+    redial.hint(at(9_000), DialTarget::Node(node(250)), addresses("new"), HintSource::Told);
     let tried = tried(&mut redial, 60);
-    assert!(tried.get(&Target::Node(node(250))).is_some_and(|at| *at <= 40), "{tried:?}");
+    assert!(tried.get(&DialTarget::Node(node(250))).is_some_and(|at| *at <= 40), "{tried:?}");
     assert!(tried.len() > 40, "{tried:?}");
 }
 
 #[test]
 fn who_is_left_alone_is_remembered_and_not_dialled_until_it_is_needed() {
     let mut redial = redial();
-    redial.hint(at(0), Target::Address("door".into()), [], Source::Flag);
+    redial.hint(at(0), DialTarget::Address("door".into()), [], HintSource::Flag);
     assert_eq!(redial.due(at(0), &mut rng()).len(), 1);
     // The address leads to the same node.
     redial.answered(at(1), "door", node(9));
@@ -292,14 +301,14 @@ fn who_is_left_alone_is_remembered_and_not_dialled_until_it_is_needed() {
     assert_eq!(redial.to_remember().count(), 1);
     redial.rest(Default::default());
     redial.need(at(60_000), node(9));
-    let dialled: Vec<Target> =
+    let dialled: Vec<DialTarget> =
         redial.due(at(60_000), &mut rng()).into_iter().map(|dial| dial.target).collect();
-    assert!(dialled.contains(&Target::Node(node(9))));
+    assert!(dialled.contains(&DialTarget::Node(node(9))));
     // A target that has just failed waits, even if it is needed.
-    redial.failed(at(60_001), &Target::Node(node(9)), &mut rng());
+    redial.failed(at(60_001), &DialTarget::Node(node(9)), &mut rng());
     redial.need(at(60_002), node(9));
     let again = redial.due(at(60_002), &mut rng());
-    assert!(!again.iter().any(|dial| dial.target == Target::Node(node(9))));
+    assert!(!again.iter().any(|dial| dial.target == DialTarget::Node(node(9))));
 }
 
 proptest! {
@@ -317,7 +326,7 @@ proptest! {
         }
         for nth in 0..flood {
             let name = format!("flood-{nth}");
-            redial.hint(at(2), Target::Address(name), [], Source::Told);
+            redial.hint(at(2), DialTarget::Address(name), [], HintSource::Told);
         }
         prop_assert!(redial.counts().0 <= MAX_HINTED + admitted.len());
         let remembered: Vec<NodeId> = redial.to_remember().map(|(node, _)| node).collect();
@@ -336,10 +345,10 @@ proptest! {
         let mut rng = rng();
         for (what, id, later) in steps {
             now = now.plus(Duration::from_millis(later));
-            let target = Target::Node(node(id));
+            let target = DialTarget::Node(node(id));
             match what {
                 0 | 1 => {
-                    redial.hint(now, target, [format!("{later}")], Source::Told);
+                    redial.hint(now, target, [format!("{later}")], HintSource::Told);
                 }
                 2 => {
                     redial.connected(now, node(id), None);
@@ -357,7 +366,7 @@ proptest! {
             }
             for dial in redial.due(now, &mut rng) {
                 prop_assert!(!linked.contains(&dial.target));
-                prop_assert!(dial.target != Target::Node(ME));
+                prop_assert!(dial.target != DialTarget::Node(ME));
                 under_way.insert(dial.target);
             }
             prop_assert!(redial.counts().1 <= Config::default().at_once);
@@ -369,12 +378,12 @@ proptest! {
 fn a_thousand_addresses_that_somebody_made_up_keep_nobody_from_true_ones() {
     let mut redial = redial();
     for number in 0..1000u16 {
-        let target = Target::Address(format!("192.0.2.1:{number}"));
-        redial.hint(at(0), target, addresses("x"), Source::Told);
+        let target = DialTarget::Address(format!("192.0.2.1:{number}"));
+        redial.hint(at(0), target, addresses("x"), HintSource::Told);
     }
     // It is due last.
-    let named = Target::Address("true.example:4747".into());
-    redial.hint(at(5), named.clone(), addresses("x"), Source::Flag);
+    let named = DialTarget::Address("true.example:4747".into());
+    redial.hint(at(5), named.clone(), addresses("x"), HintSource::Flag);
     let dials = redial.due(at(10_000), &mut rng());
     assert!(dials.len() > 1, "the others are tried as well");
     assert!(dials.iter().any(|dial| dial.target == named), "{dials:?}");

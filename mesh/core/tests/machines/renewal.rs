@@ -31,8 +31,11 @@ fn at(second: u32) -> UnixMillis {
     START.plus(second * SECOND)
 }
 
-fn member(number: u8, from: u32, until: u32) -> Member {
-    Member { node: node(number), validity: ValidityPeriod { from: at(from), until: at(until) } }
+fn member(number: u8, from: u32, until: u32) -> ExpiringMember {
+    ExpiringMember {
+        node: node(number),
+        validity: ValidityPeriod { from: at(from), until: at(until) },
+    }
 }
 
 #[test]
@@ -68,7 +71,7 @@ fn a_renewer_acts_within_its_own_time_and_not_on_what_ran_out_long_ago() {
 fn many_at_once_are_renewed_in_portions_and_the_most_urgent_first() {
     let mut renewals = Renewals::new(node(1));
     let (by, alone) = (delegation(node(1), 900 * SECOND), [node(1)].into());
-    let all: Vec<Member> = (2..102).map(|n| member(n, 0, 1000 - u32::from(n))).collect();
+    let all: Vec<ExpiringMember> = (2..102).map(|n| member(n, 0, 1000 - u32::from(n))).collect();
     let mut seen = BTreeSet::new();
     for second in 0..7 {
         let due = renewals.due(at(900 + second), &by, &alone, all.iter().copied());
@@ -95,7 +98,7 @@ proptest! {
         let count = renewers + members;
         let mut deciders: Vec<Renewals> = (0..renewers).map(|n| Renewals::new(node(n))).collect();
         // Each node's view of every other node's certificate.
-        let validities: Vec<Member> = (0..count)
+        let validities: Vec<ExpiringMember> = (0..count)
             .zip(first.iter().cycle())
             .map(|(n, part)| member(n, 0, (f64::from(certificates) * part) as u32 + 30))
             .collect();

@@ -137,7 +137,7 @@ fn an_operator_declares_its_apps_with_all_that_belongs_to_them_and_nothing_else(
         write(OPERATOR, 4, RecordKey::App("shop".parse().unwrap()), RecordBody::Tombstone);
     all.check(&tombstone).unwrap();
     let value = |key: &str| {
-        let body = RecordBody::Config(wattle_contracts::record::Config { value: "x".into() });
+        let body = RecordBody::Config(wattle_contracts::record::ConfigRecord { value: "x".into() });
         write(OPERATOR, 5, RecordKey::Config(key.parse().unwrap()), body)
     };
     all.check(&value("shop/basket/currency")).unwrap();
@@ -192,7 +192,7 @@ fn a_viewer_declares_nothing_whether_there_are_admins_or_not() {
             OPERATOR,
             3,
             RecordKey::Config("shop/basket/currency".parse().unwrap()),
-            RecordBody::Config(wattle_contracts::record::Config { value: "x".into() }),
+            RecordBody::Config(wattle_contracts::record::ConfigRecord { value: "x".into() }),
         );
         for said in [app(OPERATOR, 2, "shop"), config] {
             let refused = all.check(&said);

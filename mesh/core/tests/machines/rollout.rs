@@ -341,7 +341,7 @@ fn an_end_is_told_in_words() {
         world.machines.remove(0).app.1
     };
     let update = declared.update.as_deref().unwrap();
-    let progress = Progress { proven: 1, nodes: 3, unplaced: 0 };
+    let progress = RolloutProgress { proven: 1, nodes: 3, unplaced: 0 };
     let words = |outcome: &Outcome| in_words(update, outcome, progress);
     assert_eq!(words(&Outcome::UnderWay), "updating, 1 of 3 nodes");
     assert_eq!(words(&Outcome::Done), "updated");

@@ -51,7 +51,7 @@ fn app(min: u32, max: u32) -> App {
 }
 
 /// The replica count that a node computes from these reports, one for each live node.
-fn update(scaling: &mut Scaling, now: Time, app: &App, reports: &[Report]) -> u32 {
+fn update(scaling: &mut Scaling, now: Time, app: &App, reports: &[ReplicaReport]) -> u32 {
     let labels = Labels::new();
     let nodes: Vec<Candidate<'_>> =
         (0..reports.len()).map(|at| Candidate { node: node(at), labels: &labels }).collect();
@@ -62,8 +62,8 @@ fn update(scaling: &mut Scaling, now: Time, app: &App, reports: &[Report]) -> u3
     scaling.replicas(&web(), &app.components[&web().name])
 }
 
-fn busy(percent: u32) -> Report {
-    Report { is_running: percent > 0, is_failing: false, busy_percent: Some(percent) }
+fn busy(percent: u32) -> ReplicaReport {
+    ReplicaReport { is_running: percent > 0, is_failing: false, busy_percent: Some(percent) }
 }
 
 proptest! {
@@ -76,7 +76,7 @@ proptest! {
         let mut random = SmallRng::seed_from_u64(seed);
         let app = app(min, min + more);
         let mut nodes: Vec<Scaling> = vec![Scaling::default(); count];
-        let mut heard = vec![vec![Report::default(); count]; count];
+        let mut heard = vec![vec![ReplicaReport::default(); count]; count];
         for second in 0..120 {
             let side = random.random_range(0..=count);
             for me in 0..count {
@@ -84,7 +84,7 @@ proptest! {
                 let of = random.random_range(0..count);
                 heard[me][of] = busy(random.random_range(0..200));
                 let hears = |of: &usize| (*of < side) == (me < side);
-                let alive: Vec<Report> = (0..count).filter(hears).map(|of| heard[me][of]).collect();
+                let alive: Vec<ReplicaReport> = (0..count).filter(hears).map(|of| heard[me][of]).collect();
                 if random.random_bool(0.7) {
                     let number = update(&mut nodes[me], at(second), &app, &alive);
                     prop_assert!((min..=min + more).contains(&number), "{number}");
@@ -112,7 +112,7 @@ proptest! {
 fn more_replicas_are_started_at_once_and_fewer_run_after_the_cooldown() {
     let (app, mut scaling) = (app(1, 8), Scaling::default());
     let mut number = |second, percents: &[u32]| {
-        let reports: Vec<Report> = percents.iter().map(|percent| busy(*percent)).collect();
+        let reports: Vec<ReplicaReport> = percents.iter().map(|percent| busy(*percent)).collect();
         let number = update(&mut scaling, at(second), &app, &reports);
         (number, scaling.next_update())
     };
@@ -132,7 +132,7 @@ fn more_replicas_are_started_at_once_and_fewer_run_after_the_cooldown() {
 #[test]
 fn a_component_that_nobody_calls_runs_nowhere_until_a_call_waits_for_it() {
     let (app, mut scaling) = (app(0, 8), Scaling::default());
-    let waits = Report { is_running: false, ..busy(1) };
+    let waits = ReplicaReport { is_running: false, ..busy(1) };
     assert_eq!(update(&mut scaling, at(0), &app, &[busy(0), busy(0)]), 0);
     assert_eq!(update(&mut scaling, at(1), &app, &[busy(0), waits]), 1);
     assert_eq!(update(&mut scaling, at(2), &app, &[busy(0), busy(0)]), 1);
@@ -142,7 +142,7 @@ fn a_component_that_nobody_calls_runs_nowhere_until_a_call_waits_for_it() {
 #[test]
 fn a_component_that_fails_to_start_does_not_scale_to_zero() {
     let (app, mut scaling) = (app(0, 8), Scaling::default());
-    let failing = Report { is_failing: true, ..busy(0) };
+    let failing = ReplicaReport { is_failing: true, ..busy(0) };
     assert_eq!(update(&mut scaling, at(0), &app, &[busy(0), failing]), 1);
     assert_eq!(update(&mut scaling, at(100), &app, &[busy(0), failing]), 1);
     assert_eq!(update(&mut scaling, at(101), &app, &[busy(0), busy(0)]), 1);
@@ -153,7 +153,7 @@ fn a_component_that_fails_to_start_does_not_scale_to_zero() {
 fn what_is_declared_anew_runs_once_also_where_nobody_calls_it() {
     let (mut app, mut scaling) = (app(0, 8), Scaling::default());
     let idle = [busy(0), busy(0)];
-    scaling.update(at(0), std::iter::empty(), &[], |_, _| Report::default());
+    scaling.update(at(0), std::iter::empty(), &[], |_, _| ReplicaReport::default());
     assert_eq!(update(&mut scaling, at(1), &app, &idle), 1);
     assert_eq!(update(&mut scaling, at(2), &app, &idle), 1);
     assert_eq!(update(&mut scaling, at(22), &app, &idle), 0);
@@ -166,7 +166,7 @@ fn a_node_that_joins_keeps_what_runs_and_takes_silent_replicas_for_as_busy_as_th
     let (app, mut scaling) = (app(1, 8), Scaling::default());
     assert_eq!(update(&mut scaling, at(0), &app, &[busy(10), busy(10), busy(10), busy(0)]), 3);
     // Of other cells it is only known what runs there.
-    let silent = Report { busy_percent: None, ..busy(1) };
+    let silent = ReplicaReport { busy_percent: None, ..busy(1) };
     let mut scaling = Scaling::default();
     assert_eq!(update(&mut scaling, at(0), &app, &[busy(60), silent, silent, busy(0)]), 3);
     assert_eq!(update(&mut scaling, at(1), &app, &[busy(90), silent, silent, busy(0)]), 4);

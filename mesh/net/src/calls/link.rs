@@ -16,7 +16,7 @@ use wattle_contracts::wire::Side;
 use wattle_mesh_core::mux::{Closed, Limits, Mux};
 
 use super::inbox::Inbox;
-use super::outbox::{Duplex, Outbox};
+use super::outbox::{Duplex, FrameQueue};
 use super::read::{self, Ended};
 use super::signal::Signal;
 use super::source::{End, send_body};
@@ -24,7 +24,7 @@ use crate::body::BodyStream;
 use crate::member_registry::MemberRegistry;
 use crate::metrics::Metrics;
 use crate::relay::Relays;
-use crate::service::{Reply, Service};
+use crate::service::{PeerService, Reply};
 
 /// Number of pending frames that triggers an immediate write, so that the peer can process them
 /// while this node produces more. If all were left to the writer task, the two nodes would take
@@ -37,7 +37,7 @@ pub(crate) struct LinkConfig {
     pub(crate) limits: Limits,
     /// Maximum total size of the arguments of one peer's in-flight calls, in bytes.
     pub(crate) held_bytes: usize,
-    pub(crate) service: Arc<dyn Service>,
+    pub(crate) service: Arc<dyn PeerService>,
     /// Relays calls that are addressed to other nodes.
     pub(crate) relays: Arc<Relays>,
     /// The members.
@@ -96,11 +96,11 @@ impl Drop for InCall {
 }
 
 /// The calls to and from one peer.
-pub(crate) struct Link {
+pub(crate) struct PeerLink {
     pub(super) peer: NodeId,
     mux: Mutex<Mux<OutCall, InCall>>,
     pub(super) stream: Duplex,
-    outbox: Outbox,
+    outbox: FrameQueue,
     /// Notified when the write queue has capacity again.
     pub(super) room: Notify,
     /// Number of calls waiting for capacity.
@@ -111,14 +111,14 @@ pub(crate) struct Link {
     closed: Mutex<Option<String>>,
 }
 
-impl Link {
-    /// Creates a link on a new stream. It is driven by [`Link::run`].
+impl PeerLink {
+    /// Creates a link on a new stream. It is driven by [`PeerLink::run`].
     pub(crate) fn new(peer: NodeId, stream: Stream, config: LinkConfig) -> Arc<Self> {
         Arc::new(Self {
             peer,
             mux: Mutex::new(Mux::new(config.limits)),
             stream: Duplex::new(stream),
-            outbox: Outbox::default(),
+            outbox: FrameQueue::default(),
             room: Notify::new(),
             waiting: AtomicUsize::new(0),
             held: AtomicUsize::new(0),
@@ -227,13 +227,13 @@ impl Link {
 
     /// Reserves a slot among the calls that wait for capacity.
     fn reserve_wait_slot(&self) -> Result<impl Drop, CallError> {
-        struct Place<'a>(&'a AtomicUsize);
-        impl Drop for Place<'_> {
+        struct WaitingGuard<'a>(&'a AtomicUsize);
+        impl Drop for WaitingGuard<'_> {
             fn drop(&mut self) {
                 self.0.fetch_sub(1, Ordering::Relaxed);
             }
         }
-        let place = Place(&self.waiting);
+        let place = WaitingGuard(&self.waiting);
         if self.waiting.fetch_add(1, Ordering::Relaxed) < self.config.limits.calls {
             Ok(place)
         } else {
@@ -329,14 +329,14 @@ impl Link {
     }
 }
 
-impl std::fmt::Debug for Link {
+impl std::fmt::Debug for PeerLink {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Link").field("peer", &self.peer).finish_non_exhaustive()
+        f.debug_struct("PeerLink").field("peer", &self.peer).finish_non_exhaustive()
     }
 }
 
 /// Closes the link on drop, unless it is already closed.
-struct Closing<'a>(&'a Link);
+struct Closing<'a>(&'a PeerLink);
 
 impl Drop for Closing<'_> {
     fn drop(&mut self) {
@@ -346,7 +346,7 @@ impl Drop for Closing<'_> {
 
 /// Cancels the call if it is dropped before the response arrives.
 struct CancelGuard<'a> {
-    link: &'a Link,
+    link: &'a PeerLink,
     call: u64,
     armed: bool,
 }
@@ -366,7 +366,7 @@ fn deadline_error(what: &str) -> CallError {
 }
 
 /// Sends the body of an outgoing call.
-async fn send_request(link: Arc<Link>, call: u64, body: BodyStream, signal: Arc<Signal>) {
+async fn send_request(link: Arc<PeerLink>, call: u64, body: BodyStream, signal: Arc<Signal>) {
     if let End::Failed(error) = send_body(&link, call, Side::Caller, body, &signal).await {
         let handle = link.mux().cancel(call);
         link.flush();
@@ -378,7 +378,7 @@ async fn send_request(link: Arc<Link>, call: u64, body: BodyStream, signal: Arc<
 
 /// The body received from the other side of a call.
 pub(super) struct Arriving {
-    pub(super) link: Arc<Link>,
+    pub(super) link: Arc<PeerLink>,
     pub(super) call: u64,
     /// The side that reads it.
     pub(super) side: Side,

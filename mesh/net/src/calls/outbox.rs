@@ -51,7 +51,7 @@ impl Duplex {
 
 /// Frames that are encoded and not yet written.
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(super) struct FrameQueue {
     writing: Mutex<Writing>,
     /// The writing task.
     waker: AtomicWaker,
@@ -65,7 +65,7 @@ struct Writing {
     due: Vec<Frame>,
 }
 
-impl Outbox {
+impl FrameQueue {
     /// Writes as many pending frames as possible without waiting. `take` supplies them, up to the
     /// given number of bytes.
     pub(super) fn flush(&self, stream: &Duplex, take: impl FnMut(&mut Vec<Frame>, usize)) {

@@ -14,7 +14,7 @@ use wattle_contracts::wire::{Frame, FrameDecoder, FrameHead, Side, WireError};
 use wattle_mesh_core::mux::{Event, Violation};
 
 use super::inbox::Inbox;
-use super::link::{Arriving, FRAMES_PER_WRITE, InCall, Link};
+use super::link::{Arriving, FRAMES_PER_WRITE, InCall, PeerLink};
 use super::serve::{Job, serve};
 use super::signal::Signal;
 use crate::service::Reply;
@@ -48,7 +48,7 @@ impl Ended {
 }
 
 /// Reads until the stream ends.
-pub(super) async fn run(link: &Arc<Link>) -> Ended {
+pub(super) async fn run(link: &Arc<PeerLink>) -> Ended {
     let mut decoder = FrameDecoder::default();
     let mut scratch = vec![0; READ_BYTES];
     let (mut jobs, mut turn) = (Vec::new(), 0);
@@ -89,7 +89,7 @@ fn begin(job: Job) {
 
 /// Processes all complete frames, and adds the new calls among them to `jobs`.
 fn take_all(
-    link: &Arc<Link>,
+    link: &Arc<PeerLink>,
     decoder: &mut FrameDecoder,
     jobs: &mut Vec<Job>,
 ) -> Result<(), Ended> {
@@ -104,7 +104,7 @@ fn take_all(
 }
 
 /// Processes one frame. Returns the job if it is a new call.
-fn take(link: &Arc<Link>, frame: Frame) -> Result<Option<Job>, Violation> {
+fn take(link: &Arc<PeerLink>, frame: Frame) -> Result<Option<Job>, Violation> {
     let mut accepted = None;
     let has_body = matches!(frame.head, FrameHead::Call { streams: true, .. });
     let accept = |_: u64, _: &CallHeader| {
@@ -178,7 +178,7 @@ fn take(link: &Arc<Link>, frame: Frame) -> Result<Option<Job>, Violation> {
 
 /// Accepts a peer's call, if its arguments fit in that peer's memory budget.
 fn admit(
-    link: &Arc<Link>,
+    link: &Arc<PeerLink>,
     call: u64,
     header: CallHeader,
     payload: Bytes,

@@ -11,7 +11,7 @@ use wattle_contracts::wire::Side;
 use wattle_mesh_core::mux::ReplyError;
 
 use super::inbox::Inbox;
-use super::link::{Arriving, Link};
+use super::link::{Arriving, PeerLink};
 use super::signal::{CallOver, Signal};
 use super::source::{End, send_body};
 use crate::body::BodyStream;
@@ -19,7 +19,7 @@ use crate::service::Reply;
 
 /// An accepted incoming call.
 pub(super) struct Job {
-    pub(super) link: Arc<Link>,
+    pub(super) link: Arc<PeerLink>,
     pub(super) call: u64,
     pub(super) header: CallHeader,
     pub(super) payload: Bytes,
@@ -72,7 +72,7 @@ pub(super) async fn serve(job: Job) {
 
 /// Checks that every node on a relayed call's path is a member. This runs before any state is
 /// stored for the call, so that a peer that invents nodes can't displace real ones.
-async fn check_path(link: &Link, relay: &Relay, time_left: Duration) -> Result<(), String> {
+async fn check_path(link: &PeerLink, relay: &Relay, time_left: Duration) -> Result<(), String> {
     if relay.path.len() > Relay::MAX {
         return Err(format!("more than {} nodes", Relay::MAX));
     }
@@ -91,7 +91,7 @@ async fn check_path(link: &Link, relay: &Relay, time_left: Duration) -> Result<(
 /// The pending response. If it is dropped unsent because the handler panicked, it sends an error,
 /// so that the caller does not wait until its deadline.
 struct Answer {
-    link: Arc<Link>,
+    link: Arc<PeerLink>,
     call: u64,
     held: usize,
     outcome: Option<Result<(), ErrorKind>>,

@@ -8,7 +8,7 @@ use wattle_contracts::call::CallError;
 use wattle_contracts::wire::Side;
 use wattle_mesh_core::mux::Sent;
 
-use super::link::Link;
+use super::link::PeerLink;
 use super::signal::{CallOver, Signal};
 use crate::body::BodyStream;
 
@@ -28,7 +28,7 @@ pub(super) enum End {
 
 /// Sends `body` in call `call` as `side`, until one of them ends.
 pub(super) async fn send_body(
-    link: &Arc<Link>,
+    link: &Arc<PeerLink>,
     call: u64,
     side: Side,
     body: BodyStream,
@@ -83,7 +83,7 @@ impl Parts {
 }
 
 async fn send_part(
-    link: &Arc<Link>,
+    link: &Arc<PeerLink>,
     call: u64,
     side: Side,
     mut part: Bytes,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use libp2p::Multiaddr;
 use tokio::sync::{mpsc, watch};
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::redial::Source;
+use wattle_mesh_core::redial::HintSource;
 
 use super::{HostFiles, PeersFile};
 
@@ -18,7 +18,7 @@ const WRITE_DELAY: Duration = Duration::from_millis(200);
 pub(crate) struct Hint {
     pub(crate) node: NodeId,
     pub(crate) addresses: Vec<Multiaddr>,
-    pub(crate) source: Source,
+    pub(crate) source: HintSource,
 }
 
 /// Maintains this node's file, and reports the other nodes' files as hints. Ends with the driver.
@@ -54,7 +54,7 @@ pub(crate) async fn watch_host(
         let Ok((back, others)) = looked.await else { return };
         files = back;
         for (node, addresses) in others {
-            let hint = Hint { node, addresses, source: Source::HostDirectory };
+            let hint = Hint { node, addresses, source: HintSource::HostDirectory };
             if hints.send(hint).await.is_err() {
                 return;
             }

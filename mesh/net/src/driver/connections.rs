@@ -11,7 +11,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::node::Host;
 
-use crate::calls::{Ended as CallsEnded, Link};
+use crate::calls::{Ended as CallsEnded, PeerLink};
 use crate::control::Ended as ControlEnded;
 use crate::member_registry::MemberRegistry;
 use crate::peers::Peer;
@@ -32,7 +32,7 @@ pub(super) struct OpenConnection {
     /// Whether the peer is in this node's cell.
     pub(super) near: bool,
     pub(super) control: Option<mpsc::Sender<Control>>,
-    pub(super) link: Option<Arc<Link>>,
+    pub(super) link: Option<Arc<PeerLink>>,
     pub(super) artifacts: Arc<Semaphore>,
     pub(super) refusals: Arc<Semaphore>,
 }
@@ -55,14 +55,14 @@ pub(super) struct HostState<'a> {
 }
 
 impl HostState<'_> {
-    pub(super) fn link(&self, connection: ConnectionId) -> Option<&Link> {
+    pub(super) fn link(&self, connection: ConnectionId) -> Option<&PeerLink> {
         self.connections.get(&connection)?.link.as_deref()
     }
 }
 
 impl Host<ConnectionId> for HostState<'_> {
     fn is_idle(&self, connection: ConnectionId) -> bool {
-        self.link(connection).is_none_or(Link::is_idle)
+        self.link(connection).is_none_or(PeerLink::is_idle)
     }
 
     fn accepts_calls(&self, connection: ConnectionId) -> bool {
@@ -82,7 +82,7 @@ impl Host<ConnectionId> for HostState<'_> {
     }
 
     fn close_if_idle(&self, connection: ConnectionId) -> bool {
-        self.link(connection).is_none_or(Link::drain_if_idle)
+        self.link(connection).is_none_or(PeerLink::drain_if_idle)
     }
 
     fn is_member(&self, node: NodeId) -> bool {

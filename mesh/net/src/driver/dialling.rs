@@ -7,7 +7,7 @@ use libp2p::swarm::{ConnectionId, DialError};
 use libp2p::{Multiaddr, PeerId};
 use tokio::task::JoinSet;
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::redial::Target;
+use wattle_mesh_core::redial::DialTarget;
 
 use super::Driver;
 use crate::discovery::{JoinTarget, canonical, node_of, peer_id};
@@ -18,7 +18,7 @@ const MAX_RESOLVED: usize = 4;
 /// The resolved addresses of a target.
 #[derive(Debug)]
 pub(super) struct Resolved {
-    target: Target,
+    target: DialTarget,
     addresses: Vec<Multiaddr>,
     /// The expected node, if the target names one.
     node: Option<NodeId>,
@@ -27,7 +27,7 @@ pub(super) struct Resolved {
 /// The pending dials.
 #[derive(Debug, Default)]
 pub(super) struct Dialling {
-    attempts: BTreeMap<ConnectionId, Target>,
+    attempts: BTreeMap<ConnectionId, DialTarget>,
     resolving: JoinSet<Resolved>,
     /// Join addresses that have already been logged as unresponsive.
     silent: BTreeSet<String>,
@@ -35,7 +35,7 @@ pub(super) struct Dialling {
 
 impl Dialling {
     /// Starts resolving a target's addresses, in order to dial it.
-    pub(super) fn resolve(&mut self, target: Target, addresses: Vec<String>) {
+    pub(super) fn resolve(&mut self, target: DialTarget, addresses: Vec<String>) {
         self.resolving.spawn(resolve(target, addresses));
     }
 
@@ -51,21 +51,21 @@ impl Dialling {
     }
 
     /// Ends the attempt that produced this connection and returns its target, if this node dialled.
-    pub(super) fn connected(&mut self, connection: ConnectionId) -> Option<Target> {
+    pub(super) fn connected(&mut self, connection: ConnectionId) -> Option<DialTarget> {
         let target = self.attempts.remove(&connection)?;
-        if let Target::Address(text) = &target {
+        if let DialTarget::Address(text) = &target {
             self.silent.remove(text);
         }
         Some(target)
     }
 
     /// Records a failed attempt. Returns its target, unless another attempt on it is pending.
-    fn failed(&mut self, connection: ConnectionId, error: &DialError) -> Option<Target> {
+    fn failed(&mut self, connection: ConnectionId, error: &DialError) -> Option<DialTarget> {
         let target = self.attempts.remove(&connection)?;
         if self.attempts.values().any(|other| *other == target) {
             return None;
         }
-        if let Target::Address(address) = &target
+        if let DialTarget::Address(address) = &target
             && self.silent.insert(address.clone())
         {
             tracing::warn!(
@@ -81,12 +81,12 @@ impl Dialling {
     /// Ends an attempt on a join address, and returns that address.
     pub(super) fn take_address(&mut self, connection: ConnectionId) -> Option<String> {
         match self.attempts.get(&connection)? {
-            Target::Address(address) => {
+            DialTarget::Address(address) => {
                 let address = address.clone();
                 self.attempts.remove(&connection);
                 Some(address)
             }
-            Target::Node(_) => None,
+            DialTarget::Node(_) => None,
         }
     }
 }
@@ -142,10 +142,10 @@ impl Driver {
         }
     }
 
-    fn give_up(&mut self, target: &Target) {
+    fn give_up(&mut self, target: &DialTarget) {
         let now = self.now();
         self.machine.handle_dial_failed(now, target, &mut self.rng);
-        if let Target::Node(node) = target {
+        if let DialTarget::Node(node) = target {
             self.peers.set_dialling(*node, false);
         }
     }
@@ -170,14 +170,14 @@ fn to_node(peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
         .build()
 }
 
-async fn resolve(target: Target, mut texts: Vec<String>) -> Resolved {
+async fn resolve(target: DialTarget, mut texts: Vec<String>) -> Resolved {
     let mut node = match &target {
-        Target::Node(node) => {
+        DialTarget::Node(node) => {
             // Addresses reported by other nodes are untrusted.
             texts.retain(|text| !parse(std::slice::from_ref(text)).is_empty());
             Some(*node)
         }
-        Target::Address(_) => None,
+        DialTarget::Address(_) => None,
     };
     let mut addresses = Vec::new();
     for text in texts {

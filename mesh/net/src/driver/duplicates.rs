@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use libp2p::swarm::{ConnectionId, DialError, ListenError};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::membership::duplicates::REMEDY;
-use wattle_mesh_core::membership::own_key::{Answered, OwnKey};
-use wattle_mesh_core::redial::Target;
+use wattle_mesh_core::membership::own_key::{OwnKey, OwnKeyHolder};
+use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
 use super::Driver;
@@ -66,16 +66,16 @@ impl Driver {
 
     pub(super) fn update_duplicates(&mut self, now: Time) {
         for answered in self.duplicates.own_key.tick(now) {
-            let (Answered::Itself(address) | Answered::Another(address)) = &answered;
-            let target = Target::Address(address.clone());
+            let (OwnKeyHolder::Itself(address) | OwnKeyHolder::Another(address)) = &answered;
+            let target = DialTarget::Address(address.clone());
             // A name may resolve to several machines, and another of them has also responded.
             if !self.machine.addresses().is_dialling(&target) {
                 continue;
             }
             match &answered {
-                Answered::Itself(address) => self.machine.handle_own_address(now, address),
+                OwnKeyHolder::Itself(address) => self.machine.handle_own_address(now, address),
                 // Keep retrying: the other node is expected to get its own key.
-                Answered::Another(_) => {
+                OwnKeyHolder::Another(_) => {
                     self.machine.handle_dial_failed(now, &target, &mut self.rng);
                 }
             }

@@ -9,14 +9,14 @@ use tokio::sync::{Semaphore, mpsc};
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::node::Dialled;
-use wattle_mesh_core::redial::{Source, Target};
+use wattle_mesh_core::redial::{DialTarget, HintSource};
 
 use super::Driver;
 use super::connections::{HostState, OpenConnection, StreamEnd};
 use super::dialling::{admitted, texts};
 use crate::artifact;
 use crate::behaviour::BehaviourEvent;
-use crate::calls::Link;
+use crate::calls::PeerLink;
 use crate::control;
 use crate::discovery::for_others;
 use crate::streams::{self, Kind};
@@ -95,15 +95,15 @@ impl Driver {
                     }
                     let addresses = info.listen_addrs.into_iter().take(MAX_IDENTIFIED);
                     let addresses = texts(&for_others(addresses.collect()));
-                    self.machine.add_hint(now, Target::Node(node), addresses, Source::Told);
+                    self.machine.add_hint(now, DialTarget::Node(node), addresses, HintSource::Told);
                 }
             }
             BehaviourEvent::Mdns(mdns::Event::Discovered(found))
             | BehaviourEvent::MdnsIpv6(mdns::Event::Discovered(found)) => {
                 for (peer, address) in found {
                     if let Some(node) = admitted(&peer) {
-                        let target = Target::Node(node);
-                        self.machine.add_hint(now, target, texts([&address]), Source::Mdns);
+                        let target = DialTarget::Node(node);
+                        self.machine.add_hint(now, target, texts([&address]), HintSource::Mdns);
                     }
                 }
                 self.machine.dial_due(now, &mut self.rng);
@@ -183,7 +183,7 @@ impl Driver {
                 });
             }
             Kind::Calls if connection.link.is_none() => {
-                let link = Link::new(node, stream, self.link_config.clone());
+                let link = PeerLink::new(node, stream, self.link_config.clone());
                 connection.link = Some(link.clone());
                 self.streams.spawn(async move { StreamEnd::Calls(id, link.run().await) });
             }

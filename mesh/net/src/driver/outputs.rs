@@ -8,10 +8,10 @@ use tokio::sync::oneshot;
 use wattle_contracts::control::{Control, PeerHint};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{RecordBody, RecordKey, Summary};
-use wattle_mesh_core::cells::Plan;
-use wattle_mesh_core::membership::Change;
+use wattle_mesh_core::cells::CellPlan;
+use wattle_mesh_core::membership::MembershipChange;
 use wattle_mesh_core::node::Output;
-use wattle_mesh_core::redial::{Dial, Target};
+use wattle_mesh_core::redial::{Dial, DialTarget};
 
 use super::Driver;
 use super::dialling::parse;
@@ -35,7 +35,7 @@ impl Driver {
                 self.peers.tell(to, without_loopback(message));
             }
             Output::Dial(Dial { target, addresses }) => {
-                if let Target::Node(node) = target {
+                if let DialTarget::Node(node) = target {
                     self.peers.set_dialling(node, true);
                 }
                 self.dialling.resolve(target, addresses);
@@ -103,13 +103,13 @@ impl Driver {
         self.peers.set_far(&far, &self.machine.cell_plan().remote_peers);
     }
 
-    fn log_change(&self, change: &Change) {
+    fn log_change(&self, change: &MembershipChange) {
         match change {
-            Change::NodeStatus { node, from, to } => {
+            MembershipChange::NodeStatus { node, from, to } => {
                 let from = from.map_or("unknown", |status| status.name());
                 tracing::info!(%node, from, to = to.name(), "a node's status changed");
             }
-            Change::StatementRefused { named, why } => {
+            MembershipChange::StatementRefused { named, why } => {
                 self.metrics.facts_refused.one();
                 tracing::debug!(node = %named, why, "a statement was refused");
             }
@@ -123,7 +123,7 @@ impl Driver {
             return;
         }
         let (before, cell) = (&self.logged_plan, self.cell_directory.own());
-        let is_bridge = |plan: &Plan| plan.bridges.contains(&self.node);
+        let is_bridge = |plan: &CellPlan| plan.bridges.contains(&self.node);
         match (is_bridge(before), is_bridge(plan)) {
             (false, true) => {
                 self.metrics.ambassador_terms.one();

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_contracts::trust::NodeCertificate;
-use wattle_mesh_core::renewal::{Member, Renewals};
+use wattle_mesh_core::renewal::{ExpiringMember, Renewals};
 use wattle_mesh_core::time::Time;
 
 use super::Driver;
@@ -57,10 +57,10 @@ impl Driver {
         let alive: BTreeSet<NodeId> = alive().collect();
         let belongs = |node: NodeId| {
             let certificate = self.registry.certificate(node)?;
-            let member = Member { node, validity: certificate.validity()? };
+            let member = ExpiringMember { node, validity: certificate.validity()? };
             rights.belongs(node, &certificate, wall, 0).ok().map(|()| member)
         };
-        let members: Vec<Member> = alive.into_iter().filter_map(belongs).collect();
+        let members: Vec<ExpiringMember> = alive.into_iter().filter_map(belongs).collect();
         let due = self.renewing.renewals.due(wall, &delegation.body, &renewers, members);
         for node in due {
             let Some(certificate) = self.registry.certificate(node) else { continue };

@@ -11,10 +11,10 @@ use rand::rngs::SmallRng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::cells::Plan;
+use wattle_mesh_core::cells::CellPlan;
 use wattle_mesh_core::mux;
-use wattle_mesh_core::node::{Config as NodeConfig, Node};
-use wattle_mesh_core::redial::{Source, Target};
+use wattle_mesh_core::node::{Config as NodeConfig, MeshNode};
+use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::time::Time;
 
 use super::clocks::Clocks;
@@ -42,7 +42,7 @@ use crate::peers::Peers;
 use crate::records;
 use crate::refusals::Refusals;
 use crate::relay::Relays;
-use crate::service::{RecordStore, Service};
+use crate::service::{PeerService, RecordStore};
 use crate::statement::AboutStatement;
 use crate::transport;
 use crate::view::View;
@@ -63,7 +63,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn start(
     config: MeshConfig,
     store: Arc<dyn RecordStore>,
-    service: Arc<dyn Service>,
+    service: Arc<dyn PeerService>,
 ) -> Result<Inner, MeshError> {
     let (node, mesh) = (config.node(), config.mesh());
     // Don't check the dates: a node with a wrong clock or an expired certificate still serves its apps.
@@ -117,7 +117,7 @@ pub(crate) async fn start(
         known.iter().map(|(node, addresses)| (*node, texts(addresses))).collect();
     let mut driver = Driver {
         node,
-        machine: Node::new(machine, Time::ZERO, &known),
+        machine: MeshNode::new(machine, Time::ZERO, &known),
         swarm: swarm(&config, &cell_directory, &registry, &refusals, &metrics)?,
         started: Instant::now(),
         rng: SmallRng::from_os_rng(),
@@ -141,7 +141,7 @@ pub(crate) async fn start(
         view: watch::channel(Arc::new(View::default())).0,
         is_view_stale: true,
         shown: Shown::default(),
-        logged_plan: Plan::default(),
+        logged_plan: CellPlan::default(),
         remember: watch::channel(Vec::new()).0,
         leaving: false,
         ticked: Time::ZERO,
@@ -269,7 +269,7 @@ fn swarm(
 
 fn link_config(
     config: &MeshConfig,
-    service: &Arc<dyn Service>,
+    service: &Arc<dyn PeerService>,
     relays: &Arc<Relays>,
     registry: &Arc<MemberRegistry>,
     metrics: &Arc<Metrics>,
@@ -325,7 +325,12 @@ impl Driver {
     fn first_hints(&mut self) {
         let now = self.now();
         for target in &self.config.join {
-            self.machine.add_hint(now, Target::Address(target.to_string()), [], Source::Flag);
+            self.machine.add_hint(
+                now,
+                DialTarget::Address(target.to_string()),
+                [],
+                HintSource::Flag,
+            );
         }
     }
 }

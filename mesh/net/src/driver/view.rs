@@ -10,8 +10,8 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::VERSION;
 use wattle_mesh_core::cells::{Config as CellConfig, ranked};
 use wattle_mesh_core::names;
-use wattle_mesh_core::node::Node;
-use wattle_mesh_core::redial::{Source, Target};
+use wattle_mesh_core::node::MeshNode;
+use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::versions::Versions;
 
@@ -32,7 +32,7 @@ pub(super) struct Shown {
 
 impl Shown {
     /// Whether the last view is outdated.
-    pub(super) fn is_outdated(&self, now: Time, machine: &Node<ConnectionId>) -> bool {
+    pub(super) fn is_outdated(&self, now: Time, machine: &MeshNode<ConnectionId>) -> bool {
         !self.one_way.iter().all(|node| machine.membership().is_one_way(now, *node))
     }
 
@@ -115,7 +115,7 @@ impl Driver {
             reads: VERSION,
             found_by: match (is_self, known) {
                 (true, _) => FoundBy::Itself,
-                (false, Some(_)) => found_by(machine.addresses().found_by(&Target::Node(id))),
+                (false, Some(_)) => found_by(machine.addresses().found_by(&DialTarget::Node(id))),
                 (false, None) => FoundBy::Summary,
             },
             rtt: machine.round_trip(id),
@@ -160,13 +160,13 @@ impl Driver {
     }
 }
 
-fn found_by(source: Option<Source>) -> FoundBy {
+fn found_by(source: Option<HintSource>) -> FoundBy {
     match source {
-        Some(Source::Flag) => FoundBy::Join,
-        Some(Source::HostDirectory) => FoundBy::HostDirectory,
-        Some(Source::Mdns) => FoundBy::Mdns,
-        Some(Source::InboundHandshake) => FoundBy::InboundHandshake,
-        Some(Source::Remembered) => FoundBy::Remembered,
+        Some(HintSource::Flag) => FoundBy::Join,
+        Some(HintSource::HostDirectory) => FoundBy::HostDirectory,
+        Some(HintSource::Mdns) => FoundBy::Mdns,
+        Some(HintSource::InboundHandshake) => FoundBy::InboundHandshake,
+        Some(HintSource::Remembered) => FoundBy::Remembered,
         _ => FoundBy::Peer,
     }
 }

@@ -26,7 +26,7 @@ pub struct GossipChanges {
 
 /// Tracks the state that has already been read.
 #[derive(Debug, Default)]
-pub struct Reader {
+pub struct GossipReader {
     seen: HashMap<ChitchatId, Seen>,
     live: BTreeSet<NodeId>,
     dead: BTreeSet<NodeId>,
@@ -41,7 +41,7 @@ struct Seen {
     node: Option<NodeId>,
 }
 
-impl Reader {
+impl GossipReader {
     /// The node of a chitchat id.
     pub fn node(&self, id: &ChitchatId) -> Option<NodeId> {
         self.seen.get(id).map_or_else(|| node_of(id), |seen| seen.node)

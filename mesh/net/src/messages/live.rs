@@ -13,7 +13,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{MessageOrigin, Reach as _, is_within_share};
 
 use super::counts::one_more;
-use super::{MAX_LIVE_MESSAGES, Message, Messenger, PublishError, check_size};
+use super::{DeliveredMessage, MAX_LIVE_MESSAGES, MeshPublishError, Messenger, check_size};
 
 /// The function name of calls that carry live messages.
 pub(super) const FUNCTION: &str = "handle-live";
@@ -65,7 +65,7 @@ impl Drop for LiveSlot {
 impl Messenger {
     /// Sends a message to one node of each group that subscribes to its subject. Returns once it is
     /// in flight. The outcome is not reported.
-    pub fn publish_live(&self, subject: &Subject, body: Vec<u8>) -> Result<(), PublishError> {
+    pub fn publish_live(&self, subject: &Subject, body: Vec<u8>) -> Result<(), MeshPublishError> {
         self.pass_live(&MessageOrigin::Mesh, subject, body, TraceContext::default()).map(drop)
     }
 
@@ -77,7 +77,7 @@ impl Messenger {
         subject: &Subject,
         body: Vec<u8>,
         trace: TraceContext,
-    ) -> Result<usize, PublishError> {
+    ) -> Result<usize, MeshPublishError> {
         check_size(&body)?;
         let reach = self.reach();
         let groups = reach.subscriptions.recipients(origin, subject);
@@ -85,7 +85,7 @@ impl Messenger {
         // A group that is too slow misses the message; the others still get it.
         if !slots.is_empty() && slots.iter().all(Option::is_none) {
             one_more(&self.inner.counters.refused_full);
-            return Err(PublishError::Busy);
+            return Err(MeshPublishError::Busy);
         }
         one_more(&self.inner.counters.live_published);
         let mut passed = 0;
@@ -193,7 +193,7 @@ impl Messenger {
         if self.inner.deliveries.is_stopping() {
             return Err(CallError::new(ErrorKind::Unreachable, "this node is shutting down"));
         }
-        self.inner.handler.handle(target, Message { subject, body, id: None, trace }).await
+        self.inner.handler.handle(target, DeliveredMessage { subject, body, id: None, trace }).await
     }
 }
 

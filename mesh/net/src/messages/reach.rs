@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::message::Group;
-use wattle_mesh_core::outbox::{Candidate, Reach, Subscriptions, by_preference};
+use wattle_mesh_core::outbox::{DeliveryCandidate, Reach, Subscriptions, by_preference};
 
 use super::{MessageHandler, Messenger};
 use crate::Mesh;
@@ -42,7 +42,7 @@ impl Reach for ReachNow {
         let Some(component) = self.subscriptions.component(group) else { return Vec::new() };
         let own = self.handler.runs(component).then_some(self.me);
         let others = self.view.nodes.values().filter(|node| !node.is_self);
-        let others = others.map(|node| Candidate {
+        let others = others.map(|node| DeliveryCandidate {
             node: node.id,
             is_reachable: node.is_reachable(),
             runs_handler: node.runs.components.contains_key(component),

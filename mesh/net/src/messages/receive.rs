@@ -15,7 +15,7 @@ use wattle_mesh_core::outbox::{
 };
 
 use super::counts::one_more;
-use super::{Message, Messenger};
+use super::{DeliveredMessage, Messenger};
 use crate::StoreError;
 
 /// Set when the caller has gone away.
@@ -141,7 +141,7 @@ impl Messenger {
                 Next::End => break,
             };
             let message =
-                Message { subject: handling.subject().clone(), body, id: Some(id), trace };
+                DeliveredMessage { subject: handling.subject().clone(), body, id: Some(id), trace };
             if let Err(error) = self.inner.handler.handle(component, message).await {
                 if handling.not_handled(&error) {
                     one_more(&self.inner.counters.failed);

@@ -9,8 +9,8 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, Receipt};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    Action, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL, Outcome,
-    Refused, Sending, Settled,
+    Action, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL, Refused,
+    SendOutcome, Sending, Settled,
 };
 
 use super::Messenger;
@@ -109,7 +109,7 @@ impl Messenger {
         self.inner.wake.notify_one();
     }
 
-    async fn send(&self, sending: &Sending) -> Outcome {
+    async fn send(&self, sending: &Sending) -> SendOutcome {
         let Some(component) = self.subscriptions().component(&sending.group).cloned() else {
             // The subscription was removed meanwhile. The messages were not sent, and stay queued.
             return Refused::Unsubscribed.into();
@@ -119,13 +119,13 @@ impl Messenger {
             Ok(messages) => messages,
             Err(why) => {
                 let stopped = Some(DeliveryStop::Failed(why));
-                return Outcome::Answered(DeliveryReply { handled: 0, stopped });
+                return SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
             }
         };
         let delivery = sending.delivery(self.me(), self.inner.mesh.first(self.me()), messages);
         let to = self.inner.mesh.present(sending.node);
         if to == self.me() {
-            return Outcome::Answered(self.receive(component, delivery, trace).await);
+            return SendOutcome::Answered(self.receive(component, delivery, trace).await);
         }
         self.send_away(to, &component, delivery, trace).await
     }
@@ -136,7 +136,7 @@ impl Messenger {
         component: &ComponentId,
         mut delivery: Delivery,
         trace: TraceContext,
-    ) -> Outcome {
+    ) -> SendOutcome {
         let header = self.header(component, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, trace);
         let mesh = &self.inner.mesh;
         // A direct connection authenticates the sender, so only relayed deliveries are signed.
@@ -149,14 +149,14 @@ impl Messenger {
             wire::encode(&delivery).map(Bytes::from)
         };
         let answer = mesh.call_made(to, header, payload, None).await;
-        let lost = |why: &dyn Display| Outcome::Lost(format!("{}: {why}", to.short()));
+        let lost = |why: &dyn Display| SendOutcome::Lost(format!("{}: {why}", to.short()));
         let receipt = match answer {
             Ok(reply) => wire::decode::<Receipt>(&reply.payload),
             Err(error) => return lost(&error),
         };
         match receipt {
             Ok(receipt) if signed.is_none_or(|of| receipt.is_signed_by(to, &of)) => {
-                Outcome::Answered(receipt.reply)
+                SendOutcome::Answered(receipt.reply)
             }
             Ok(_) => {
                 self.count_forged(to, "a receipt");

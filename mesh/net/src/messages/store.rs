@@ -98,7 +98,7 @@ pub trait MessageStore: Send + Sync + 'static {
 
 /// A message as it is delivered to a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Message {
+pub struct DeliveredMessage {
     /// The subject.
     pub subject: Subject,
     /// The payload.
@@ -120,6 +120,6 @@ pub trait MessageHandler: Send + Sync + 'static {
     fn handle<'a>(
         &'a self,
         component: &'a ComponentId,
-        message: Message,
+        message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>>;
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use wattle_contracts::id::AppName;
 use wattle_contracts::record::{Record, RecordKey};
-use wattle_mesh_core::app_versions::Versions;
+use wattle_mesh_core::app_versions::VersionHistory;
 
 /// Length of the log of changed keys.
 const REMEMBERED_CHANGES: usize = 256;
 
 /// Every record that a node holds, the newest of each key.
 #[derive(Debug, Clone, Default)]
-pub struct Records {
+pub struct RecordSnapshot {
     pub(super) by_key: BTreeMap<RecordKey, Arc<Record>>,
     pub(super) lost: BTreeMap<RecordKey, Vec<Arc<Record>>>,
     pub(super) held_back: Vec<Arc<Record>>,
@@ -21,7 +21,7 @@ pub struct Records {
     changed: VecDeque<RecordKey>,
 }
 
-impl Records {
+impl RecordSnapshot {
     /// A full snapshot that replaces this one. Its change log is empty, so readers read all records again.
     pub(super) fn replaced(
         &self,
@@ -45,7 +45,7 @@ impl Records {
         self.changes
     }
 
-    /// The keys that have changed since [`Records::changes`] returned `then`. `None` if that is too long ago.
+    /// The keys that have changed since [`RecordSnapshot::changes`] returned `then`. `None` if that is too long ago.
     pub fn changed_since(&self, then: u64) -> Option<impl Iterator<Item = &RecordKey>> {
         let since = usize::try_from(self.changes.checked_sub(then)?).ok()?;
         Some(self.changed.range(self.changed.len().checked_sub(since)?..))
@@ -61,7 +61,7 @@ impl Records {
         self.by_key.values().map(Arc::as_ref)
     }
 
-    /// Like [`Records::iter`], but yields shared pointers.
+    /// Like [`RecordSnapshot::iter`], but yields shared pointers.
     pub(crate) fn shared(&self) -> impl Iterator<Item = &Arc<Record>> {
         self.by_key.values()
     }
@@ -72,8 +72,8 @@ impl Records {
     }
 
     /// The current and earlier versions of `app`.
-    pub fn versions(&self, app: &AppName) -> Versions {
-        Versions::read(app, |key| self.get(key), self.lost(&RecordKey::App(app.clone())))
+    pub fn versions(&self, app: &AppName) -> VersionHistory {
+        VersionHistory::read(app, |key| self.get(key), self.lost(&RecordKey::App(app.clone())))
     }
 
     /// Records with a future timestamp, which are not applied until this node's clock reaches it.
@@ -99,10 +99,10 @@ mod tests {
     #[test]
     fn what_has_changed_is_known_for_a_while_and_never_in_part() {
         let key = |number: usize| RecordKey::App(format!("app-{number}").parse().unwrap());
-        let since = |records: &Records, then| {
+        let since = |records: &RecordSnapshot, then| {
             records.changed_since(then).map(|keys| keys.cloned().collect::<Vec<_>>())
         };
-        let mut records = Records::default();
+        let mut records = RecordSnapshot::default();
         (0..REMEMBERED_CHANGES + 2).for_each(|number| records.note_change(key(number)));
         let now = records.changes();
         assert_eq!(since(&records, now), Some(Vec::new()));

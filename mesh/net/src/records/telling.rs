@@ -3,7 +3,7 @@
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{Record, RecordKey, Right};
-use wattle_mesh_core::records::Refusal;
+use wattle_mesh_core::records::RecordRefusal;
 
 use super::{Driver, MAX_WARNINGS, WARNING_PERIOD};
 
@@ -40,9 +40,9 @@ impl Driver {
     }
 
     /// Counts a refused record, and logs it subject to a rate limit.
-    pub(super) fn report(&mut self, from: Option<NodeId>, reason: &Refusal) {
+    pub(super) fn report(&mut self, from: Option<NodeId>, reason: &RecordRefusal) {
         self.metrics.records_refused.one();
-        if matches!(reason, Refusal::TooFarAhead { .. }) {
+        if matches!(reason, RecordRefusal::TooFarAhead { .. }) {
             self.metrics.records_held_back.one();
         }
         self.audit.note(AuditEvent::RecordRefused { from, why: reason.to_string() });

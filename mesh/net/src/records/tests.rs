@@ -10,7 +10,7 @@ use wattle_mesh_core::replicator::{DISK_RETRY_DELAY, MAX_POSTPONED_PUTS};
 
 use super::*;
 use crate::audit::NoAudit;
-use crate::service::Loaded;
+use crate::service::LoadedRecords;
 
 /// Counts how often it is read.
 #[derive(Default)]
@@ -21,12 +21,12 @@ struct Disk {
 }
 
 impl RecordStore for Disk {
-    fn load(&self) -> Result<Loaded, StoreError> {
+    fn load(&self) -> Result<LoadedRecords, StoreError> {
         self.loads.fetch_add(1, Ordering::Relaxed);
         if self.is_unreadable.load(Ordering::Relaxed) {
             Err(StoreError("input/output error".into()))
         } else {
-            Ok(Loaded::default())
+            Ok(LoadedRecords::default())
         }
     }
 

@@ -7,7 +7,7 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::control::{Control, ElementId, RecordMessage};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::record::{App, Hlc, HttpRoute, Record, RecordBody, RecordKey};
-use wattle_mesh_net::{Audit, Mesh, WallClock};
+use wattle_mesh_net::{AuditSink, Mesh, WallClock};
 
 use crate::common::raw::{self, Raw};
 use crate::common::*;
@@ -18,7 +18,7 @@ const CONTROL: &str = "/wattle/control/1";
 #[derive(Debug, Default)]
 struct Written(Mutex<Vec<AuditEvent>>);
 
-impl Audit for Written {
+impl AuditSink for Written {
     fn note(&self, event: AuditEvent) {
         self.0.lock().unwrap().push(event);
     }

@@ -12,11 +12,11 @@ use super::Client;
 /// The part of `/v1/nodes` that every release has.
 #[derive(Deserialize)]
 struct Nodes {
-    nodes: Vec<Node>,
+    nodes: Vec<NodeVersion>,
 }
 
 #[derive(Deserialize)]
-struct Node {
+struct NodeVersion {
     #[serde(rename = "self")]
     is_self: bool,
     version: String,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName, NodeId, PublisherKey};
 use wattle_contracts::record::HttpRoute;
 
-use crate::{CallStats, Names, TimerOutcome, UpdateState};
+use crate::{CallStatsView, Names, TimerOutcome, UpdateState};
 
 /// The declared apps.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -148,7 +148,7 @@ pub struct ComponentInfo {
     /// The call counters of each node that reported them: from the API, only the responding one. The last failure
     /// is only for those who may call it.
     #[serde(default)]
-    pub calls: BTreeMap<NodeId, CallStats>,
+    pub calls: BTreeMap<NodeId, CallStatsView>,
 }
 
 impl ComponentInfo {

@@ -5,7 +5,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 
 /// The call counters of a component on one node, since its current declaration was started there.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CallStats {
+pub struct CallStatsView {
     /// The number of calls.
     pub calls: u64,
     /// The number of failed calls, including HTTP responses with a 5xx status.
@@ -33,7 +33,7 @@ pub struct ComponentCalls {
     pub component: ComponentId,
     /// Its call counters.
     #[serde(flatten)]
-    pub stats: CallStats,
+    pub stats: CallStatsView,
 }
 
 /// The calls from a node to one peer, since the node started.

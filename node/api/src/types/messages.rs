@@ -6,7 +6,7 @@ use wattle_contracts::message::Group;
 
 /// A message to be published.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct PublishRequest {
+pub struct PublishMessageRequest {
     /// The subject to publish on.
     pub subject: String,
     /// In base64 (RFC 4648, section 4).
@@ -17,7 +17,7 @@ pub struct PublishRequest {
 
 /// The response to `POST /v1/messages`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct PublishReply {
+pub struct PublishMessageReply {
     /// The name of a durable message, which is on disk.
     pub id: Option<String>,
 }

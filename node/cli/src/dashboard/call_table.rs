@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_node_api::{CallStats, PeerCallCount};
+use wattle_node_api::{CallStatsView, PeerCallCount};
 
 use super::source::CallReport;
 
@@ -16,7 +16,7 @@ const SHORTEST_INTERVAL: Duration = Duration::from_millis(500);
 /// The calls between nodes, and of components.
 #[derive(Default)]
 pub(super) struct CallTable {
-    components: BTreeMap<ComponentId, BTreeMap<NodeId, CallStats>>,
+    components: BTreeMap<ComponentId, BTreeMap<NodeId, CallStatsView>>,
     peers: BTreeMap<NodeId, BTreeMap<NodeId, Traffic>>,
 }
 
@@ -65,7 +65,7 @@ impl CallTable {
     }
 
     /// The call counters of a component on each node that has reported them.
-    pub(super) fn of(&self, component: &ComponentId) -> Option<&BTreeMap<NodeId, CallStats>> {
+    pub(super) fn of(&self, component: &ComponentId) -> Option<&BTreeMap<NodeId, CallStatsView>> {
         self.components.get(component)
     }
 

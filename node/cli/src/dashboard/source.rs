@@ -7,7 +7,7 @@ use futures::stream::BoxStream;
 use http::StatusCode;
 use serde_json::Value;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
-use wattle_node_api::{AppsReply, CallStats, NodesReply, PeerCalls};
+use wattle_node_api::{AppsReply, CallStatsView, NodesReply, PeerCalls};
 
 /// The mesh and its apps, as one node sees them.
 pub(crate) struct MeshState {
@@ -23,7 +23,7 @@ pub(crate) struct MeshState {
 #[derive(Default)]
 pub(crate) struct CallReport {
     /// The counters of each component, on each node that runs it.
-    pub(crate) components: BTreeMap<ComponentId, BTreeMap<NodeId, CallStats>>,
+    pub(crate) components: BTreeMap<ComponentId, BTreeMap<NodeId, CallStatsView>>,
     /// The counters of each node's calls to its peers.
     pub(crate) peers: BTreeMap<NodeId, Vec<PeerCalls>>,
 }

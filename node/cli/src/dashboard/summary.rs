@@ -268,7 +268,7 @@ impl<'a> AppSummary<'a> {
 impl<'a> ComponentSummary<'a> {
     fn new(component: &'a ComponentInfo, calls: &'a CallTable) -> Self {
         let reported = calls.of(&component.id).unwrap_or(&component.calls);
-        let sum = |count: fn(&wattle_node_api::CallStats) -> u64| {
+        let sum = |count: fn(&wattle_node_api::CallStatsView) -> u64| {
             (!reported.is_empty()).then(|| reported.values().map(count).sum())
         };
         let failures = reported.iter().filter_map(|(node, stats)| {

@@ -16,21 +16,21 @@ pub(crate) struct Plan {
     /// Whether no app of this name is declared.
     pub(crate) is_new: bool,
     /// The parts that change: `component web`, `link web -> carts (wasi:keyvalue)`, `route /`.
-    pub(crate) changes: Vec<Change>,
+    pub(crate) changes: Vec<PlannedChange>,
 }
 
 /// A part of an app that would be added, removed or changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Change {
+pub(crate) struct PlannedChange {
     pub(crate) part: String,
-    pub(crate) kind: Kind,
+    pub(crate) kind: ChangeKind,
     /// Its settings that are new or changed, under their names in the manifest.
-    pub(crate) settings: Vec<Setting>,
+    pub(crate) settings: Vec<SettingChange>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Kind {
+pub(crate) enum ChangeKind {
     Added,
     Changed,
     Removed,
@@ -38,7 +38,7 @@ pub(crate) enum Kind {
 
 /// A value before and after; `None` if it is not set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Setting {
+pub(crate) struct SettingChange {
     pub(crate) name: String,
     pub(crate) before: Option<String>,
     pub(crate) after: Option<String>,
@@ -75,31 +75,31 @@ impl Plan {
     pub(crate) fn is_harmless(&self) -> bool {
         self.is_new
             || self.changes.iter().all(|change| match change.kind {
-                Kind::Added => true,
-                Kind::Changed => change.settings.iter().all(|setting| setting.name == CODE),
-                Kind::Removed => false,
+                ChangeKind::Added => true,
+                ChangeKind::Changed => change.settings.iter().all(|setting| setting.name == CODE),
+                ChangeKind::Removed => false,
             })
     }
 }
 
-fn changes(before: &Parts, after: &Parts) -> Vec<Change> {
+fn changes(before: &Parts, after: &Parts) -> Vec<PlannedChange> {
     let parts: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let changes = parts.into_iter().filter_map(|part| {
         let (old, new) = (before.get(part), after.get(part));
         let kind = match (old, new) {
-            (None, _) => Kind::Added,
-            (_, None) => Kind::Removed,
-            _ => Kind::Changed,
+            (None, _) => ChangeKind::Added,
+            (_, None) => ChangeKind::Removed,
+            _ => ChangeKind::Changed,
         };
         let value = |of: Option<&BTreeMap<String, String>>, name: &str| of?.get(name).cloned();
         let names: BTreeSet<&String> =
             [old, new].into_iter().flatten().flat_map(BTreeMap::keys).collect();
         let settings = names.into_iter().filter_map(|name| {
             let (before, after) = (value(old, name), value(new, name));
-            (before != after).then(|| Setting { name: name.clone(), before, after })
+            (before != after).then(|| SettingChange { name: name.clone(), before, after })
         });
-        let settings: Vec<Setting> = settings.collect();
-        (kind != Kind::Changed || !settings.is_empty()).then(|| Change {
+        let settings: Vec<SettingChange> = settings.collect();
+        (kind != ChangeKind::Changed || !settings.is_empty()).then(|| PlannedChange {
             part: part.clone(),
             kind,
             settings,
@@ -148,15 +148,15 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
 
 impl std::fmt::Display for Plan {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for Change { part, kind, settings } in &self.changes {
+        for PlannedChange { part, kind, settings } in &self.changes {
             let sign = match kind {
-                Kind::Added => '+',
-                Kind::Changed => '~',
-                Kind::Removed => '-',
+                ChangeKind::Added => '+',
+                ChangeKind::Changed => '~',
+                ChangeKind::Removed => '-',
             };
             writeln!(f, "  {sign} {part}")?;
             // A removed part is shown by its name alone.
-            for setting in settings.iter().filter(|_| *kind != Kind::Removed) {
+            for setting in settings.iter().filter(|_| *kind != ChangeKind::Removed) {
                 writeln!(f, "      {setting}")?;
             }
         }
@@ -164,7 +164,7 @@ impl std::fmt::Display for Plan {
     }
 }
 
-impl std::fmt::Display for Setting {
+impl std::fmt::Display for SettingChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { name, before, after } = self;
         match (before, after) {
@@ -282,10 +282,10 @@ mod tests {
         assert_eq!(
             parts,
             [
-                (Kind::Added, "component web"),
-                (Kind::Added, "link web -> carts (wasi:keyvalue)"),
-                (Kind::Added, "provider carts"),
-                (Kind::Added, "route /"),
+                (ChangeKind::Added, "component web"),
+                (ChangeKind::Added, "link web -> carts (wasi:keyvalue)"),
+                (ChangeKind::Added, "provider carts"),
+                (ChangeKind::Added, "route /"),
             ]
         );
     }

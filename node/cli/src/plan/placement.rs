@@ -9,7 +9,7 @@ use wattle_contracts::record::App;
 use wattle_mesh_core::placement::{Candidate, Placement, choose_home, place_replicas};
 use wattle_mesh_core::routing::carries;
 
-use crate::deploy::{Kind, Plan};
+use crate::deploy::{ChangeKind, Plan};
 use crate::output::labels;
 
 /// One node's action on a component or a store.
@@ -91,7 +91,8 @@ pub(super) fn steps(
 pub(super) fn changed_settings(plan: &Plan, component: &LocalName) -> Vec<String> {
     let part = format!("component {component}");
     let changes = plan.changes.iter();
-    let changed = changes.filter(|change| change.kind == Kind::Changed && change.part == part);
+    let changed =
+        changes.filter(|change| change.kind == ChangeKind::Changed && change.part == part);
     changed.flat_map(|change| &change.settings).map(|setting| setting.name.clone()).collect()
 }
 

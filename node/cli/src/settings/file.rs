@@ -10,7 +10,7 @@ use toml_edit::{Document, Item, Value};
 use wattle_contracts::manifest::{MAX_TEXT_FILE, Text, as_toml, decode};
 use wattle_node_local::input::read_file;
 
-use super::{Kind, OFF, Said, Setting};
+use super::{Arity, OFF, Said, SettingSpec};
 
 /// The settings of a file, with the position of each value.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct SettingsFile {
 
 impl SettingsFile {
     /// Reads a file. A missing file has no settings.
-    pub(crate) fn read(path: &Path, known: &[Setting]) -> Result<Self> {
+    pub(crate) fn read(path: &Path, known: &[SettingSpec]) -> Result<Self> {
         let bytes = match read_file(path, MAX_TEXT_FILE) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             bytes => bytes.with_context(|| format!("can't read {}", path.display()))?,
@@ -30,7 +30,7 @@ impl SettingsFile {
         Self::parse(path, &bytes, known)
     }
 
-    pub(super) fn parse(path: &Path, bytes: &[u8], known: &[Setting]) -> Result<Self> {
+    pub(super) fn parse(path: &Path, bytes: &[u8], known: &[SettingSpec]) -> Result<Self> {
         let name = path.display().to_string();
         let text = decode(&name, bytes)?;
         let toml = as_toml(&text);
@@ -77,10 +77,10 @@ fn from_here(settings: &Path, file: &str) -> String {
     }
 }
 
-fn unknown(name: &str, known: &[Setting]) -> String {
+fn unknown(name: &str, known: &[SettingSpec]) -> String {
     let plain = name.trim_matches('-').replace('_', "-").to_lowercase();
     let likeness =
-        |setting: &&Setting| strsim::normalized_damerau_levenshtein(&setting.name, &plain);
+        |setting: &&SettingSpec| strsim::normalized_damerau_levenshtein(&setting.name, &plain);
     let nearest = known.iter().max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
     match nearest.filter(|nearest| likeness(nearest) > 0.5) {
         Some(nearest) => format!("there is no setting `{name}`; did you mean `{}`?", nearest.name),
@@ -92,7 +92,7 @@ fn unknown(name: &str, known: &[Setting]) -> String {
 }
 
 /// The values of a setting as text.
-fn said(setting: &Setting, item: &Item) -> Result<Said, String> {
+fn said(setting: &SettingSpec, item: &Item) -> Result<Said, String> {
     let name = &setting.name;
     let scalar = |value: &Value| match value {
         Value::String(text) => Ok(text.value().clone()),
@@ -104,13 +104,13 @@ fn said(setting: &Setting, item: &Item) -> Result<Said, String> {
         (_, Item::Value(Value::String(text))) if text.value() == OFF && !keeps_off(name) => {
             Ok(Vec::new())
         }
-        (Kind::Switch, Item::Value(Value::Boolean(on))) => {
+        (Arity::Switch, Item::Value(Value::Boolean(on))) => {
             Ok(if *on.value() { vec!["true".into()] } else { Vec::new() })
         }
-        (Kind::Switch, _) => Err(format!("{name}: expected true or false")),
-        (Kind::One, Item::Value(value)) => scalar(value).map(|value| vec![value]),
-        (Kind::Many, Item::Value(Value::Array(all))) => all.iter().map(scalar).collect(),
-        (Kind::Many, item) if item.is_table_like() => {
+        (Arity::Switch, _) => Err(format!("{name}: expected true or false")),
+        (Arity::One, Item::Value(value)) => scalar(value).map(|value| vec![value]),
+        (Arity::Many, Item::Value(Value::Array(all))) => all.iter().map(scalar).collect(),
+        (Arity::Many, item) if item.is_table_like() => {
             let pairs = item.as_table_like().into_iter().flat_map(|table| table.iter());
             let text = |(key, item): (&str, &Item)| {
                 let value = item.as_value().ok_or_else(|| format!("{name}: {key} has no value"))?;
@@ -118,8 +118,8 @@ fn said(setting: &Setting, item: &Item) -> Result<Said, String> {
             };
             pairs.map(text).collect()
         }
-        (Kind::Many, Item::Value(value)) => scalar(value).map(|value| vec![value]),
-        (Kind::One | Kind::Many, _) => {
+        (Arity::Many, Item::Value(value)) => scalar(value).map(|value| vec![value]),
+        (Arity::One | Arity::Many, _) => {
             Err(format!("{name}: expected a value, not {}", item.type_name()))
         }
     }
@@ -136,18 +136,18 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<Vec<(String, Said)>> {
-        let setting = |name: &str, kind| Setting {
+        let setting = |name: &str, kind| SettingSpec {
             name: name.into(),
             kind,
             is_path: matches!(name, "https-cert" | "host-directory"),
         };
         let known = [
-            setting("http", Kind::One),
-            setting("drain", Kind::One),
-            setting("label", Kind::Many),
-            setting("no-mdns", Kind::Switch),
-            setting("https-cert", Kind::One),
-            setting("host-directory", Kind::One),
+            setting("http", Arity::One),
+            setting("drain", Arity::One),
+            setting("label", Arity::Many),
+            setting("no-mdns", Arity::Switch),
+            setting("https-cert", Arity::One),
+            setting("host-directory", Arity::One),
         ];
         let file = SettingsFile::parse(Path::new("/data/wattle.toml"), text.as_bytes(), &known)?;
         Ok(file.iter().map(|(name, said)| (name.to_owned(), said.clone())).collect())

@@ -7,7 +7,7 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use wattle_node_local::data_dir::replace_file;
 
-use super::{Said, Setting, Settings};
+use super::{ResolvedSettings, Said, SettingSpec};
 
 /// The file in the data folder, written at each start.
 const FILE: &str = "settings-in-effect.json";
@@ -17,7 +17,7 @@ const FILE: &str = "settings-in-effect.json";
 pub(crate) struct InEffect(BTreeMap<String, Said>);
 
 impl InEffect {
-    pub(crate) fn of(settings: &Settings, known: &[Setting]) -> Self {
+    pub(crate) fn of(settings: &ResolvedSettings, known: &[SettingSpec]) -> Self {
         let values = known.iter().filter_map(|setting| {
             let (said, _) = settings.get(&setting.name).filter(|(said, _)| !said.is_empty())?;
             let value = |text: &String| match std::path::absolute(text) {

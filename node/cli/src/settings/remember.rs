@@ -11,7 +11,7 @@ use wattle_contracts::manifest::{Text, as_toml, decode};
 use wattle_node_local::data_dir::replace_file;
 
 use super::file::keeps_off;
-use super::{Kind, OFF, Said, Setting};
+use super::{Arity, OFF, Said, SettingSpec};
 
 const HEAD: &str = "# The settings of this node. A flag of wattle up changes its line here; wattle up \
      --show-settings shows\n\
@@ -20,7 +20,7 @@ const HEAD: &str = "# The settings of this node. A flag of wattle up changes its
 /// Puts settings into the file at `path`, which keeps its comments and its order.
 pub(crate) fn remember<'a>(
     path: &Path,
-    told: impl IntoIterator<Item = (&'a Setting, &'a Said)>,
+    told: impl IntoIterator<Item = (&'a SettingSpec, &'a Said)>,
 ) -> Result<()> {
     let bytes = if path.exists() { fs::read(path)? } else { HEAD.into() };
     let name = path.display().to_string();
@@ -64,7 +64,7 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
     write().with_context(|| format!("can't write the file that {} links to", path.display()))
 }
 
-fn put(document: &mut DocumentMut, setting: &Setting, said: &Said) {
+fn put(document: &mut DocumentMut, setting: &SettingSpec, said: &Said) {
     let mut value = written(setting, said);
     match document.get_mut(&setting.name) {
         // Keep the comment at the end of the line.
@@ -81,16 +81,16 @@ fn put(document: &mut DocumentMut, setting: &Setting, said: &Said) {
 }
 
 /// The values of a setting as TOML.
-pub(crate) fn written(setting: &Setting, said: &Said) -> Value {
+pub(crate) fn written(setting: &SettingSpec, said: &Said) -> Value {
     let scalar = |text: &String| match text.parse::<i64>() {
         Ok(number) if number.to_string() == *text => Value::from(number),
         _ => Value::from(text.as_str()),
     };
     match (setting.kind, said.as_slice()) {
-        (Kind::Switch, said) => Value::from(!said.is_empty()),
-        (Kind::Many, said) => Value::Array(said.iter().map(scalar).collect::<Array>()),
-        (Kind::One, [one, ..]) => scalar(one),
-        (Kind::One, []) => {
+        (Arity::Switch, said) => Value::from(!said.is_empty()),
+        (Arity::Many, said) => Value::Array(said.iter().map(scalar).collect::<Array>()),
+        (Arity::One, [one, ..]) => scalar(one),
+        (Arity::One, []) => {
             debug_assert!(!keeps_off(&setting.name), "it has a value of its own for that");
             Value::from(OFF)
         }
@@ -104,8 +104,8 @@ mod tests {
     use super::*;
     use crate::settings::SettingsFile;
 
-    fn setting(name: &str, kind: Kind) -> Setting {
-        Setting { name: name.into(), kind, is_path: false }
+    fn setting(name: &str, kind: Arity) -> SettingSpec {
+        SettingSpec { name: name.into(), kind, is_path: false }
     }
 
     #[test]
@@ -114,14 +114,14 @@ mod tests {
         let path = folder.path().join("wattle.toml");
         let before = "# the till\nname = 'till'  # by the door\nhttp = \"0.0.0.0:80\" # for all\n\n[label]\nrole = 'store'\n";
         fs::write(&path, before).unwrap();
-        let (http, drain) = (setting("http", Kind::One), setting("drain", Kind::One));
+        let (http, drain) = (setting("http", Arity::One), setting("drain", Arity::One));
         remember(&path, [(&http, &vec!["127.0.0.1:80".into()]), (&drain, &vec!["5".into()])])
             .unwrap();
         let text = fs::read_to_string(&path).unwrap();
         let expected = before.replace("0.0.0.0:80", "127.0.0.1:80");
         let expected = expected.replace("# for all\n", "# for all\ndrain = 5\n");
         assert_eq!(text, expected);
-        let label = setting("label", Kind::Many);
+        let label = setting("label", Arity::Many);
         remember(&path, [(&label, &vec!["role=till".into()])]).unwrap();
         let text = fs::read_to_string(&path).unwrap();
         assert!(
@@ -135,7 +135,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (link, target) = (folder.path().join("wattle.toml"), folder.path().join("site.toml"));
         symlink("site.toml", &link).unwrap();
-        let drain = || remember(&link, [(&setting("drain", Kind::One), &vec!["5".into()])]);
+        let drain = || remember(&link, [(&setting("drain", Arity::One), &vec!["5".into()])]);
         assert!(drain().unwrap_err().to_string().contains("links to"));
         fs::write(&target, "name = 'till'\n").unwrap();
         fs::set_permissions(&target, fs::Permissions::from_mode(0o640)).unwrap();
@@ -150,17 +150,17 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("wattle.toml");
         let all = [
-            (setting("http", Kind::One), vec![]),
-            (setting("name", Kind::One), vec!["007 \"x\"".into()]),
-            (setting("drain", Kind::One), vec!["7".into()]),
-            (setting("label", Kind::Many), vec!["a=b".into(), "c=d".into()]),
-            (setting("trust", Kind::Many), vec![]),
-            (setting("no-mdns", Kind::Switch), vec!["true".into()]),
-            (setting("log-json", Kind::Switch), vec![]),
+            (setting("http", Arity::One), vec![]),
+            (setting("name", Arity::One), vec!["007 \"x\"".into()]),
+            (setting("drain", Arity::One), vec!["7".into()]),
+            (setting("label", Arity::Many), vec!["a=b".into(), "c=d".into()]),
+            (setting("trust", Arity::Many), vec![]),
+            (setting("no-mdns", Arity::Switch), vec!["true".into()]),
+            (setting("log-json", Arity::Switch), vec![]),
         ];
         remember(&path, all.iter().map(|(setting, said)| (setting, said))).unwrap();
         assert!(fs::read_to_string(&path).unwrap().starts_with(HEAD));
-        let known: Vec<Setting> = all.iter().map(|(setting, _)| setting.clone()).collect();
+        let known: Vec<SettingSpec> = all.iter().map(|(setting, _)| setting.clone()).collect();
         let file = SettingsFile::read(&path, &known).unwrap();
         for (setting, said) in &all {
             let read = file.iter().find(|(name, _)| *name == setting.name).unwrap().1;

@@ -8,7 +8,7 @@ use wattle_node_daemon::{OtelVariables, OtlpTarget};
 
 use super::{Complete, NO_SETTINGS, command, options::machine_name};
 use crate::output::print;
-use crate::settings::{Origin, written};
+use crate::settings::{SettingSource, written};
 
 /// Prints all settings in the syntax of the file, each with its source.
 pub(super) fn show(complete: &Complete) -> Result<()> {
@@ -27,8 +27,8 @@ pub(super) fn show(complete: &Complete) -> Result<()> {
         match complete.settings.get(name) {
             Some((said, origin)) => {
                 let from = match origin {
-                    Origin::Flag => format!("flag --{name}"),
-                    Origin::File(path) => path.display().to_string(),
+                    SettingSource::Flag => format!("flag --{name}"),
+                    SettingSource::File(path) => path.display().to_string(),
                 };
                 lines.push((format!("{name} = {}", written(setting, said)), from));
             }

@@ -40,13 +40,13 @@ const MAX_HEADERS: usize = 32;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Listens for operators and programs elsewhere.
-pub(crate) struct Remote {
+pub(crate) struct RemoteListener {
     listener: TcpListener,
     acceptor: TlsAcceptor,
     hosts: Hosts,
 }
 
-impl Remote {
+impl RemoteListener {
     /// Listens on `address`, on the runtime `work`. The server authenticates with the node's key, and also accepts the
     /// host names `named`.
     pub(crate) async fn bind(

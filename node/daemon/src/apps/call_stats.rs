@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_core::desired_state::Target;
-use wattle_node_api::{CallStats, LastFailure};
+use wattle_node_api::{CallStatsView, LastFailure};
 use wattle_runtime::FailedCall;
 
 use super::running_components::Running;
@@ -25,7 +25,7 @@ pub(crate) fn call_stats(
     state: &NodeState,
     running: &Running,
     id: &ComponentId,
-) -> Option<CallStats> {
+) -> Option<CallStatsView> {
     match state.desired().target(id) {
         Ok(Target::Component(spec)) if running.is_current(id, spec) => {}
         _ => return None,
@@ -34,5 +34,5 @@ pub(crate) fn call_stats(
         running.actor(id)?.stats();
     let since = running.since(id).map(unix_millis);
     let last_failure = last_failure.map(describe_failure);
-    Some(CallStats { calls, failures, last_failure, since })
+    Some(CallStatsView { calls, failures, last_failure, since })
 }

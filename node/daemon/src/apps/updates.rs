@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{App, RecordKey, UpdateVerdicts, Version};
 use wattle_mesh_core::rollout::{InForce, Rollouts};
-use wattle_mesh_net::Records;
+use wattle_mesh_net::RecordSnapshot;
 
 use super::Running;
 
@@ -31,7 +31,7 @@ impl Updates {
     }
 
     /// Reads the nodes' verdicts on new versions.
-    pub(crate) fn read(&self, records: &Records) {
+    pub(crate) fn read(&self, records: &RecordSnapshot) {
         let State { rollouts, read } = &mut *self.lock();
         for record in records.iter().filter(|record| matches!(record.key, RecordKey::Other(_))) {
             if read.get(&record.key) == Some(&record.version) {

@@ -50,7 +50,7 @@ pub(crate) enum Adapters {
 }
 
 /// A component that is verified and compiled.
-pub(crate) struct Loaded {
+pub(crate) struct LoadedComponent {
     pub(crate) component: Component,
     pub(crate) publisher: PublisherKey,
     pub(crate) size: u64,
@@ -85,7 +85,7 @@ pub(crate) async fn load(
     digest: Digest,
     publishers: &[PublisherKey],
     adapters: Adapters,
-) -> Result<Loaded, NotLoaded> {
+) -> Result<LoadedComponent, NotLoaded> {
     let (loader, id, publishers) = (Arc::clone(loader), id.clone(), publishers.to_vec());
     let work = move || {
         let desired = loader.state.desired();
@@ -112,7 +112,7 @@ pub(crate) async fn load(
         let built_in =
             built_in.iter().map(|one| AdapterSpec { digest: one.digest, publisher: None });
         adapters.extend(built_in);
-        Ok(Loaded { component, publisher, size: own.bytes.len() as u64, adapters })
+        Ok(LoadedComponent { component, publisher, size: own.bytes.len() as u64, adapters })
     };
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }

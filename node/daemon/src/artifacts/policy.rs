@@ -8,7 +8,7 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::{ComponentId, ContractId, PublisherKey};
 use wattle_contracts::record::{ComponentSpec, Revoked, SignedComponent};
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_core::publishers::Refusal;
+use wattle_mesh_core::publishers::PublisherRefusal;
 use wattle_node_storage::audit::Audit;
 
 use crate::apps::Running;
@@ -25,7 +25,7 @@ pub(crate) enum RunRefusal {
     Untrusted(ArtifactError),
     /// Its publisher's rules don't cover it.
     #[error("`{0}` may not run: {1}")]
-    Rule(ComponentId, Box<Refusal>),
+    Rule(ComponentId, Box<PublisherRefusal>),
 }
 
 /// Decides which signed files may run here, and stops the components that no longer may.
@@ -72,7 +72,7 @@ impl PublisherPolicy {
             Err(refusal) => refusal,
         };
         Err(match refusal {
-            Refusal::Unknown(signer) => {
+            PublisherRefusal::Unknown(signer) => {
                 let trusted = desired.publishers().keys(&self.trusted);
                 RunRefusal::Untrusted(ArtifactError::Untrusted { signers: vec![signer], trusted })
             }

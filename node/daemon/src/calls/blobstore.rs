@@ -13,7 +13,7 @@ use wattle_contracts::record::{AccessRequest, Denial, Rule};
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::links::Target as Link;
+use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routing::RemoteNode;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::backends::LocalProvider;
@@ -88,7 +88,7 @@ impl CallRouter {
     async fn send_data(
         &self,
         to: RemoteNode,
-        link: &Link,
+        link: &ImportTarget,
         mut header: CallHeader,
         payload: Bytes,
         data: BlobData,

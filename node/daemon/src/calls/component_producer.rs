@@ -7,7 +7,7 @@ use wattle_contracts::message::MessageId;
 use wattle_contracts::provider::{PublishError, PublishReply, PublishRequest};
 use wattle_contracts::record::AccessRequest;
 use wattle_contracts::wire;
-use wattle_mesh_core::links::Target as Link;
+use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routing::RemoteNode;
 use wattle_mesh_net::Reply;
 use wattle_node_providers::keyvalue::in_parts;
@@ -24,7 +24,7 @@ impl CallRouter {
     pub(super) async fn publish_by_component(
         &self,
         context: &CallContext,
-        link: &Link,
+        link: &ImportTarget,
         request: PublishRequest,
     ) -> PublishReply {
         request.check()?;

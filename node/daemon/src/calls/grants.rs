@@ -16,7 +16,7 @@ use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::authorization::{self, Granted};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::grants::Meters;
-use wattle_mesh_core::links::{Import, Target as Link};
+use wattle_mesh_core::links::{Import, ImportTarget};
 use wattle_mesh_core::routing::replay_cache::ReplayCache;
 use wattle_mesh_net::WallClock;
 use wattle_node_storage::audit::Audit;
@@ -157,7 +157,7 @@ impl CallAuthorizer {
         function: &str,
         asked: &AccessRequest<'_>,
         bytes: u64,
-    ) -> Result<&'t Link, Denial> {
+    ) -> Result<&'t ImportTarget, Denial> {
         authorization::authorize(of, links, function, asked, bytes, |link, grant| {
             let mut meters = self.meters.lock().unwrap_or_else(PoisonError::into_inner);
             meters.take(self.state.now(), link, from, grant, bytes)
@@ -198,7 +198,7 @@ impl CallAuthorizer {
         target: &ComponentId,
         links: impl IntoIterator<Item = Granted<'t>>,
         bytes: u64,
-    ) -> Result<&'t Link, CallError> {
+    ) -> Result<&'t ImportTarget, CallError> {
         let EgressCall { source, function, asked, .. } = leaving;
         self.spend(None, source, links, function, asked, bytes)
             .map_err(|denial| self.deny_egress(leaving, target, &denial))
@@ -211,7 +211,7 @@ impl CallAuthorizer {
         source: &ComponentId,
         store: &ComponentId,
         request: &KeyValueRequest,
-    ) -> Result<Option<&'t Link>, CallError> {
+    ) -> Result<Option<&'t ImportTarget>, CallError> {
         let (contract, function, asked, bytes) = request.access();
         let leaving = EgressCall { source, contract, function, asked };
         let mut links = desired.links_between(source, contract, store, self.state.now()).peekable();

@@ -12,7 +12,7 @@ use wattle_contracts::provider::{BlobRequest, SqlError};
 use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind};
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::links::Target as Link;
+use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routing::ServingNode;
 use wattle_node_providers::http::http_client::{self, NoResponse};
 use wattle_node_providers::http::http_message::{self, OUTGOING};
@@ -231,7 +231,7 @@ impl CallRouter {
         context: &CallContext,
         egress_call: &EgressCall<'_>,
         desired: &DesiredState,
-        link: &Link,
+        link: &ImportTarget,
         request: Request<HttpBody>,
         timeouts: HttpTimeouts,
     ) -> Result<Response<HttpBody>, HttpOutError> {

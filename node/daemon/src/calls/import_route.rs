@@ -14,8 +14,8 @@ use wattle_contracts::record::AccessRequest;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::invoke::may_repeat;
-use wattle_mesh_core::links::Target as Link;
-use wattle_mesh_core::routing::Candidate;
+use wattle_mesh_core::links::ImportTarget;
+use wattle_mesh_core::routing::RouteCandidate;
 use wattle_mesh_net::View;
 use wattle_node_providers::inference;
 use wattle_runtime::{Actor, CallContext, Destination, ImportRoute, Remote};
@@ -45,7 +45,7 @@ struct Found {
 
 enum To {
     /// Includes the link if its calls are counted.
-    Here(Weak<Actor>, Option<Box<(ContractId, Link)>>),
+    Here(Weak<Actor>, Option<Box<(ContractId, ImportTarget)>>),
     Elsewhere(Arc<Elsewhere>),
 }
 
@@ -69,7 +69,7 @@ impl LinkedImport {
         }
     }
 
-    fn elsewhere(&self, written: &ContractId, link: &Link) -> Arc<Elsewhere> {
+    fn elsewhere(&self, written: &ContractId, link: &ImportTarget) -> Arc<Elsewhere> {
         let route = CallRoute {
             source: Source::Component(self.source.clone()),
             target: link.to.clone(),
@@ -167,7 +167,7 @@ impl ImportRoute for LinkedImport {
 }
 
 /// Whether `link` leads to an inference provider. (A component that replaces one is called like any other.)
-fn leads_to_models(desired: &DesiredState, link: &Link) -> bool {
+fn leads_to_models(desired: &DesiredState, link: &ImportTarget) -> bool {
     matches!(desired.target(&link.to), Ok(Target::Provider(spec)) if spec.kind.is_inference())
 }
 
@@ -180,7 +180,7 @@ pub(super) fn is<T>(known: &Weak<T>, now: &Arc<T>) -> bool {
 struct Elsewhere {
     router: Weak<CallRouter>,
     /// The link, and its contract as it is written.
-    link: Link,
+    link: ImportTarget,
     written: ContractId,
     /// Whether calls may be made more than once.
     repeats: bool,
@@ -192,7 +192,7 @@ struct Elsewhere {
 struct Serving {
     view: Weak<View>,
     desired: Weak<DesiredState>,
-    candidates: Arc<[Candidate]>,
+    candidates: Arc<[RouteCandidate]>,
 }
 
 impl Elsewhere {
@@ -206,7 +206,7 @@ impl Elsewhere {
             }
             _ => {
                 let found = selector.candidates(target, &self.link.options, &[])?;
-                let candidates: Arc<[Candidate]> = found.into();
+                let candidates: Arc<[RouteCandidate]> = found.into();
                 *serving = Some(Serving {
                     view: Arc::downgrade(&view),
                     desired: Arc::downgrade(&desired),

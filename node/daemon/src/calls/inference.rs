@@ -10,7 +10,7 @@ use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind};
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::record::{AccessRequest, ProviderSpec};
 use wattle_mesh_core::authorization::egress::EgressCall;
-use wattle_mesh_core::links::Target as Link;
+use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_core::routing::RemoteNode;
 use wattle_mesh_net::Reply;
@@ -30,7 +30,7 @@ pub(super) struct LinkedModels {
     pub(super) router: Weak<CallRouter>,
     /// The contract of the link, as it is written.
     pub(super) written: ContractId,
-    pub(super) link: Link,
+    pub(super) link: ImportTarget,
 }
 
 impl LinkedModels {

@@ -15,7 +15,7 @@ use wattle_contracts::record::{AccessRequest, ProviderSpec};
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::links::Target as Link;
+use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_core::routing::{RemoteNode, ServingNode};
 use wattle_mesh_net::{BodyStream, Reply};
@@ -174,7 +174,7 @@ impl CallRouter {
     async fn forward_to_store(
         &self,
         to: RemoteNode,
-        link: &Link,
+        link: &ImportTarget,
         context: &CallContext,
         request: &KeyValueRequest,
     ) -> Result<KeyValueReply, CallError> {

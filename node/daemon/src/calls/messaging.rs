@@ -11,7 +11,7 @@ use wattle_contracts::message::MessageId;
 use wattle_contracts::provider::PublishRequest;
 use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
 use wattle_mesh_core::outbox::MessageOrigin;
-use wattle_mesh_net::{Message, MessageHandler, PublishError as Refused};
+use wattle_mesh_net::{DeliveredMessage, MeshPublishError, MessageHandler};
 use wattle_runtime::{CallContext, IncomingMessage, PublishError};
 
 use super::CallRouter;
@@ -114,11 +114,11 @@ impl CallRouter {
     }
 }
 
-fn refused(error: Refused) -> PublishError {
+fn refused(error: MeshPublishError) -> PublishError {
     let why = error.to_string();
     match error {
-        Refused::TooLarge { .. } => PublishError::TooLarge(why),
-        Refused::Full(_) | Refused::Busy => PublishError::Full(why),
+        MeshPublishError::TooLarge { .. } => PublishError::TooLarge(why),
+        MeshPublishError::Full(_) | MeshPublishError::Busy => PublishError::Full(why),
         _ => PublishError::Other(why),
     }
 }
@@ -142,7 +142,7 @@ impl MessageHandler for LocalHandlers {
     fn handle<'a>(
         &'a self,
         component: &'a ComponentId,
-        message: Message,
+        message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>> {
         Box::pin(async move {
             let not_here = || {
@@ -164,7 +164,7 @@ impl MessageHandler for LocalHandlers {
             };
             let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
             let context = CallContext { trace, ..context };
-            let Message { subject, body, id, .. } = message;
+            let DeliveredMessage { subject, body, id, .. } = message;
             let message = IncomingMessage { subject: subject.to_string(), body, id };
             let call = async move { actor.handle_message(context, message).await };
             let handled = router.executor.run(component, call).await;

@@ -16,7 +16,7 @@ use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{Denial, ProviderKind, ProviderSpec, Rule};
 use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::links::Target as Link;
+use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routing::{LocalNode, ProviderCall, RemoteNode, ServingNode};
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::backends::LocalProvider;
@@ -42,7 +42,7 @@ pub(super) enum Route<'a> {
 struct Caller<'a> {
     router: &'a CallRouter,
     desired: &'a DesiredState,
-    link: &'a Link,
+    link: &'a ImportTarget,
     /// False for a component that does not run here, and for a provider that is no longer declared.
     is_available: bool,
 }
@@ -100,7 +100,7 @@ impl CallRouter {
     pub(super) fn serving_node(
         &self,
         desired: &DesiredState,
-        link: &Link,
+        link: &ImportTarget,
         call: ProviderCall<'_>,
         is_available: bool,
     ) -> ServingNode {
@@ -111,7 +111,7 @@ impl CallRouter {
     pub(super) fn route_along<'d>(
         &self,
         desired: &'d DesiredState,
-        link: &Link,
+        link: &ImportTarget,
         context: &CallContext,
         pinned: Option<NodeId>,
         expected: &str,
@@ -145,7 +145,11 @@ impl CallRouter {
     }
 
     /// The component that `link` leads to, if this node serves the call.
-    pub(super) fn linked_here(&self, desired: &DesiredState, link: &Link) -> Option<Arc<Actor>> {
+    pub(super) fn linked_here(
+        &self,
+        desired: &DesiredState,
+        link: &ImportTarget,
+    ) -> Option<Arc<Actor>> {
         let actor = self.running.actor(&link.to);
         let serving = self.serving_node(desired, link, ProviderCall::default(), actor.is_some());
         actor.filter(|_| serving == ServingNode::Local)
@@ -155,7 +159,7 @@ impl CallRouter {
     pub(super) async fn forward(
         &self,
         to: RemoteNode,
-        link: &Link,
+        link: &ImportTarget,
         header: CallHeader,
         (payload, body): (Bytes, Option<BodyStream>),
     ) -> Result<Reply, CallError> {
@@ -172,7 +176,7 @@ impl CallRouter {
     pub(super) async fn forward_request<R: DeserializeOwned>(
         &self,
         to: RemoteNode,
-        link: &Link,
+        link: &ImportTarget,
         header: CallHeader,
         request: Bytes,
     ) -> Result<R, CallError> {

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::LinkOptions;
-use wattle_mesh_core::invoke::{Budget, Budgets, Call, Step, Verdict};
+use wattle_mesh_core::invoke::{Budget, Budgets, Invocation, Step, Verdict};
 use wattle_mesh_core::routing::MeshView as _;
 use wattle_mesh_net::{Reply, View};
 
@@ -65,7 +65,8 @@ impl CallRouter {
         let (target, repeats) = (header.route.target.clone(), &self.repeats);
         let deadline = Instant::now() + header.time_left;
         let hedge = options.hedge_millis.map(|millis| Duration::from_millis(millis.into()));
-        let mut call = Call::new(self.state.now(), self.state.now().plus(header.time_left), hedge);
+        let mut call =
+            Invocation::new(self.state.now(), self.state.now().plus(header.time_left), hedge);
         let mut under_way = FuturesUnordered::new();
         let mut failed = None;
         let mut view = self.state.mesh().map(|mesh| mesh.watch_view());

@@ -7,8 +7,8 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::LinkOptions;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_core::links::{Import, Target as Link};
-use wattle_mesh_core::routing::{self, Candidate, NodeSelector, Share};
+use wattle_mesh_core::links::{Import, ImportTarget};
+use wattle_mesh_core::routing::{self, NodeSelector, RouteCandidate, Share};
 use wattle_mesh_net::View;
 
 use super::CallRouter;
@@ -23,7 +23,7 @@ impl CallRouter {
         desired: &DesiredState,
         import: &'t Import,
         leaving: &EgressCall<'_>,
-    ) -> Result<&'t Link, CallError> {
+    ) -> Result<&'t ImportTarget, CallError> {
         let links = leaving
             .fitting_links(import)
             .map_err(|(denial, target)| self.authorizer.deny_egress(leaving, target, &denial))?;
@@ -40,8 +40,8 @@ impl CallRouter {
     }
 
     /// Whether `link` allows this node, which serves its target, to handle the call.
-    pub(super) fn answers(&self, desired: &DesiredState, link: &Link) -> bool {
-        let Link { to, options, .. } = link;
+    pub(super) fn answers(&self, desired: &DesiredState, link: &ImportTarget) -> bool {
+        let ImportTarget { to, options, .. } = link;
         let runs = |id: &ComponentId| self.running.actor(id).is_some();
         // The usual case needs no view.
         !options.chooses_nodes()
@@ -60,7 +60,7 @@ impl CallRouter {
     }
 
     /// Checks that `home`, the only node that can serve the call, is one that `link` requires.
-    pub(super) fn check_home(&self, link: &Link, home: NodeId) -> Result<(), CallError> {
+    pub(super) fn check_home(&self, link: &ImportTarget, home: NodeId) -> Result<(), CallError> {
         if link.options.require.is_empty() {
             return Ok(());
         }
@@ -92,7 +92,7 @@ impl CallRouter {
     }
 
     /// The best of `candidates`.
-    pub(super) fn pick(&self, candidates: &[Candidate]) -> Option<NodeId> {
+    pub(super) fn pick(&self, candidates: &[RouteCandidate]) -> Option<NodeId> {
         let now = self.state.now();
         let mut state = self.peers.routes();
         let (router, random) = &mut *state;

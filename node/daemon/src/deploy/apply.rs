@@ -14,14 +14,14 @@ use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::Links;
 use wattle_node_api::ApplyRequest;
-use wattle_node_api::from_manifest::{self, Found};
+use wattle_node_api::from_manifest::{self, ArtifactProperties};
 use wattle_node_providers::backends::shared_data_warnings;
 use wattle_node_providers::http::http_message;
 use wattle_runtime::{Actor, ActorConfig, Component, is_host_contract};
 
 use super::Deployer;
 use super::downgrade::VERSION_NOT_KEPT;
-use super::stores::StoreError;
+use super::stores::StoreChangeError;
 use crate::apps::{Notes, link_check};
 use crate::artifacts::{Adapters, check_provider_file, file_named_by, limits, load};
 
@@ -50,7 +50,7 @@ pub(crate) enum ApplyError {
     RouteTaken { route: String, other: AppName },
     /// It would cut an app off from its data.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(#[from] StoreChangeError),
     /// The app is not at the version that the operator expected.
     #[error(
         "`{app}` is not at version {expected}, so nothing was changed: {now}. To see the changes: \
@@ -126,7 +126,7 @@ impl Deployer {
             }
         }
         let found = loaded.iter().map(|(name, (digest, found))| {
-            let found = Found {
+            let found = ArtifactProperties {
                 digest: *digest,
                 publisher: found.publisher,
                 size: found.size,

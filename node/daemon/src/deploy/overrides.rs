@@ -6,7 +6,7 @@
 
 use wattle_contracts::id::{AppName, ComponentId, ConfigName, ContractId};
 use wattle_contracts::record::{
-    App, Config, ConfigKey, ImportSpec, Link, LinkKey, LinkOptions, ProviderKind, RecordBody,
+    App, ConfigKey, ConfigRecord, ImportSpec, Link, LinkKey, LinkOptions, ProviderKind, RecordBody,
     RecordKey,
 };
 use wattle_mesh_core::desired_state::{DesiredState, Target};
@@ -119,8 +119,9 @@ impl Deployer {
             let parsed: ConfigName = name.parse().map_err(|why| invalid(format!("{why}")))?;
             let body = match value {
                 Some(value) => {
-                    Config::check(&value).map_err(|why| invalid(format!("{parsed}: {why}")))?;
-                    RecordBody::Config(Config { value })
+                    ConfigRecord::check(&value)
+                        .map_err(|why| invalid(format!("{parsed}: {why}")))?;
+                    RecordBody::Config(ConfigRecord { value })
                 }
                 None => {
                     if desired.settings().get(&component, &name).is_none() {

@@ -18,7 +18,7 @@ use crate::stores::find_switched;
 
 /// The reason why a declaration or removal would cut an app off from its data.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum StoreError {
+pub(crate) enum StoreChangeError {
     /// The store of a removed app is on an unreachable node.
     #[error(
         "the data of store `{store}` is on node {home}, which is unreachable: start that node, or continue with an empty \
@@ -118,20 +118,20 @@ impl Deployer {
         home: NodeId,
         is_declared: bool,
         request: &ApplyRequest,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<bool, StoreChangeError> {
         let (store, command) = (store.clone(), request.command());
         match (self.home_status(home), request.new_stores) {
             (HomeStatus::Alive, _) => Ok(true),
             (HomeStatus::Unreachable, false) if is_declared => Ok(true),
             (HomeStatus::Unreachable, true) if is_declared => {
-                Err(StoreError::HomeMayReturn { store, home })
+                Err(StoreChangeError::HomeMayReturn { store, home })
             }
             (_, true) => Ok(false),
             (HomeStatus::Unreachable, false) => {
-                Err(StoreError::HomeUnreachable { store, home: self.name_of(home), command })
+                Err(StoreChangeError::HomeUnreachable { store, home: self.name_of(home), command })
             }
             (HomeStatus::Revoked, false) => {
-                Err(StoreError::HomeRevoked { store, home: self.name_of(home), command })
+                Err(StoreChangeError::HomeRevoked { store, home: self.name_of(home), command })
             }
         }
     }
@@ -143,7 +143,7 @@ impl Deployer {
         home: NodeId,
         declared: Option<&ProviderSpec>,
         wanted: &ManifestProvider,
-    ) -> Result<Notes, StoreError> {
+    ) -> Result<Notes, StoreChangeError> {
         let (name, mut notes) = (self.name_of(home), Notes::new());
         if declared.is_none() {
             notes.push(format!(
@@ -165,7 +165,7 @@ impl Deployer {
             // A move is only accepted to a node with the declared labels, so they have to change first.
             notes.push(format!("{stays}; to move it: wattle store mv {store} --to NODE"));
         } else if declared.is_some_and(|spec| spec.on != wanted.on) {
-            return Err(StoreError::Immovable { store: store.clone(), home: name });
+            return Err(StoreChangeError::Immovable { store: store.clone(), home: name });
         } else {
             notes.push(stays);
         }
@@ -177,7 +177,7 @@ impl Deployer {
         &self,
         app: &App,
         request: &ApplyRequest,
-    ) -> Result<Notes, StoreError> {
+    ) -> Result<Notes, StoreChangeError> {
         let (desired, links) = (self.refresher.fresh_desired_state(), self.links_with(app));
         let (empty, before) = (App::new(app.name.clone()), desired.app(&app.name));
         let before = before.unwrap_or(&empty);
@@ -191,13 +191,16 @@ impl Deployer {
                 || update.update().is_some_and(|update| is_same_version(&update.previous, app))
         });
         if let Some((store, by)) = change.replaced().filter(|_| !request.new_stores && !is_known) {
-            return Err(StoreError::Replaced { store, by, command: request.command() });
+            return Err(StoreChangeError::Replaced { store, by, command: request.command() });
         }
         Ok(self.left_behind(&change))
     }
 
     /// Checks that no other app uses a store of the app `name`, and returns notes about the data that its removal leaves.
-    pub(super) fn check_stores_for_removal(&self, name: &AppName) -> Result<Notes, StoreError> {
+    pub(super) fn check_stores_for_removal(
+        &self,
+        name: &AppName,
+    ) -> Result<Notes, StoreChangeError> {
         let (desired, empty) = (self.refresher.fresh_desired_state(), App::new(name.clone()));
         let (before, links) = (desired.app(name).unwrap_or(&empty), desired.links());
         let change = Change { before, after: &empty, links_before: links, links };
@@ -210,7 +213,7 @@ impl Deployer {
         &self,
         desired: &DesiredState,
         change: &Change<'_>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), StoreChangeError> {
         let (app, drops_any) = (change.after, change.dropped().next().is_some());
         let mut asked = Vec::new();
         for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_key_value()) {
@@ -229,7 +232,7 @@ impl Deployer {
                 desired.target(&to).is_ok()
             };
             if !is_declared {
-                return Err(StoreError::Switched { store, to });
+                return Err(StoreChangeError::Switched { store, to });
             }
         }
         Ok(())
@@ -299,7 +302,7 @@ impl Change<'_> {
     fn check_overrides(
         &self,
         is_declared: impl Fn(&ComponentId) -> bool,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), StoreChangeError> {
         let remains = |from: &ComponentId| {
             if from.app == self.after.name {
                 self.after.components.contains_key(&from.name)
@@ -313,7 +316,7 @@ impl Change<'_> {
             });
             if let Some((from, contract, link)) = user {
                 let link = format!("{contract} --name {}", link.name);
-                return Err(StoreError::Linked { store, from: from.clone(), link });
+                return Err(StoreChangeError::Linked { store, from: from.clone(), link });
             }
         }
         Ok(())

@@ -22,7 +22,7 @@ use self::messages::{NodeResource, SentLine};
 use super::OtlpSettings;
 use super::families::{self, MetricSources};
 use super::otlp_settings::Destination;
-use crate::telemetry::{Logs, NodeLogExport, NodeLogLine, Outlet, Span, Telemetry, Tracer};
+use crate::telemetry::{ExportQueue, Logs, NodeLogExport, NodeLogLine, Span, Telemetry, Tracer};
 
 /// Queue capacity for spans, and for the lines of each log: a few megabytes with long names.
 const MAX_WAITING: usize = 4096;
@@ -44,7 +44,7 @@ pub(crate) struct Exporter {
 }
 
 /// Both ends of a queue.
-type Channel<T> = (Outlet<T>, Queue<T>);
+type Channel<T> = (ExportQueue<T>, Queue<T>);
 
 /// Telemetry that waits to be sent.
 struct Queue<T> {
@@ -54,7 +54,7 @@ struct Queue<T> {
 
 impl<T> Queue<T> {
     fn new(collector: &Arc<Collector>) -> Channel<T> {
-        let (outlet, received) = Outlet::new(MAX_WAITING, &collector.counts);
+        let (outlet, received) = ExportQueue::new(MAX_WAITING, &collector.counts);
         (outlet, Self { received, collector: Arc::clone(collector) })
     }
 }

@@ -57,9 +57,9 @@ pub enum OtlpTarget {
 }
 
 impl FromStr for OtlpTarget {
-    type Err = UrlError;
+    type Err = CollectorUrlError;
 
-    fn from_str(text: &str) -> Result<Self, UrlError> {
+    fn from_str(text: &str) -> Result<Self, CollectorUrlError> {
         if text == OFF { Ok(Self::Off) } else { text.parse().map(Self::At) }
     }
 }
@@ -69,7 +69,7 @@ impl FromStr for OtlpTarget {
 pub struct OtlpUrl(pub(super) Uri);
 
 #[derive(Debug, thiserror::Error)]
-pub enum UrlError {
+pub enum CollectorUrlError {
     #[error(
         "expected the address of a collector that accepts OTLP over HTTP, such as \
          http://localhost:4318"
@@ -84,14 +84,14 @@ pub enum UrlError {
 
 impl OtlpUrl {
     /// Parses a URL that is used as it is, and so may have a query.
-    fn exact(text: &str) -> Result<Self, UrlError> {
-        let url: Uri = text.parse().map_err(|_| UrlError::Invalid)?;
+    fn exact(text: &str) -> Result<Self, CollectorUrlError> {
+        let url: Uri = text.parse().map_err(|_| CollectorUrlError::Invalid)?;
         let is_http = [Some(&Scheme::HTTP), Some(&Scheme::HTTPS)].contains(&url.scheme());
         if !is_http || url.host().is_none_or(str::is_empty) {
-            return Err(UrlError::Invalid);
+            return Err(CollectorUrlError::Invalid);
         }
         if url.authority().is_some_and(|authority| authority.as_str().contains('@')) {
-            return Err(UrlError::HasPassword);
+            return Err(CollectorUrlError::HasPassword);
         }
         Ok(Self(url))
     }
@@ -112,10 +112,12 @@ impl OtlpUrl {
 
 /// Parses a base URL, to which `/v1/traces` and the like are added.
 impl FromStr for OtlpUrl {
-    type Err = UrlError;
+    type Err = CollectorUrlError;
 
-    fn from_str(text: &str) -> Result<Self, UrlError> {
-        Some(Self::exact(text)?).filter(|url| url.0.query().is_none()).ok_or(UrlError::Invalid)
+    fn from_str(text: &str) -> Result<Self, CollectorUrlError> {
+        Some(Self::exact(text)?)
+            .filter(|url| url.0.query().is_none())
+            .ok_or(CollectorUrlError::Invalid)
     }
 }
 

@@ -22,8 +22,8 @@ use wattle_mesh_core::names;
 use wattle_mesh_core::outbox::Config as OutboxConfig;
 use wattle_mesh_core::records::Write;
 use wattle_mesh_net::{
-    About, HostDirectory, JoinTarget, Loaded, Mesh, MeshConfig, MeshError, RecordStore, StoreError,
-    WallClock,
+    About, HostDirectory, JoinTarget, LoadedRecords, Mesh, MeshConfig, MeshError, RecordStore,
+    StoreError, WallClock,
 };
 use wattle_node_local::data_dir::{self, DataDir, DataDirLock, Release};
 use wattle_node_storage::audit::{self, Audit, Folder};
@@ -161,10 +161,12 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
     let socket = api::Socket::bind(&data_dir.socket())?;
     let for_group = api::Socket::bind_for_group()?;
     let remote = match options.api {
-        Some(at) => Some(api::Remote::bind(&work, at, options.api_hosts.clone(), &key).await?),
+        Some(at) => {
+            Some(api::RemoteListener::bind(&work, at, options.api_hosts.clone(), &key).await?)
+        }
         None => None,
     };
-    let remote_at = remote.as_ref().map(api::Remote::address).transpose()?;
+    let remote_at = remote.as_ref().map(api::RemoteListener::address).transpose()?;
     let metrics = match options.metrics {
         Some(at) => Some(MetricsPage::bind(&work, at).await?),
         None => None,
@@ -352,7 +354,7 @@ struct DiskRecords {
 }
 
 impl RecordStore for DiskRecords {
-    fn load(&self) -> Result<Loaded, StoreError> {
+    fn load(&self) -> Result<LoadedRecords, StoreError> {
         self.desired.load().map_err(|error| StoreError(format!("{error:#}")))
     }
 

@@ -11,7 +11,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{App, Backend, ProviderKind, ProviderSpec, Version};
 use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_net::Records;
+use wattle_mesh_net::RecordSnapshot;
 use wattle_node_providers::backends::processes::{Log, Program};
 use wattle_node_providers::backends::{BackendSource, Kind, MadeOf, Service, Settings, in_time};
 use wattle_node_providers::error::{BackendError, SettingsError};
@@ -56,7 +56,7 @@ impl ProviderHost {
         &self,
         provider: &ComponentId,
         backend: &Backend,
-        records: Arc<Records>,
+        records: Arc<RecordSnapshot>,
     ) -> Result<Service, BackendError> {
         let is_process = backend.name == Process::BACKEND;
         let secrets: BTreeMap<String, Version> = if is_process {

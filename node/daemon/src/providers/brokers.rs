@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::trust::UnixMillis;
-use wattle_node_providers::messaging::{Broker, DropReason, Report};
+use wattle_node_providers::messaging::{Broker, DropReason, SessionReporter};
 
 pub(crate) use self::sessions::run;
 use super::outage::Outage;
@@ -26,7 +26,7 @@ use super::outage::Outage;
 pub(crate) struct Brokers {
     states: Mutex<BTreeMap<ComponentId, State>>,
     /// These outlast sessions, so that their counters only grow.
-    reports: Mutex<BTreeMap<ComponentId, Report>>,
+    reports: Mutex<BTreeMap<ComponentId, SessionReporter>>,
 }
 
 enum State {
@@ -70,8 +70,8 @@ impl Brokers {
         self.connected(provider).is_some()
     }
 
-    fn report(&self, provider: &ComponentId) -> Report {
-        let new = || Report::new(provider.to_string());
+    fn report(&self, provider: &ComponentId) -> SessionReporter {
+        let new = || SessionReporter::new(provider.to_string());
         self.reports().entry(provider.clone()).or_insert_with(new).clone()
     }
 
@@ -103,7 +103,7 @@ impl Brokers {
         self.reports().retain(|provider, _| is_wanted(provider));
     }
 
-    fn reports(&self) -> MutexGuard<'_, BTreeMap<ComponentId, Report>> {
+    fn reports(&self) -> MutexGuard<'_, BTreeMap<ComponentId, SessionReporter>> {
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -15,7 +15,7 @@ use wattle_node_api::LogLine;
 
 use self::buffer::LogBuffer;
 use self::file::LogFile;
-use super::outlet::Outlet;
+use super::outlet::ExportQueue;
 
 /// The longest message kept, in bytes.
 const MAX_MESSAGE: usize = 8 * 1024;
@@ -30,7 +30,7 @@ pub(crate) struct Logs {
     /// The number of the last line.
     last: watch::Sender<u64>,
     /// The queue to the collector, if there is one.
-    outlet: OnceLock<Outlet<Arc<LogLine>>>,
+    outlet: OnceLock<ExportQueue<Arc<LogLine>>>,
 }
 
 impl Logs {
@@ -53,7 +53,7 @@ impl Logs {
     }
 
     /// Exports each line from now on.
-    pub(crate) fn export(&self, outlet: Outlet<Arc<LogLine>>) {
+    pub(crate) fn export(&self, outlet: ExportQueue<Arc<LogLine>>) {
         // Each instance belongs to one node, which calls this once.
         _ = self.outlet.set(outlet);
     }

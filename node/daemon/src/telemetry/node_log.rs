@@ -10,7 +10,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 use wattle_contracts::redact::redact;
 
-use super::outlet::Outlet;
+use super::outlet::ExportQueue;
 
 /// The longest text of one field, in bytes.
 const MAX_FIELD: usize = 8 * 1024;
@@ -19,7 +19,7 @@ const MAX_FIELD: usize = 8 * 1024;
 const TRANSPORT: [&str; 2] = ["hyper", "rustls"];
 
 /// The queue to the collector, once there is one. A process has one log, and runs one node.
-static OUTLET: OnceLock<Outlet<NodeLogLine>> = OnceLock::new();
+static OUTLET: OnceLock<ExportQueue<NodeLogLine>> = OnceLock::new();
 
 /// A line that the node logged.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub struct NodeLogExport;
 
 impl NodeLogExport {
     /// Starts exporting to `outlet`.
-    pub(crate) fn begin(outlet: Outlet<NodeLogLine>) {
+    pub(crate) fn begin(outlet: ExportQueue<NodeLogLine>) {
         // If a program starts two nodes, the first outlet stays.
         _ = OUTLET.set(outlet);
     }
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_line_is_passed_on_with_its_fields() {
-        let (outlet, mut lines) = Outlet::new(100, &Default::default());
+        let (outlet, mut lines) = ExportQueue::new(100, &Default::default());
         NodeLogExport::begin(outlet);
         let subscriber = tracing_subscriber::registry().with(NodeLogExport);
         tracing::subscriber::with_default(subscriber, || {

@@ -7,7 +7,7 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 
 /// The sending end of the queue.
 #[derive(Debug)]
-pub(crate) struct Outlet<T> {
+pub(crate) struct ExportQueue<T> {
     queue: Sender<T>,
     counts: Arc<ExportCounts>,
 }
@@ -19,7 +19,7 @@ pub(crate) struct ExportCounts {
     lost: AtomicU64,
 }
 
-impl<T> Outlet<T> {
+impl<T> ExportQueue<T> {
     /// Creates a queue with capacity `size`, and returns both ends.
     pub(crate) fn new(size: usize, counts: &Arc<ExportCounts>) -> (Self, Receiver<T>) {
         let (queue, received) = mpsc::channel(size);
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn what_finds_no_room_is_counted_and_holds_up_nobody() {
         let counts = Arc::default();
-        let (outlet, mut received) = Outlet::new(2, &counts);
+        let (outlet, mut received) = ExportQueue::new(2, &counts);
         (0..5).for_each(|one| outlet.push(one));
         assert_eq!((received.try_recv(), counts.read()), (Ok(0), (0, 3)));
     }

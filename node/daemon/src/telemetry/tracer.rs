@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::call::{CallError, TraceContext};
 
-use super::outlet::Outlet;
+use super::outlet::ExportQueue;
 use super::sampled_share::SampledShare;
 use super::span::{AttributeValue, Span, SpanStart, cut};
 use super::trace_context::ClientTrace;
@@ -24,7 +24,7 @@ pub(crate) struct Tracer(Option<Arc<Recorder>>);
 #[derive(Debug)]
 struct Recorder {
     sampling: Sampling,
-    spans: Outlet<Span>,
+    spans: ExportQueue<Span>,
 }
 
 /// The sampling policy.
@@ -38,7 +38,7 @@ pub(crate) struct Sampling {
 
 impl Tracer {
     /// A tracer that samples by `sampling`.
-    pub(crate) fn new(sampling: Sampling, spans: Outlet<Span>) -> Self {
+    pub(crate) fn new(sampling: Sampling, spans: ExportQueue<Span>) -> Self {
         Self(Some(Arc::new(Recorder { sampling, spans })))
     }
 
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_trace_is_recorded_whole_or_not_at_all() {
-        let (outlet, mut spans) = Outlet::new(10, &Arc::default());
+        let (outlet, mut spans) = ExportQueue::new(10, &Arc::default());
         let tracer = Tracer::new(sampling("100%"), outlet);
         let (mut context, first) = tracer.begin_trace(ClientTrace::default(), start);
         let before = context;
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_client_decides_only_where_it_may() {
-        let (outlet, mut spans) = Outlet::new(10, &Arc::default());
+        let (outlet, mut spans) = ExportQueue::new(10, &Arc::default());
         let tracer = Tracer::new(sampling("0%"), outlet);
         let context = TraceContext { trace_id: 5, parent_span: 6 };
         let client = ClientTrace { context, is_sampled: None };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{TimerRun, TimerRuns};
 use wattle_mesh_core::timers::{Firing, Output, TimerId, is_from_wrong_clock};
-use wattle_mesh_net::{Records, WallClock};
+use wattle_mesh_net::{RecordSnapshot, WallClock};
 use wattle_node_local::timestamp::rfc3339;
 
 /// The last run of a timer, on whichever node that was.
@@ -15,7 +15,7 @@ pub(crate) struct LastRun {
 }
 
 /// The last run of each timer, by what the nodes have written.
-pub(crate) fn last_runs(records: &Records) -> BTreeMap<TimerId, LastRun> {
+pub(crate) fn last_runs(records: &RecordSnapshot) -> BTreeMap<TimerId, LastRun> {
     let mut last: BTreeMap<TimerId, LastRun> = BTreeMap::new();
     let now = WallClock::default().now();
     let order = |run: &TimerRun| (!is_from_wrong_clock(run.planned, now), run.planned);

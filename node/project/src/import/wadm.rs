@@ -71,7 +71,7 @@ struct Trait {
 }
 
 #[derive(Deserialize)]
-struct Link {
+struct WadmLink {
     target: End,
     #[serde(default)]
     source: Configured,
@@ -129,9 +129,13 @@ pub(super) fn import(application: Value) -> Result<Imported, ImportError> {
         providers.iter().map(|part| (&*part.name, &*part.properties.image)).collect();
     for part in components.iter().chain(&providers) {
         for one in part.traits.iter().filter(|one| one.kind == "link") {
-            let link: Link = serde_json::from_value(one.properties.clone()).map_err(|error| {
-                ImportError::Unreadable(format!("a link of `{}` can't be read", part.name), error)
-            })?;
+            let link: WadmLink =
+                serde_json::from_value(one.properties.clone()).map_err(|error| {
+                    ImportError::Unreadable(
+                        format!("a link of `{}` can't be read", part.name),
+                        error,
+                    )
+                })?;
             match names.get(&part.name) {
                 Some(from) => link_out(&mut draft, from, link, &names, &images)?,
                 None => link_in(&mut draft, &part.name, link, &names),
@@ -196,7 +200,7 @@ fn component(draft: &mut Draft, part: &Part) -> Result<LocalName, ImportError> {
 fn link_out(
     draft: &mut Draft,
     from: &LocalName,
-    link: Link,
+    link: WadmLink,
     components: &BTreeMap<String, LocalName>,
     images: &BTreeMap<&str, &str>,
 ) -> Result<(), ImportError> {
@@ -229,7 +233,7 @@ fn link_out(
 fn link_in(
     draft: &mut Draft,
     provider: &str,
-    link: Link,
+    link: WadmLink,
     components: &BTreeMap<String, LocalName>,
 ) {
     let (End::Name(target) | End::Configured { name: target, .. }) = link.target;

@@ -23,7 +23,7 @@ use wattle_runtime::BlobData;
 
 use self::client::{Failure, Repeat, S3Client};
 use self::health::WriteNeed;
-use self::place::{Place, Places, SETTINGS};
+use self::place::{ContainerLocation, Places, SETTINGS};
 use self::requests::{data_of, is_missing, length, object_info};
 use crate::backends::http_pool::tls_for;
 use crate::backends::{Kind, Service, Setting, Settings};
@@ -62,7 +62,7 @@ impl S3 {
 
     /// Returns a container's location, after checking that it exists. A container that is a bucket needs no check: S3
     /// reports a missing bucket on use.
-    async fn existing(&self, container: &str) -> Result<Place, BackendError> {
+    async fn existing(&self, container: &str) -> Result<ContainerLocation, BackendError> {
         if self.places.are_shared() && self.created_at(container).await?.is_none() {
             return Err(no_container(container));
         }

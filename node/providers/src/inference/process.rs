@@ -5,7 +5,7 @@ use wattle_provider::inference::{Inferred, Message, Request as Inference};
 use wattle_provider::protocol::Request;
 use wattle_runtime::value::inference::{
     Classification, Embeddings, Finish, Generation, InferenceError, InferenceReply,
-    InferenceRequest, Label, Role,
+    InferenceRequest, Label, MessageRole,
 };
 
 use crate::backends::processes::client::{Client, Failure};
@@ -37,9 +37,9 @@ fn request(model: &str, asked: &InferenceRequest) -> Inference {
         InferenceRequest::Classify(texts) => Inference::Classify { model, texts: texts.clone() },
         InferenceRequest::Generate { messages, max_tokens, temperature } => {
             let name = |role| match role {
-                Role::System => "system",
-                Role::User => "user",
-                Role::Assistant => "assistant",
+                MessageRole::System => "system",
+                MessageRole::User => "user",
+                MessageRole::Assistant => "assistant",
             };
             let messages = messages
                 .iter()

@@ -16,9 +16,9 @@ use tokio::time::timeout;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 
-use self::listing::Place;
-use self::statements::{Argument, MAX_DIGITS, Statement, Statements, quoted};
-use super::stand_by::{self, Away, Server};
+use self::listing::PageCursor;
+use self::statements::{Argument, MAX_DIGITS, Statements, StoreStatement, quoted};
+use super::stand_by::{self, Away, ReplicatedStore};
 use super::{KeyPage, Store};
 use crate::backends::postgres::MAX_REPEATS;
 use crate::backends::postgres::connections::Connections;
@@ -26,7 +26,7 @@ use crate::backends::postgres::endpoint::{
     CONNECTIONS_SETTING, Endpoint, PASSWORD_SETTING, URL, URL_SETTING, check_stand_by,
 };
 use crate::backends::postgres::failure::{Failure, Remedy};
-use crate::backends::postgres::wire::{Format, Row};
+use crate::backends::postgres::wire::{DataRow, Format};
 use crate::backends::tls::{SET_AUTHORITY, SET_CERTIFICATE, SET_KEY};
 use crate::backends::{Kind, Setting, Settings};
 use crate::error::{BackendError, SettingsError};
@@ -142,7 +142,7 @@ impl Postgres {
     }
 
     async fn all_keys(&self, from: Option<&str>) -> Result<KeyPage, Failure> {
-        let place = from.map_or_else(|| Some(Place::default()), Place::read);
+        let place = from.map_or_else(|| Some(PageCursor::default()), PageCursor::read);
         let place = place.ok_or_else(|| Failure::Refused("begin the listing again".into()))?;
         let after = [Argument::One(&place.hash)];
         let rows = self.ask(&self.statements.list_all, &place.bucket, after).await?;
@@ -197,10 +197,10 @@ impl Postgres {
     /// Runs a statement on `bucket`.
     async fn ask<const N: usize>(
         &self,
-        statement: &Statement,
+        statement: &StoreStatement,
         bucket: impl AsRef<[u8]>,
         others: [Argument<'_>; N],
-    ) -> Result<Vec<Row>, Failure> {
+    ) -> Result<Vec<DataRow>, Failure> {
         if statement.is_write {
             self.connections.note_write();
         }
@@ -214,7 +214,7 @@ impl Postgres {
         is_repeatable: bool,
         bucket: &[u8],
         others: [Argument<'_>; N],
-    ) -> Result<Vec<Row>, Failure> {
+    ) -> Result<Vec<DataRow>, Failure> {
         let about = [Argument::One(self.provider.as_bytes()), Argument::One(bucket)];
         let arguments: Vec<_> = about.into_iter().chain(others).collect();
         for _ in 0..MAX_REPEATS {
@@ -233,7 +233,7 @@ impl Postgres {
     }
 
     /// Runs a statement once. It is unnamed and takes one round trip, so a pooler may give it any connection.
-    async fn query(&self, text: &str, arguments: &[Argument<'_>]) -> Result<Vec<Row>, Failure> {
+    async fn query(&self, text: &str, arguments: &[Argument<'_>]) -> Result<Vec<DataRow>, Failure> {
         let mut connection = self.connections.take().await?;
         let types = arguments.iter().map(Argument::oid);
         connection.wire.execute(text, types, arguments, Format::Binary)?;
@@ -241,7 +241,7 @@ impl Postgres {
         let mut rows = Vec::new();
         let read = connection.exchange(|message| {
             if let Message::DataRow(body) = message {
-                rows.push(Row(body));
+                rows.push(DataRow(body));
             }
             Ok(())
         });
@@ -296,7 +296,7 @@ fn number(value: &[u8]) -> Option<u64> {
     std::str::from_utf8(value).ok().filter(|text| text.len() <= MAX_DIGITS)?.parse().ok()
 }
 
-impl Server for Postgres {
+impl ReplicatedStore for Postgres {
     /// All servers list in the order of the keys' hashes.
     const HAS_PORTABLE_CURSORS: bool = true;
 

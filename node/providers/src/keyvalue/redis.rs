@@ -28,7 +28,7 @@ use self::connection::Connection;
 use self::cursor::Cursors;
 use self::endpoint::{Endpoint, EndpointError};
 use self::failure::Failure;
-use super::stand_by::{self, Away, STAND_BY, Server};
+use super::stand_by::{self, Away, ReplicatedStore, STAND_BY};
 use super::{KeyPage, Store};
 use crate::backends::{Kind, NOT_PUBLIC, Setting, Settings, tls};
 use crate::error::{BackendError, InvalidValue, SettingsError};
@@ -251,7 +251,7 @@ async fn get_many(
     connection.query(cmd("MGET").arg(keys)).await
 }
 
-impl Server for Redis {
+impl ReplicatedStore for Redis {
     /// Each server has an order of its own.
     const HAS_PORTABLE_CURSORS: bool = false;
 

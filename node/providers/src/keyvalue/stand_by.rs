@@ -36,7 +36,7 @@ const AGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const ON_STAND_BY: u64 = 1 << 63;
 
 /// A store that can have a standby, or be one.
-pub(crate) trait Server: Store + 'static {
+pub(crate) trait ReplicatedStore: Store + 'static {
     /// Whether a listing that began on one server can continue on another.
     const HAS_PORTABLE_CURSORS: bool;
 
@@ -78,7 +78,7 @@ pub(crate) fn preflight(settings: &Settings) -> BoxFuture<'_, Result<(), Setting
 }
 
 /// Opens the store with `open`, and its standby if the settings name one.
-pub(crate) fn open<S: Server>(
+pub(crate) fn open<S: ReplicatedStore>(
     provider: &ComponentId,
     settings: &Settings,
     url: &str,
@@ -127,7 +127,7 @@ struct AwaySince {
     probed_at: Instant,
 }
 
-impl<S: Server> WithStandBy<S> {
+impl<S: ReplicatedStore> WithStandBy<S> {
     async fn answer(&self, request: &KeyValueRequest) -> KeyValueReply {
         if let Op::ListKeys(Some(cursor)) = request.operation
             && !S::HAS_PORTABLE_CURSORS
@@ -261,7 +261,7 @@ fn shown(age: Duration) -> String {
     }
 }
 
-impl<S: Server> Store for WithStandBy<S> {
+impl<S: ReplicatedStore> Store for WithStandBy<S> {
     fn handle(&self, request: KeyValueRequest) -> BoxFuture<'_, KeyValueReply> {
         Box::pin(async move {
             match request.check() {
@@ -311,7 +311,7 @@ mod tests {
         }
     }
 
-    impl Server for Named {
+    impl ReplicatedStore for Named {
         const HAS_PORTABLE_CURSORS: bool = false;
 
         fn attempt<'a>(

@@ -28,7 +28,7 @@ use wattle_contracts::id::ComponentId;
 
 use self::error::AmqpError;
 use self::publisher::Publisher;
-use self::transport::Link;
+use self::transport::AmqpLink;
 use crate::backends::broker_settings::{
     PASSWORD, SET_PASSWORD, SET_USERNAME, Scheme, Server, URL, USERNAME,
 };
@@ -157,7 +157,7 @@ impl Amqp {
     }
 
     /// Connects to the first server that accepts, beginning with the one at the index `first`.
-    async fn connect(&self, first: usize) -> Result<(&Server, Link), BackendError> {
+    async fn connect(&self, first: usize) -> Result<(&Server, AmqpLink), BackendError> {
         let count = self.servers.len();
         let servers = self.servers.iter().cycle().skip(first % count.max(1)).take(count);
         let mut attempts = Vec::new();
@@ -173,7 +173,7 @@ impl Amqp {
         select_ok(attempts).await.map(|(connected, _)| connected)
     }
 
-    async fn connect_to(&self, server: &Server) -> Result<Link, AmqpError> {
+    async fn connect_to(&self, server: &Server) -> Result<AmqpLink, AmqpError> {
         let (userinfo, mechanism, user) = match &self.login {
             Login::Password(user) => {
                 (user.clone(), SASLMechanism::Plain, format!("the user `{}`", user.username))

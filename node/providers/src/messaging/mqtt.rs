@@ -34,7 +34,7 @@ use self::connection::Connection;
 use self::error::Error;
 use self::history::History;
 use self::inbox::Inbox;
-use self::link::Link;
+use self::link::MqttLink;
 use self::packet::{Login, Message, Version};
 use self::publisher::Publisher;
 use self::subscriptions::Subscriptions;
@@ -42,7 +42,7 @@ pub(crate) use self::topic::has_escape;
 use crate::backends::broker_settings::Server;
 use crate::backends::{Kind, MESSAGING, Service};
 use crate::error::{BackendError, Variant};
-use crate::messaging::{Broker, NotPublished, Outgoing, Report, Session};
+use crate::messaging::{Broker, NotPublished, Outgoing, Session, SessionReporter};
 
 pub(crate) const KIND: Kind = Kind {
     name: "mqtt",
@@ -62,7 +62,7 @@ struct Mqtt {
     /// The index of the server to try first.
     preferred: AtomicUsize,
     /// The session that is being served, once it has subscribed.
-    served: Mutex<Option<(Client, Report)>>,
+    served: Mutex<Option<(Client, SessionReporter)>>,
     publisher: Publisher,
     history: Arc<Mutex<History>>,
 }
@@ -92,7 +92,7 @@ impl Mqtt {
         &self,
         client_id: String,
         is_persistent: bool,
-    ) -> Result<(Link, &Server), Vec<(&Server, Error)>> {
+    ) -> Result<(MqttLink, &Server), Vec<(&Server, Error)>> {
         let Config { servers, tls, user, version, .. } = &self.config;
         let login = Login { client_id, user: user.clone(), is_persistent };
         let first = self.preferred.load(Ordering::Relaxed);
@@ -100,7 +100,7 @@ impl Mqtt {
         for (index, server) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
             // Before the attempt, because the caller may give up on a server that does not respond.
             self.preferred.store(index + 1, Ordering::Relaxed);
-            match Link::open(server, tls.as_ref(), &login, *version).await {
+            match MqttLink::open(server, tls.as_ref(), &login, *version).await {
                 Ok(link) => {
                     self.preferred.store(index, Ordering::Relaxed);
                     return Ok((link, server));

@@ -44,7 +44,7 @@ impl DropReason {
 
 /// A handle through which a backend reports on its session. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub struct Report(Arc<State>);
+pub struct SessionReporter(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -55,7 +55,7 @@ struct State {
     secrets_problem: watch::Sender<Option<String>>,
 }
 
-impl Report {
+impl SessionReporter {
     /// Creates an empty report for the provider of this name.
     pub fn new(provider: String) -> Self {
         Self(Arc::new(State { provider, ..State::default() }))

@@ -4,13 +4,13 @@ use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRows, SqlV
 
 /// The rows of a result, within the limits of a response.
 #[derive(Default)]
-pub struct Answer {
+pub struct RowCollector {
     rows: SqlRows,
     /// The total size of their values, in bytes.
     bytes: usize,
 }
 
-impl Answer {
+impl RowCollector {
     /// Validates the rows that a component or a process has returned.
     pub(crate) fn checked(found: SqlRows) -> Result<SqlReply, SqlError> {
         let SqlRows { columns, mut types, rows } = found;
@@ -54,8 +54,8 @@ impl Answer {
     }
 }
 
-impl From<Answer> for SqlReply {
-    fn from(answer: Answer) -> Self {
+impl From<RowCollector> for SqlReply {
+    fn from(answer: RowCollector) -> Self {
         Self::Rows(answer.rows)
     }
 }

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use wattle_contracts::provider::{SqlError, SqlReply, SqlStatement};
 use wattle_runtime::{Actor, CallContext, ComponentTransaction};
 
-use super::{Answer, Databases, Transaction, failed};
+use super::{Databases, RowCollector, Transaction, failed};
 use crate::error::BackendError;
 
 /// A component's databases, for one request.
@@ -57,7 +57,7 @@ impl Transaction for ComponentTransaction {
 
 fn checked(reply: SqlReply) -> Result<SqlReply, SqlError> {
     match reply {
-        SqlReply::Rows(found) => Answer::checked(found),
+        SqlReply::Rows(found) => RowCollector::checked(found),
         reply => Ok(reply),
     }
 }

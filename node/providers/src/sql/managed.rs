@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
 use super::control::Control;
-use super::{Answer, Databases, Transaction};
+use super::{Databases, RowCollector, Transaction};
 use crate::error::BackendError;
 
 /// The name of a block's savepoint.
@@ -143,7 +143,11 @@ impl Transaction for ManagedTransaction {
                 Some(Control::Begin { modes }) => self.begin_block(modes).await?,
                 Some(Control::End { commit, chain }) => self.end_block(commit, chain).await?,
             }
-            Ok(if statement.returns_rows { Answer::default().into() } else { SqlReply::Changed(0) })
+            Ok(if statement.returns_rows {
+                RowCollector::default().into()
+            } else {
+                SqlReply::Changed(0)
+            })
         })
     }
 

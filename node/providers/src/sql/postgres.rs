@@ -29,13 +29,13 @@ use self::catalog::Catalog;
 use self::plain_query::is_plain_query;
 use self::statement::{Scope, explain, run};
 use crate::backends::postgres::MAX_REPEATS;
-use crate::backends::postgres::connection::State;
+use crate::backends::postgres::connection::SessionState;
 use crate::backends::postgres::connections::{Connections, InUse};
 use crate::backends::postgres::endpoint::{
     CONNECTIONS_SETTING, Endpoint, PASSWORD_SETTING, URL_SETTING,
 };
 use crate::backends::postgres::failure::{Failure, Remedy};
-use crate::backends::postgres::wire::{Format, Row, Wire};
+use crate::backends::postgres::wire::{DataRow, Format, Wire};
 use crate::backends::tls::{SET_AUTHORITY, SET_CERTIFICATE, SET_KEY};
 use crate::backends::{Kind, Service, Setting, Settings};
 use crate::error::{BackendError, InvalidValue, SettingsError, number_in};
@@ -186,7 +186,7 @@ impl Database {
         let mut is_read_only = false;
         let shown = connection.exchange(|message| {
             if let Message::DataRow(body) = message {
-                is_read_only = Row(body).text(0)? == "on";
+                is_read_only = DataRow(body).text(0)? == "on";
             }
             Ok(())
         });
@@ -237,7 +237,9 @@ async fn commit(mut connection: InUse) -> Result<(), Failure> {
 
 /// This can't fail: a connection that does not roll back is closed, which has the same effect.
 async fn roll_back(mut connection: InUse) {
-    if connection.needs_reset && matches!(connection.state(), State::Idle | State::InTransaction) {
+    if connection.needs_reset
+        && matches!(connection.state(), SessionState::Idle | SessionState::InTransaction)
+    {
         _ = end(&mut connection, "ROLLBACK").await;
     }
 }

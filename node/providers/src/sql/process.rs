@@ -7,7 +7,7 @@ use wattle_contracts::provider::{
 use wattle_provider::protocol::{Answer, Request};
 use wattle_provider::sql::{Request as Sql, Rows, Statement, Value};
 
-use crate::backends::processes::client::{Client, Failure, Session};
+use crate::backends::processes::client::{Client, Failure, RequestSequence};
 use crate::error::BackendError;
 use crate::sql::{self, Databases, Transaction};
 
@@ -44,7 +44,7 @@ impl Databases for Client {
 }
 
 struct ProcessTransaction {
-    session: Session,
+    session: RequestSequence,
     database: String,
 }
 
@@ -102,7 +102,7 @@ fn reply(answer: Answer, returns_rows: bool) -> Result<SqlReply, SqlError> {
     }
     let Rows { columns, types, values } = answer.rows.ok_or(Failure::UnexpectedResponse)?;
     let rows = values.into_iter().map(|row| row.into_iter().map(column).collect()).collect();
-    sql::Answer::checked(SqlRows { columns, types, rows })
+    sql::RowCollector::checked(SqlRows { columns, types, rows })
 }
 
 fn column(value: Value) -> SqlValue {

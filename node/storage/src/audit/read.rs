@@ -18,7 +18,7 @@ const MAX_LISTED_PROBLEMS: usize = 50;
 
 /// The result of verifying a log.
 #[derive(Debug)]
-pub struct Report {
+pub struct AuditReport {
     /// The node that the log belongs to.
     pub node: NodeId,
     /// Its first entry.
@@ -39,7 +39,7 @@ pub struct Report {
 }
 
 /// A line of a log.
-pub struct Found<'a> {
+pub struct AuditLine<'a> {
     /// The text of the line, as stored.
     pub line: &'a str,
     /// The entry that it is, unless it is damaged.
@@ -48,9 +48,12 @@ pub struct Found<'a> {
     pub before: Head,
 }
 
-impl Report {
+impl AuditReport {
     /// Reads the log of a node in its `folder`, and hands each entry to `each`.
-    pub fn of_folder(folder: &Folder, each: impl FnMut(Found<'_>) -> Result<()>) -> Result<Self> {
+    pub fn of_folder(
+        folder: &Folder,
+        each: impl FnMut(AuditLine<'_>) -> Result<()>,
+    ) -> Result<Self> {
         // Read before the entries, since the log may grow meanwhile.
         let signed = folder.signed();
         let mut report = Self::of_files(&folder.files()?, each)
@@ -69,7 +72,7 @@ impl Report {
     /// Reads the log that is in `files`, in this order, and hands each entry to `each`.
     pub fn of_files(
         files: &[PathBuf],
-        mut each: impl FnMut(Found<'_>) -> Result<()>,
+        mut each: impl FnMut(AuditLine<'_>) -> Result<()>,
     ) -> Result<Self> {
         let mut reading: Option<(Self, Chain)> = None;
         for path in files {
@@ -142,8 +145,8 @@ impl Report {
 /// Reads the next file of a log.
 fn read(
     path: &Path,
-    reading: &mut Option<(Report, Chain)>,
-    each: &mut impl FnMut(Found<'_>) -> Result<()>,
+    reading: &mut Option<(AuditReport, Chain)>,
+    each: &mut impl FnMut(AuditLine<'_>) -> Result<()>,
 ) -> Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut file = BufReader::new(File::open(path)?);
@@ -177,15 +180,15 @@ fn read(
                 None
             }
         };
-        each(Found { line: &line, entry: entry.as_ref(), before })?;
+        each(AuditLine { line: &line, entry: entry.as_ref(), before })?;
     }
 }
 
 /// Handles a file header: it starts the log, or must continue the previous file.
-fn begin(header: Header, name: &str, reading: &mut Option<(Report, Chain)>) {
+fn begin(header: Header, name: &str, reading: &mut Option<(AuditReport, Chain)>) {
     let Header { node, after } = header;
     let Some((report, chain)) = reading else {
-        let mut report = Report {
+        let mut report = AuditReport {
             node,
             first: after.number + 1,
             last: after,
@@ -235,7 +238,7 @@ fn next_line(file: &mut impl BufRead, line: &mut String) -> Result<bool> {
 }
 
 /// Checks the heads that each log has witnessed against the other logs.
-pub fn cross_check(reports: &[Report]) -> Vec<String> {
+pub fn cross_check(reports: &[AuditReport]) -> Vec<String> {
     let mut problems = Vec::new();
     for (report, (entry, node, head)) in
         reports.iter().flat_map(|report| report.witnessed.iter().map(move |seen| (report, seen)))

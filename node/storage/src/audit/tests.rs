@@ -19,8 +19,8 @@ fn stopped(by: &str) -> AuditEvent {
     AuditEvent::Stopped { by: by.into() }
 }
 
-fn report(path: &Path) -> Report {
-    Report::of_folder(&Folder::new(path.to_path_buf()), |_| Ok(())).unwrap()
+fn report(path: &Path) -> AuditReport {
+    AuditReport::of_folder(&Folder::new(path.to_path_buf()), |_| Ok(())).unwrap()
 }
 
 /// A log with some entries in it.
@@ -61,7 +61,7 @@ fn a_change_shows_and_the_node_says_so_when_it_starts() {
     assert!(after.problems.iter().any(|p| p.contains("entry 3 was changed")));
     assert_eq!(after.problems.len(), before.problems.len());
     let mut said = 0;
-    Report::of_folder(&Folder::new(folder.path().to_path_buf()), |found| {
+    AuditReport::of_folder(&Folder::new(folder.path().to_path_buf()), |found| {
         said += usize::from(found.line.contains("\"what\":\"damaged\""));
         Ok(())
     })
@@ -93,7 +93,7 @@ fn a_log_that_was_rewritten_does_not_pass_for_what_the_node_had_signed() {
     fs::write(&file, rewritten).unwrap();
     written(folder.path(), 1);
     let mut said = Vec::new();
-    Report::of_folder(&Folder::new(folder.path().to_path_buf()), |found| {
+    AuditReport::of_folder(&Folder::new(folder.path().to_path_buf()), |found| {
         if let Some(AuditEvent::Damaged { why }) = found.entry.and_then(|entry| entry.event()) {
             said.push(why);
         }

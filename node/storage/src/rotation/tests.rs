@@ -2,7 +2,7 @@ use std::fs;
 
 use tempfile::TempDir;
 use wattle_contracts::id::MeshId;
-use wattle_contracts::record::{Config, Revocation};
+use wattle_contracts::record::{ConfigRecord, Revocation};
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn stopped(authority: &SigningKey) -> (TempDir, NodeId) {
     let table = RecordTable::new(Database::open(&data_dir.database()).unwrap(), &key);
     table.load().unwrap();
     let about = RecordKey::Config("shop/basket/currency".parse().unwrap());
-    let body = RecordBody::Config(Config { value: "EUR".into() });
+    let body = RecordBody::Config(ConfigRecord { value: "EUR".into() });
     let at = Hlc { millis: now.0, counter: 0 };
     let record = Record::sign(&key, about, at, body).unwrap();
     table.persist(&[Write::Current(Arc::new(record))]).unwrap();

@@ -21,7 +21,7 @@ use wattle_contracts::record::{Record, RecordKey, Version};
 use wattle_contracts::seal::{SEAL_BYTES, Seal};
 use wattle_contracts::wire;
 use wattle_mesh_core::records::{Stored, Write};
-use wattle_mesh_net::Loaded;
+use wattle_mesh_net::LoadedRecords;
 
 use super::Database;
 
@@ -93,8 +93,8 @@ impl RecordTable {
     }
 
     /// Loads all readable records. Damage is reported, and the remaining records are rewritten.
-    pub fn load(&self) -> Result<Loaded> {
-        let mut loaded = Loaded::default();
+    pub fn load(&self) -> Result<LoadedRecords> {
+        let mut loaded = LoadedRecords::default();
         let found = self.tables()?;
         let in_use = self.read_in_use();
         let has = |number| {
@@ -136,7 +136,12 @@ impl RecordTable {
     }
 
     /// Reads a table that `should` have a given number of rows, and returns whether it is corrupt.
-    fn load_table(&self, kind: Kind, should: Option<u64>, loaded: &mut Loaded) -> Result<bool> {
+    fn load_table(
+        &self,
+        kind: Kind,
+        should: Option<u64>,
+        loaded: &mut LoadedRecords,
+    ) -> Result<bool> {
         let (rows, broken) = self.rows(kind)?;
         let (name, found) = (self.table(kind), rows.len());
         let is_short = should.is_some_and(|should| should != found as u64);

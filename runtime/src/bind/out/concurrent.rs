@@ -6,13 +6,13 @@ use tokio::task::JoinSet;
 use wasmtime::component::{LinkerInstance, Val};
 use wattle_contracts::call::{CallError, ErrorKind};
 
-use super::{Begun, Import, begin, call};
+use super::{Begun, ImportedFunction, begin, call};
 use crate::state::State;
 
 /// Defines `import` in its interface.
 pub(in crate::bind) fn define(
     interface: &mut LinkerInstance<'_, State>,
-    import: Arc<Import>,
+    import: Arc<ImportedFunction>,
 ) -> wasmtime::Result<()> {
     interface.func_new_concurrent(
         &import.function.clone(),
@@ -37,7 +37,7 @@ pub(in crate::bind) fn define(
 /// asynchronous engine, and one of those can't run inside a future that another awaits.
 async fn in_task(
     begun: Begun,
-    import: Arc<Import>,
+    import: Arc<ImportedFunction>,
     arguments: Vec<Val>,
     results: usize,
 ) -> Result<Vec<Val>, CallError> {

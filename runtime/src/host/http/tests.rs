@@ -48,18 +48,18 @@ impl HostServices for Upstream {
     }
 }
 
-fn call(limits: Limits) -> Call {
+fn call(limits: Limits) -> ActiveCall {
     let id = "shop/caller".parse().unwrap();
     let shared =
         Shared::new(id, std::collections::BTreeMap::new(), None, limits, Arc::new(Upstream));
     let deadline = Instant::now() + Duration::from_millis(50);
     let context = CallContext::new(Source::Gateway, deadline);
-    Call::new(Arc::new(shared), context, Instant::now())
+    ActiveCall::new(Arc::new(shared), context, Instant::now())
 }
 
 /// A request that `call` makes, not awaited yet.
 fn begin(
-    call: &mut Call,
+    call: &mut ActiveCall,
     path: &str,
 ) -> impl Future<Output = Result<http::Response<WasiBody>, Error>> + use<> {
     let body = Empty::new().map_err(|never| match never {}).boxed_unsync();

@@ -4,7 +4,7 @@ use wattle_contracts::call::{CallRoute, Encoding, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::LinkOptions;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::node::Node;
+use wattle_mesh_core::node::MeshNode;
 use wattle_mesh_core::routing::{self, LocalNode, NodeSelector, ProviderCall, ServingNode};
 
 use super::Calling;
@@ -35,7 +35,7 @@ impl LocalNode for LinkedCaller<'_> {
 
 impl Machine {
     /// The routing decisions of this node.
-    pub(in crate::machine) fn selector(&self) -> NodeSelector<'_, Node<u64>> {
+    pub(in crate::machine) fn selector(&self) -> NodeSelector<'_, MeshNode<u64>> {
         NodeSelector { me: self.me, desired: &self.desired, view: &self.node }
     }
 

@@ -19,7 +19,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::gossip::{
-    GossipChanges, GossipFilter, Reader, chitchat_config, synthetic, text_of,
+    GossipChanges, GossipFilter, GossipReader, chitchat_config, synthetic, text_of,
 };
 
 use super::{GossipIo, PEERS};
@@ -38,7 +38,7 @@ pub(super) struct ChitchatNode {
     round: Duration,
     server: Option<Server>,
     gate: GossipFilter,
-    reader: Reader,
+    reader: GossipReader,
     /// The node's own statements, by topic.
     own: BTreeMap<String, String>,
     /// chitchat's start time on the node's clock. Its own clock starts with an offset, so that the nodes'
@@ -54,7 +54,7 @@ impl ChitchatNode {
             round,
             server: None,
             gate: GossipFilter::new(me, wattle_mesh_net::Limits::default().nodes),
-            reader: Reader::default(),
+            reader: GossipReader::default(),
             own: BTreeMap::new(),
             began: Time::ZERO,
             ahead: Duration::ZERO,
@@ -126,7 +126,7 @@ impl ChitchatNode {
         let config = chitchat_config(self.me, MESH, io.cx.wall, self.round);
         let latest = self.round.saturating_sub(Duration::from_micros(1));
         (self.began, self.ahead) = (io.cx.now, io.cx.rng.up_to(self.round).min(latest));
-        self.reader = Reader::default();
+        self.reader = GossipReader::default();
         match Server::start(config, self.own.clone().into_iter().collect(), self.ahead) {
             Ok(server) => {
                 self.server = Some(server);

@@ -32,8 +32,8 @@ const NAME: usize = 106;
 pub(crate) enum StandInMessage {
     Digest(BTreeMap<NodeId, Beat>),
     /// The newer statements of the sender, and a digest of those that it wants.
-    Delta(Vec<Told>, BTreeMap<NodeId, Beat>),
-    Rest(Vec<Told>),
+    Delta(Vec<NodeDelta>, BTreeMap<NodeId, Beat>),
+    Rest(Vec<NodeDelta>),
 }
 
 /// A node's generation, heartbeat and number of statements.
@@ -45,7 +45,7 @@ pub(crate) struct Beat {
 }
 
 #[derive(Debug, Clone, Serialize)]
-pub(crate) struct Told {
+pub(crate) struct NodeDelta {
     node: NodeId,
     beat: Beat,
     #[serde(serialize_with = "plain")]
@@ -94,7 +94,7 @@ impl StandIn {
     }
 
     /// The statements that are newer here than in a digest.
-    fn newer(&self, theirs: &BTreeMap<NodeId, Beat>) -> Vec<Told> {
+    fn newer(&self, theirs: &BTreeMap<NodeId, Beat>) -> Vec<NodeDelta> {
         let newer = |(node, known): (&NodeId, &Known)| {
             let has = theirs.get(node).copied().unwrap_or_default();
             if self.dead.contains(node) || has >= known.beat {
@@ -103,15 +103,15 @@ impl StandIn {
             let since = if has.life == known.beat.life { has.statements } else { 0 };
             let statements = known.statements.values().filter(|(told, _)| *told > since);
             let statements = statements.map(|(_, statement)| Arc::clone(statement)).collect();
-            Some(Told { node: *node, beat: known.beat, statements })
+            Some(NodeDelta { node: *node, beat: known.beat, statements })
         };
         self.known.iter().filter_map(newer).collect()
     }
 
     /// Merges newer statements, and returns those that may be new to the node.
-    fn take(&mut self, now: Time, told: &[Told]) -> Vec<Arc<SignedStatement>> {
+    fn take(&mut self, now: Time, told: &[NodeDelta]) -> Vec<Arc<SignedStatement>> {
         let mut news = Vec::new();
-        for Told { node, beat, statements } in told {
+        for NodeDelta { node, beat, statements } in told {
             if *node == self.me {
                 continue;
             }
@@ -233,7 +233,7 @@ impl StandIn {
     }
 
     /// Merges a delta, and passes its statements to the node.
-    fn report(&mut self, told: &[Told], io: &mut GossipIo<'_, '_>) {
+    fn report(&mut self, told: &[NodeDelta], io: &mut GossipIo<'_, '_>) {
         let statements = self.take(io.cx.now, told);
         let statements = statements.iter().map(|statement| SignedStatement::clone(statement));
         io.node.handle_statements(io.cx.now, statements, io.cx.rng);

@@ -10,7 +10,7 @@ use quinn_proto::{
 };
 use rustls::pki_types::CertificateDer;
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::redial::Target;
+use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
 use super::credentials::bearer;
@@ -52,7 +52,7 @@ pub(super) struct End {
     /// The other node, by number and by id.
     pub(super) peer: (usize, NodeId),
     /// The dialled target, at the dialler's end.
-    pub(super) target: Option<Target>,
+    pub(super) target: Option<DialTarget>,
     stage: Stage,
     /// By lane.
     out: [Outgoing; 2],
@@ -81,7 +81,7 @@ impl End {
     pub(super) fn new(
         (handle, connection): (ConnectionHandle, Connection),
         peer: (usize, NodeId),
-        target: Option<Target>,
+        target: Option<DialTarget>,
     ) -> Self {
         Self {
             handle,

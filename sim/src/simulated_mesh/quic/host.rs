@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use quinn_proto::{ClientConfig, DatagramEvent, Endpoint};
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::redial::Target;
+use wattle_mesh_core::redial::DialTarget;
 
 use super::end::{End, News};
 
@@ -54,7 +54,7 @@ impl Host {
         now: Instant,
         config: ClientConfig,
         peer: (usize, NodeId),
-        target: Target,
+        target: DialTarget,
     ) -> bool {
         let remote = super::address_of(peer.0);
         // libp2p uses this server name for all peers.

@@ -18,7 +18,7 @@ use super::client::{collect, stream_of};
 use super::key_value::SimulatedKeyValue;
 use super::{SimulatedStore, StoreCall, StoreContext, StoreReply, StoreRequest, StoreResponse};
 use crate::wasm::http::pack;
-use crate::wasm::{Code, Output, internal};
+use crate::wasm::{CallResults, Code, internal};
 
 /// The time of a request, apart from its flush and its computation.
 const REQUEST_TIME: Duration = Duration::from_micros(100);
@@ -68,7 +68,7 @@ pub(crate) enum StoreStep {
     /// Resume the request after this delay.
     Resume(Duration),
     /// Send the result after this delay.
-    Respond(Duration, Result<Output, ErrorKind>),
+    Respond(Duration, Result<CallResults, ErrorKind>),
 }
 
 impl StoreServer {

@@ -2,7 +2,7 @@
 
 use wattle_sim::mutant::Mutant;
 use wattle_sim::run::Counts;
-use wattle_sim::{Fidelity, Options, Outcome, Scenario, run};
+use wattle_sim::{Fidelity, Options, RunOutcome, Scenario, run};
 
 /// The mutants that these tests catch.
 pub(super) const MUTANTS: [Mutant; 6] = [
@@ -47,7 +47,7 @@ impl Default for Shop {
 }
 
 impl Shop {
-    fn run(&self, broken: Option<Mutant>) -> Outcome {
+    fn run(&self, broken: Option<Mutant>) -> RunOutcome {
         let Self { backs, granted, takes, tables, .. } = self;
         let web = if self.is_local { "back" } else { "front" };
         let app = format!(

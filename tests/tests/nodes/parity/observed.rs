@@ -6,7 +6,7 @@ use std::time::Duration;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::record::Version;
 use wattle_mesh_core::routes::Routes;
-use wattle_sim::{Outcome, Scenario, SimulatedMesh};
+use wattle_sim::{RunOutcome, Scenario, SimulatedMesh};
 
 use super::steps::{self, Connectivity};
 
@@ -51,7 +51,7 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    pub(super) fn simulated(scenario: &Scenario, outcome: &Outcome) -> Self {
+    pub(super) fn simulated(scenario: &Scenario, outcome: &RunOutcome) -> Self {
         let responses = outcome.single_responses.iter().map(|(index, response)| {
             let is_from_gateway = response.body == Digest::of(b"");
             (*index, Response::with_digest(response.status, is_from_gateway, response.body))

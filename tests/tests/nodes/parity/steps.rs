@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use wattle_sim::Scenario;
-use wattle_sim::scenario::{Fault, FaultKind, Load, LoadKind};
+use wattle_sim::scenario::{Fault, FaultKind, LoadKind, ScheduledLoad};
 use wattle_sim::simulated_mesh::RequestPlan;
 
 /// After a pause of this length, all requests have their responses and the mesh has settled.
@@ -52,7 +52,7 @@ pub(super) fn of(scenario: &Scenario) -> Vec<Step<'_>> {
 }
 
 /// The gateway and the plan of a single request.
-pub(super) fn request(load: &Load) -> (usize, &RequestPlan) {
+pub(super) fn request(load: &ScheduledLoad) -> (usize, &RequestPlan) {
     match (&load.what, load.every, load.on.iter().collect::<Vec<_>>().as_slice()) {
         (LoadKind::Request(plan), None, [gateway]) => (*gateway, plan),
         _ => panic!("real nodes get only single requests, each at one node: {load:?}"),

@@ -4,7 +4,7 @@ use wattle_contracts::record::{ProviderKind, ProviderSpec};
 use super::*;
 use crate::desired_state::DesiredState;
 use crate::desired_state::tests::component;
-use crate::routing::fixture::{Known, declared, node, nodes, provided, target};
+use crate::routing::fixture::{NodeFixture, declared, node, nodes, provided, target};
 
 fn at(millis: u64) -> Time {
     Time::since_start(Duration::from_millis(millis))
@@ -17,7 +17,7 @@ fn unprocessed() -> CallError {
 /// Node 0, which makes a call with a deadline of 20 s.
 struct Caller {
     desired: DesiredState,
-    view: Vec<Known>,
+    view: Vec<NodeFixture>,
     departures: Departures,
     is_replayable: bool,
     runs_here: bool,
@@ -27,7 +27,7 @@ struct Caller {
 const DEADLINE: u64 = 20_000;
 
 impl Caller {
-    fn new(desired: DesiredState, view: Vec<Known>) -> Self {
+    fn new(desired: DesiredState, view: Vec<NodeFixture>) -> Self {
         let departures = Departures::default();
         Self {
             desired,
@@ -73,7 +73,7 @@ fn store_on(home: u8) -> DesiredState {
 
 #[test]
 fn each_node_is_tried_and_after_a_wait_all_of_them_again() {
-    let view = vec![Known::idle(0), Known::serving(1), Known::serving(2)];
+    let view = vec![NodeFixture::idle(0), NodeFixture::serving(1), NodeFixture::serving(2)];
     let mut caller = Caller::new(declared(component()), view);
     let mut retry = Retry::new(unprocessed(), Some(node(1)));
     assert_eq!(caller.next(&mut retry, at(0)), RetryStep::Attempt(node(2)));
@@ -84,7 +84,8 @@ fn each_node_is_tried_and_after_a_wait_all_of_them_again() {
 
 #[test]
 fn a_call_is_not_retried_if_it_may_have_run_or_its_body_is_gone() {
-    let mut caller = Caller::new(declared(component()), vec![Known::idle(0), Known::serving(1)]);
+    let mut caller =
+        Caller::new(declared(component()), vec![NodeFixture::idle(0), NodeFixture::serving(1)]);
     let lost = CallError::new(ErrorKind::Unreachable, "lost");
     for error in [lost, CallError::unprocessed(ErrorKind::Overloaded, "full")] {
         let mut retry = Retry::new(error.clone(), None);
@@ -97,20 +98,21 @@ fn a_call_is_not_retried_if_it_may_have_run_or_its_body_is_gone() {
 
 #[test]
 fn a_target_that_comes_to_the_local_node_is_called_there() {
-    let mut caller = Caller::new(declared(component()), vec![Known::idle(0)]);
+    let mut caller = Caller::new(declared(component()), vec![NodeFixture::idle(0)]);
     let mut retry = Retry::new(unprocessed(), None);
     assert!(matches!(caller.next(&mut retry, at(0)), RetryStep::Wait(_)));
     caller.runs_here = true;
     assert_eq!(caller.next(&mut retry, at(1)), RetryStep::ServeLocally);
 
-    let mut caller = Caller::new(store_on(0), vec![Known::idle(0), Known::idle(1)]);
+    let mut caller = Caller::new(store_on(0), vec![NodeFixture::idle(0), NodeFixture::idle(1)]);
     let mut retry = Retry::new(unprocessed(), Some(node(1)));
     assert_eq!(caller.next(&mut retry, at(0)), RetryStep::Attempt(node(0)));
 }
 
 #[test]
 fn a_call_waits_for_an_unreachable_node_as_long_as_a_restart_takes() {
-    let mut caller = Caller::new(store_on(1), vec![Known::idle(0), Known::idle(1).unreachable()]);
+    let mut caller =
+        Caller::new(store_on(1), vec![NodeFixture::idle(0), NodeFixture::idle(1).unreachable()]);
     let end = caller.gives_up_at(&mut Retry::new(unprocessed(), None), at(0));
     assert_eq!(end, at(0).plus(MAX_RESTART_TIME));
     assert_eq!(caller.gives_up_at(&mut Retry::new(unprocessed(), None), end), end);
@@ -118,7 +120,7 @@ fn a_call_waits_for_an_unreachable_node_as_long_as_a_restart_takes() {
 
 #[test]
 fn a_call_waits_for_a_start_until_its_deadline_unless_the_start_fails() {
-    let mut caller = Caller::new(declared(component()), vec![Known::idle(0)]);
+    let mut caller = Caller::new(declared(component()), vec![NodeFixture::idle(0)]);
     assert_eq!(caller.gives_up_at(&mut Retry::new(unprocessed(), None), at(0)), at(DEADLINE));
     caller.view[0].fails = caller.desired.declaration(&target());
     assert_eq!(caller.gives_up_at(&mut Retry::new(unprocessed(), None), at(0)), at(0));
@@ -126,7 +128,8 @@ fn a_call_waits_for_a_start_until_its_deadline_unless_the_start_fails() {
 
 #[test]
 fn a_node_that_stops_waits_for_a_restart_of_others_and_not_for_those_that_have_left() {
-    let mut caller = Caller::new(store_on(1), vec![Known::idle(0), Known::idle(1).unreachable()]);
+    let mut caller =
+        Caller::new(store_on(1), vec![NodeFixture::idle(0), NodeFixture::idle(1).unreachable()]);
     let mut retry = Retry::new(unprocessed(), None);
     assert!(matches!(caller.next(&mut retry, at(0)), RetryStep::Wait(_)));
     caller.is_stopping = true;

@@ -1,6 +1,6 @@
 //! Nodes whose wall clocks are wrong.
 
-use wattle_contracts::record::{ClockCorrection, Config};
+use wattle_contracts::record::{ClockCorrection, ConfigRecord};
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn config(name: u8) -> RecordKey {
 }
 
 fn value(number: u64) -> RecordBody {
-    RecordBody::Config(Config { value: number.to_string() })
+    RecordBody::Config(ConfigRecord { value: number.to_string() })
 }
 
 /// A node with a wall clock of its own.

@@ -67,7 +67,7 @@ fn a_record_that_is_too_large_is_refused() {
     let mut record = record(1, 1, 0);
     record.body = body;
     let out = hear(&mut empty(Limits::default()), push(vec![record]));
-    assert!(matches!(refusals(&out)[..], [Refusal::Record(RecordError::TooLarge { .. })]));
+    assert!(matches!(refusals(&out)[..], [RecordRefusal::Record(RecordError::TooLarge { .. })]));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn false_histories_are_bounded_and_change_nothing_that_holds() {
     let out = hear(&mut records, push_lost(vec![record(2, 1, 100_000), forged(1)]));
     let reasons = refusals(&out);
     assert!(
-        matches!(reasons[..], [Refusal::TooFarAhead { .. }, Refusal::Record(_)]),
+        matches!(reasons[..], [RecordRefusal::TooFarAhead { .. }, RecordRefusal::Record(_)]),
         "{reasons:?}"
     );
 }

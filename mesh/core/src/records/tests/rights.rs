@@ -153,7 +153,7 @@ fn a_record_beyond_its_writers_right_is_not_taken_and_is_no_fault_of_who_brings_
     let out = hear(&mut records, push(vec![record(2, 8, 4), record(3, 7, 4)]));
     let refused = |output: &&Output| match output {
         Output::Refused { reason, .. } => {
-            matches!(reason, Refusal::Unauthorized { .. }) && !reason.is_fault()
+            matches!(reason, RecordRefusal::Unauthorized { .. }) && !reason.is_fault()
         }
         _ => false,
     };
@@ -239,7 +239,7 @@ fn a_certificate_by_an_invitation_has_a_place_as_long_as_its_node_has_one_there(
     let out = hear(&mut records, push(vec![certificate_of(2)]));
     let refused = |output: &Output| match output {
         Output::Refused { reason, .. } => {
-            matches!(reason, Refusal::UnknownNode { .. }) && !reason.is_fault()
+            matches!(reason, RecordRefusal::UnknownNode { .. }) && !reason.is_fault()
         }
         _ => false,
     };

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use wattle_contracts::record::ProviderKind;
 
 use super::*;
-use crate::routing::fixture::{CURRENT, Known, labels, node, nodes, options};
+use crate::routing::fixture::{CURRENT, NodeFixture, labels, node, nodes, options};
 
 fn component() -> ComponentId {
     "shop/pricing".parse().unwrap()
@@ -12,7 +12,7 @@ fn chosen(
     target: CallTarget<'_>,
     options: &LinkOptions,
     tried: &[NodeId],
-    nodes: &[Known],
+    nodes: &[NodeFixture],
 ) -> Result<Vec<NodeId>, LabelsMissing> {
     let found = target.candidates(Some(CURRENT), options, tried, nodes.iter())?;
     Ok(found.into_iter().map(|candidate| candidate.node).collect())
@@ -29,10 +29,10 @@ proptest! {
         let target = CallTarget { id: &id, provider: None };
         let chosen = chosen(target, &options, &tried, &nodes);
         let may_answer =
-            |node: &&Known| node.is_reachable && node.serves.is_some() && !tried.contains(&node.id);
+            |node: &&NodeFixture| node.is_reachable && node.serves.is_some() && !tried.contains(&node.id);
         let is_missing = chosen.is_err();
         let chosen = chosen.unwrap_or_default();
-        let (chosen, others): (Vec<&Known>, Vec<&Known>) =
+        let (chosen, others): (Vec<&NodeFixture>, Vec<&NodeFixture>) =
             nodes.iter().partition(|node| chosen.contains(&node.id));
         for node in &chosen {
             prop_assert!(may_answer(node) && carries(&node.labels, &options.require));
@@ -40,9 +40,9 @@ proptest! {
         // Every other callable node is worse by the first of the three criteria in which they
         // differ.
         let left_out = others.into_iter().filter(may_answer);
-        let callable: Vec<&Known> =
+        let callable: Vec<&NodeFixture> =
             left_out.filter(|node| carries(&node.labels, &options.require)).collect();
-        let rank = |node: &&Known| {
+        let rank = |node: &&NodeFixture| {
             (node.serves == Some(CURRENT), carries(&node.labels, &options.prefer), node.is_alive)
         };
         if let Some(first) = chosen.first() {
@@ -75,7 +75,7 @@ proptest! {
         prop_assert!(!answers || carries(&own, &options.require));
         if !answers && carries(&own, &options.require) {
             prop_assert!(!carries(&own, &options.prefer));
-            let is_preferred = |node: &Known| carries(&node.labels, &options.prefer);
+            let is_preferred = |node: &NodeFixture| carries(&node.labels, &options.prefer);
             prop_assert!(nodes.iter().any(|node| node.is_reachable && is_preferred(node)));
         }
     }
@@ -84,7 +84,7 @@ proptest! {
 #[test]
 fn a_provider_is_served_by_its_home_or_by_all_that_carry_its_labels() {
     let in_zone = |zone: &str| Labels::from([("zone".into(), zone.into())]);
-    let known = |(number, zone)| Known {
+    let known = |(number, zone)| NodeFixture {
         id: node(number),
         is_reachable: true,
         is_alive: true,

@@ -40,7 +40,7 @@ fn sending(actions: &[Action]) -> &Sending {
 
 fn answered(outbox: &mut Outbox, now: u64, sent: &Sending, reply: DeliveryReply) -> Vec<Action> {
     let mut actions = Vec::new();
-    outbox.outcome(at(now), sent, Outcome::Answered(reply), &mut rng(), &mut actions);
+    outbox.outcome(at(now), sent, SendOutcome::Answered(reply), &mut rng(), &mut actions);
     actions
 }
 
@@ -127,7 +127,7 @@ fn messages_stay_with_their_node_and_move_at_once_only_when_nothing_is_in_doubt(
 
     // Without a response, no other node gets it until this one has been unreachable for a long
     // time.
-    let lost = Outcome::Lost("cut".into());
+    let lost = SendOutcome::Lost("cut".into());
     outbox.outcome(at(3), &sent, lost, &mut rng(), &mut Vec::new());
     let only_one = roads(&[one], &[one]);
     assert!(stepped(&mut outbox, 10_000, &only_one).is_empty());

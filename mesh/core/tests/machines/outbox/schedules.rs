@@ -279,12 +279,12 @@ impl World {
             }
             Event::Answer { life, request, reply } if life == self.life => {
                 if let Some(sending) = self.requests.remove(&request) {
-                    self.tell(&sending, Outcome::Answered(reply));
+                    self.tell(&sending, SendOutcome::Answered(reply));
                 }
             }
             Event::GiveUp { life, request } if life == self.life => {
                 if let Some(sending) = self.requests.remove(&request) {
-                    self.tell(&sending, Outcome::Lost("no answer".into()));
+                    self.tell(&sending, SendOutcome::Lost("no answer".into()));
                 }
             }
             Event::Crash { who } => self.crash(who),
@@ -292,7 +292,7 @@ impl World {
         }
     }
 
-    fn tell(&mut self, sending: &Sending, outcome: Outcome) {
+    fn tell(&mut self, sending: &Sending, outcome: SendOutcome) {
         let mut actions = Vec::new();
         self.outbox.outcome(at(self.now), sending, outcome, &mut self.rng, &mut actions);
         self.act(actions);

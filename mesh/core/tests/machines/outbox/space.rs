@@ -35,7 +35,7 @@ fn each_app_leaves_a_quarter_of_the_free_space_to_the_others() {
 
 #[test]
 fn a_message_that_is_dropped_in_flight_is_neither_sent_again_nor_settled_twice() {
-    let answer = |handled, stopped| Outcome::Answered(DeliveryReply { handled, stopped });
+    let answer = |handled, stopped| SendOutcome::Answered(DeliveryReply { handled, stopped });
     let failed = answer(0, Some(DeliveryStop::Failed("no".into())));
     let roads = Roads { connected: RECEIVERS.into(), serving: RECEIVERS.into() };
     let deliveries = |outbox: &mut Outbox, now| {
@@ -47,7 +47,7 @@ fn a_message_that_is_dropped_in_flight_is_neither_sent_again_nor_settled_twice()
         });
         sent.collect::<Vec<_>>()
     };
-    for outcome in [answer(4, None), failed, Outcome::Lost("partition".into())] {
+    for outcome in [answer(4, None), failed, SendOutcome::Lost("partition".into())] {
         let mut outbox = Outbox::new(Config { tries: 1, ..config() }, 1, [], []);
         for _ in 0..20 {
             publish(&mut outbox, 10, &["shop/ledger"]).unwrap();

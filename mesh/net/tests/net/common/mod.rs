@@ -23,8 +23,8 @@ use wattle_contracts::record::{Record, RecordKey, Version};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_net::{
-    ArtifactSource, BodyStream, HostDirectory, Loaded, Mesh, MeshConfig, NodeStatus, RecordStore,
-    Reply, Service, StoreError, Timing, View, WallClock,
+    ArtifactSource, BodyStream, HostDirectory, LoadedRecords, Mesh, MeshConfig, NodeStatus,
+    PeerService, RecordStore, Reply, StoreError, Timing, View, WallClock,
 };
 
 /// Long enough for a busy machine. Only failing tests wait this long.
@@ -162,14 +162,14 @@ pub struct Disk {
 }
 
 impl RecordStore for Disk {
-    fn load(&self) -> Result<Loaded, StoreError> {
+    fn load(&self) -> Result<LoadedRecords, StoreError> {
         let kept = self.records.lock().unwrap();
         let stored = |(of, record): (&(RecordKey, Option<Version>), &Record)| Stored {
             record: record.clone(),
             is_lost: of.1.is_some(),
             is_verified: false,
         };
-        Ok(Loaded { records: kept.iter().map(stored).collect(), damaged: Vec::new() })
+        Ok(LoadedRecords { records: kept.iter().map(stored).collect(), damaged: Vec::new() })
     }
 
     fn persist(&self, writes: &[Write]) -> Result<(), StoreError> {
@@ -221,7 +221,7 @@ impl Drop for Hanging<'_> {
     }
 }
 
-impl Service for Echo {
+impl PeerService for Echo {
     fn call(
         &self,
         from: NodeId,
@@ -284,7 +284,7 @@ pub async fn pair(world: &World) -> (Mesh, Mesh, Arc<Echo>) {
 
 /// Three nodes. The first and the second, which has the service, can't reach each other directly:
 /// they advertise addresses where nothing listens.
-pub async fn chain(world: &World, service: Arc<dyn Service>) -> [Mesh; 3] {
+pub async fn chain(world: &World, service: Arc<dyn PeerService>) -> [Mesh; 3] {
     let nowhere = |port: u16| format!("/ip4/127.0.0.1/udp/{port}/quic-v1").parse().unwrap();
     let middle = start(world.config(3)).await;
     let mut config = world.joining(1, &middle);

@@ -16,8 +16,8 @@ use wattle_mesh_core::outbox::{
     ClockNote, Config, OutboxTime, Settled, StoredGroup, StoredMessage,
 };
 use wattle_mesh_net::{
-    ArtifactSource, BodyStream, KeptMessage, Mesh, Message, MessageHandler, MessageStore,
-    Messenger, Reply, Runs, Service, StoreError, StoredMessages,
+    ArtifactSource, BodyStream, DeliveredMessage, KeptMessage, Mesh, MessageHandler, MessageStore,
+    Messenger, PeerService, Reply, Runs, StoreError, StoredMessages,
 };
 
 /// The component that handles messages, and its group.
@@ -184,7 +184,7 @@ impl MessageHandler for Clerk {
     fn handle<'a>(
         &'a self,
         _: &'a ComponentId,
-        message: Message,
+        message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>> {
         Box::pin(async move {
             self.begun.send_modify(|count| *count += 1);
@@ -204,7 +204,7 @@ pub struct Desk {
     pub lies: AtomicBool,
 }
 
-impl Service for Desk {
+impl PeerService for Desk {
     fn call(
         &self,
         from: NodeId,

@@ -10,11 +10,11 @@ use indicatif::ProgressBar;
 use rand::Rng as _;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::manifest::{Manifest, quoted};
-use wattle_sim::explore::{self, Found};
+use wattle_sim::explore::{self, FailingSeed};
 use wattle_sim::rng::Seeded;
 use wattle_sim::scenario::{Declared, Fault};
 use wattle_sim::wasm::Code;
-use wattle_sim::{Options, Outcome, Scenario, oracle};
+use wattle_sim::{Options, RunOutcome, Scenario, oracle};
 
 use super::outcome::{RehearsalOutcome, Rehearsed};
 use super::{DECLARED_AT, Topology};
@@ -153,7 +153,7 @@ impl Script {
         }
         let jobs = std::thread::available_parallelism().map_or(1, usize::from);
         let wasm = if code.is_some() { " --wasm" } else { "" };
-        let plan = explore::Plan { first: 1, seeds, jobs, code, broken: None };
+        let plan = explore::ExplorationPlan { first: 1, seeds, jobs, code, broken: None };
         let bar = bar(seeds, "{wide_bar} {pos} of {len} rehearsals")?;
         let of = |seed: u64| faults.get(&seed).cloned().unwrap_or_default();
         let found =
@@ -228,7 +228,7 @@ fn untested(scenario: &Scenario) -> Vec<ComponentId> {
 }
 
 /// Runs the scenario with the real components and without faults.
-fn run_without_faults(scenario: &Scenario, code: &Code) -> Outcome {
+fn run_without_faults(scenario: &Scenario, code: &Code) -> RunOutcome {
     let options = Options { code: Some(code.clone()), ..Options::default() };
     apart(|| wattle_sim::run(scenario, &options, |_| {}))
 }
@@ -256,7 +256,7 @@ fn draw(scenario: &Scenario, seed: u64) -> [String; 2] {
 }
 
 /// The events up to and including the first violation.
-fn sequence(found: &Found) -> Vec<String> {
+fn sequence(found: &FailingSeed) -> Vec<String> {
     let faults = found.faults.iter().map(|fault| {
         (fault.at, format!("{} for {:?}", fault.text, fault.lasts.unwrap_or_default()))
     });

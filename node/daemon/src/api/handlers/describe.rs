@@ -10,7 +10,7 @@ use wattle_mesh_core::desired_state::{AppUpdate, DesiredState};
 use wattle_mesh_core::placement;
 use wattle_mesh_core::rollout::{Outcome, in_words};
 use wattle_mesh_core::timers::TimerId;
-use wattle_mesh_net::{Mesh, NodeView, Refusal, Report, View, WallClock};
+use wattle_mesh_net::{AdmissionRefusal, Mesh, NodeView, ReachReport, View, WallClock};
 use wattle_node_api::{
     AppInfo, AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, HOME_IS_GONE,
     MetricsReply, NodeInfo, NodesReply, ProviderInfo, RangeInfo, RefusalInfo, TimerInfo,
@@ -42,8 +42,8 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
     })
 }
 
-fn describe_refusal(refusal: Refusal) -> RefusalInfo {
-    let Refusal { peer, address, knows_mesh, reason } = refusal;
+fn describe_refusal(refusal: AdmissionRefusal) -> RefusalInfo {
+    let AdmissionRefusal { peer, address, knows_mesh, reason } = refusal;
     let address = address.map(|address| address.to_string());
     RefusalInfo { node: peer, address, other_mesh: !knows_mesh, reason }
 }
@@ -86,7 +86,7 @@ fn differences(view: &View, me: NodeId) -> Vec<Difference> {
 }
 
 fn describe(node: &NodeView, view: &View, certificate: Option<CertificateInfo>) -> NodeInfo {
-    let seen = |report: &Report| {
+    let seen = |report: &ReachReport| {
         let others = view.nodes.keys().filter(|other| **other != node.id);
         others.filter_map(|other| Some((*other, report.of(*other)?.into()))).collect()
     };
@@ -380,7 +380,7 @@ mod tests {
     use wattle_contracts::id::CellName;
     use wattle_contracts::key::SigningKey;
     use wattle_contracts::record::{Hlc, Record, RecordBody, RecordKey};
-    use wattle_mesh_net::{About, Failure, FoundBy, Load, NodeStatus, Runs};
+    use wattle_mesh_net::{About, FoundBy, Load, NodeStatus, Runs, StartFailure};
 
     use super::*;
 
@@ -397,7 +397,7 @@ mod tests {
         };
         let (before, now) = (declared(1), declared(2));
         let declaration = before.declaration(&id).unwrap();
-        let failure = Failure { declaration, why: "out of memory".into() };
+        let failure = StartFailure { declaration, why: "out of memory".into() };
         let node = NodeView {
             id: NodeId::from_bytes([1; 32]),
             name: None,

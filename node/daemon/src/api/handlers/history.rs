@@ -1,7 +1,7 @@
 //! The history of one record key.
 
 use wattle_contracts::record::{App, AppVersion, Record, RecordBody, RecordKey, VersionHealth};
-use wattle_mesh_core::app_versions::Versions;
+use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_node_api::{Change, HistoryReply, VersionInfo};
 
 use crate::apps::signer;
@@ -27,7 +27,7 @@ pub(super) async fn history(
         RecordKey::App(app) if has_versions => Some(records.versions(app)),
         _ => None,
     };
-    let listed = |all: &Versions| -> Vec<VersionInfo> {
+    let listed = |all: &VersionHistory| -> Vec<VersionInfo> {
         let timeline = all.timeline();
         let current = all.current.iter().map(|version| (version, true));
         let all = current.chain(all.earlier.iter().rev().map(|version| (version, false)));
@@ -45,7 +45,7 @@ pub(super) async fn history(
         current: records.get(key).map(change),
         lost: records.lost(key).map(change).collect(),
         held_back: records.held_back().filter(|held| held.key == *key).map(change).collect(),
-        version: versions.as_ref().map(Versions::number),
+        version: versions.as_ref().map(VersionHistory::number),
         versions: versions.as_ref().map(listed).unwrap_or_default(),
     }
 }

@@ -14,8 +14,8 @@ use wattle_contracts::call::{ErrorKind, TraceContext};
 use wattle_contracts::message::Group;
 use wattle_mesh_net::{Messenger, StoreError};
 use wattle_node_api::{
-    ApiError, OutboxGroup, OutboxReply, ParkedChange, ParkedInfo, ParkedReply, PublishReply,
-    PublishRequest,
+    ApiError, OutboxGroup, OutboxReply, ParkedChange, ParkedInfo, ParkedReply, PublishMessageReply,
+    PublishMessageRequest,
 };
 use wattle_runtime::PublishError;
 
@@ -38,7 +38,7 @@ pub(super) fn routes() -> Router<Shared> {
 
 async fn publish(
     State(router): State<Arc<CallRouter>>,
-    request: Result<Json<PublishRequest>, JsonRejection>,
+    request: Result<Json<PublishMessageRequest>, JsonRejection>,
 ) -> Response {
     let request = match request {
         Ok(Json(request)) => request,
@@ -50,10 +50,10 @@ async fn publish(
             return failure(StatusCode::BAD_REQUEST, format!("the body is not base64: {error}"));
         }
     };
-    let PublishRequest { subject, durable, .. } = request;
+    let PublishMessageRequest { subject, durable, .. } = request;
     let publication = Publication { subject, body, durable, trace: TraceContext::default() };
     match router.publish_for_operator(publication).await {
-        Ok(id) => Json(PublishReply { id: id.map(|id| id.to_string()) }).into_response(),
+        Ok(id) => Json(PublishMessageReply { id: id.map(|id| id.to_string()) }).into_response(),
         Err(error) => refused(&error),
     }
 }

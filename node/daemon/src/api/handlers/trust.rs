@@ -15,7 +15,7 @@ use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
 use wattle_contracts::record::{Record, RecordBody, RecordKey, Revoked};
 use wattle_contracts::trust::NodeCertificate;
 use wattle_mesh_core::rights::Rights;
-use wattle_mesh_net::{Mesh, Records, WallClock};
+use wattle_mesh_net::{Mesh, RecordSnapshot, WallClock};
 use wattle_node_api::{
     AppRecordReply, Base64Wire, BatchRequest, CausalContextReply, CertificateRequest,
     CertificatesReply, DRAFT, DRAFT_PINNED, DraftsReply, FingerprintsReply, FormerAuthority,
@@ -204,7 +204,7 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
 }
 
 /// The records signed by the authority's current key, and by those it invited.
-fn of_authority(mesh: &Mesh, records: &Records) -> BTreeSet<Fingerprint> {
+fn of_authority(mesh: &Mesh, records: &RecordSnapshot) -> BTreeSet<Fingerprint> {
     let (id, authority) = (mesh.mesh_id(), mesh.rights().authority());
     let mut all = of_writer(records, NodeId::from_bytes(*authority.as_bytes()));
     let is_invited = |record: &&Record| match &record.body {
@@ -219,7 +219,7 @@ fn of_authority(mesh: &Mesh, records: &Records) -> BTreeSet<Fingerprint> {
     all
 }
 
-fn of_declarations(mesh: &Mesh, records: &Records) -> BTreeSet<Fingerprint> {
+fn of_declarations(mesh: &Mesh, records: &RecordSnapshot) -> BTreeSet<Fingerprint> {
     let rights = mesh.rights();
     let is_declared = |record: &&Record| {
         let key = &record.key;
@@ -230,7 +230,7 @@ fn of_declarations(mesh: &Mesh, records: &Records) -> BTreeSet<Fingerprint> {
     records.iter().filter(is_declared).filter_map(|record| record.fingerprint().ok()).collect()
 }
 
-fn of_writer(records: &Records, writer: NodeId) -> BTreeSet<Fingerprint> {
+fn of_writer(records: &RecordSnapshot, writer: NodeId) -> BTreeSet<Fingerprint> {
     let is_its = |record: &&Record| {
         record.version.writer == writer && !matches!(record.key, RecordKey::Cell(_))
     };
@@ -240,7 +240,7 @@ fn of_writer(records: &Records, writer: NodeId) -> BTreeSet<Fingerprint> {
 }
 
 /// The certificates that a node has renewed.
-fn of_renewer(records: &Records, renewer: NodeId) -> BTreeSet<Fingerprint> {
+fn of_renewer(records: &RecordSnapshot, renewer: NodeId) -> BTreeSet<Fingerprint> {
     let renewed = |record: &Record| match &record.body {
         RecordBody::Renewed(certificate) => {
             let is_its = certificate.renewal.as_ref()?.renewer() == renewer;
@@ -251,7 +251,7 @@ fn of_renewer(records: &Records, renewer: NodeId) -> BTreeSet<Fingerprint> {
     records.iter().filter_map(renewed).collect()
 }
 
-fn members(records: &Records, invitation: &str) -> BTreeSet<Fingerprint> {
+fn members(records: &RecordSnapshot, invitation: &str) -> BTreeSet<Fingerprint> {
     let member = |record: &Record| match (&record.key, &record.body) {
         (RecordKey::Membership(node), RecordBody::Membership(admitted)) => {
             let by = admitted.first_certificate.invitation.as_ref()?.body.key;

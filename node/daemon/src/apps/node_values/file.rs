@@ -5,13 +5,13 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use wattle_contracts::manifest::decode;
-use wattle_contracts::record::Config;
+use wattle_contracts::record::ConfigRecord;
 use zeroize::Zeroizing;
 
 use super::error::NotText;
 
 /// The largest file with a value, in bytes: that of a configuration value, with what editors add.
-const MAX_FILE: usize = Config::MAX_VALUE + 5;
+const MAX_FILE: usize = ConfigRecord::MAX_VALUE + 5;
 
 /// The code point below which UTF-16 is taken for alphabetic text.
 const ALPHABETS_END: u16 = 0x600;
@@ -24,7 +24,11 @@ pub(super) fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
             value.pop();
         }
     }
-    if value.len() <= Config::MAX_VALUE { Ok(value) } else { Err(too_large(Config::MAX_VALUE)) }
+    if value.len() <= ConfigRecord::MAX_VALUE {
+        Ok(value)
+    } else {
+        Err(too_large(ConfigRecord::MAX_VALUE))
+    }
 }
 
 /// Reads a whole file of at most `most` bytes. Its permissions are not checked: they are up to whoever mounts it.
@@ -107,8 +111,11 @@ mod tests {
         }
         let key = [0xFF, 0xFE, 7, 0, 9, 8, 1];
         assert_eq!(saved(&key).unwrap(), key);
-        assert_eq!(saved(&vec![b'x'; Config::MAX_VALUE]).unwrap().len(), Config::MAX_VALUE);
-        assert!(saved(&vec![b'x'; Config::MAX_VALUE + 1]).is_err());
+        assert_eq!(
+            saved(&vec![b'x'; ConfigRecord::MAX_VALUE]).unwrap().len(),
+            ConfigRecord::MAX_VALUE
+        );
+        assert!(saved(&vec![b'x'; ConfigRecord::MAX_VALUE + 1]).is_err());
     }
 
     #[test]

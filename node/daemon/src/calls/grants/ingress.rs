@@ -17,7 +17,7 @@ use wattle_contracts::record::{AccessRequest, Denial, Rule};
 use wattle_mesh_core::authorization::Granted;
 use wattle_mesh_core::authorization::ingress::{self, OperatorAccess, RecentCallers};
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_core::links::Target as Link;
+use wattle_mesh_core::links::ImportTarget;
 
 use super::{CallAuthorizer, End};
 use crate::calls::import_route::is;
@@ -38,7 +38,7 @@ pub(crate) struct AuthorizedCall {
     /// The node that it comes from.
     pub(crate) origin: NodeId,
     /// The links that grant it, where it is a component's.
-    links: Arc<[(ContractId, Link)]>,
+    links: Arc<[(ContractId, ImportTarget)]>,
 }
 
 /// The cache of authorization decisions.
@@ -54,7 +54,7 @@ struct Decision {
     route: Weak<CallRoute>,
     desired: Weak<DesiredState>,
     until: Instant,
-    links: Arc<[(ContractId, Link)]>,
+    links: Arc<[(ContractId, ImportTarget)]>,
 }
 
 impl CallAuthorizer {
@@ -123,7 +123,7 @@ impl CallAuthorizer {
 
     fn decide(&self, origin: NodeId, route: &Arc<CallRoute>) -> Result<AuthorizedCall, Denial> {
         let desired = self.state.desired();
-        let links: Arc<[(ContractId, Link)]> = match &route.source {
+        let links: Arc<[(ContractId, ImportTarget)]> = match &route.source {
             Source::Component(caller) => {
                 let links_of = |route: &CallRoute| {
                     let is_provided = Provided::by(route).is_some();
@@ -245,7 +245,7 @@ impl CallAuthorizer {
         authorized: &'t AuthorizedCall,
         route: &CallRoute,
         request: &KeyValueRequest,
-    ) -> Result<&'t Link, CallError> {
+    ) -> Result<&'t ImportTarget, CallError> {
         let caller = component(&route.source)?;
         let (contract, function, asked, bytes) = request.access();
         let desired = &authorized.desired;
@@ -276,7 +276,7 @@ impl CallAuthorizer {
         route: &CallRoute,
         asked: &AccessRequest<'_>,
         bytes: u64,
-    ) -> Result<&'t Link, CallError> {
+    ) -> Result<&'t ImportTarget, CallError> {
         let caller = component(&route.source)?;
         let links: Vec<Granted<'t>> =
             authorized.links.iter().map(|(contract, link)| (contract, link)).collect();

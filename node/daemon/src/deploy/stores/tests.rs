@@ -37,7 +37,7 @@ fn objection(before: &App, after: &App, link: Option<(&str, &str)>) -> Option<St
     let links = |app| Links::new([(app, version)], link.iter().map(|(key, to)| (key, to, version)));
     let change = Change { before, after, links_before: &links(before), links: &links(after) };
     match change.check_overrides(|from| from.app.as_str() == "bank") {
-        Err(StoreError::Linked { store, from, .. }) => Some(format!("{from} uses {store}")),
+        Err(StoreChangeError::Linked { store, from, .. }) => Some(format!("{from} uses {store}")),
         _ => change.replaced().map(|(store, by)| format!("{by} replaces {store}")),
     }
 }

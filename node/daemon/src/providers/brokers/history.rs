@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use wattle_contracts::id::{ComponentId, SubjectPattern};
 use wattle_contracts::record::{Backend, ProviderKind};
-use wattle_mesh_core::app_versions::Versions;
+use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_mesh_core::outbox::Subscriptions;
-use wattle_mesh_net::Records;
+use wattle_mesh_net::RecordSnapshot;
 use wattle_node_providers::messaging::patterns::subscribed_for;
 
 /// The subscriptions and backends of a provider in all versions of its app that the records keep.
@@ -18,8 +18,8 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn of(records: &Records, provider: &ComponentId) -> Self {
-        let Versions { earlier, current, .. } = records.versions(&provider.app);
+    pub(super) fn of(records: &RecordSnapshot, provider: &ComponentId) -> Self {
+        let VersionHistory { earlier, current, .. } = records.versions(&provider.app);
         let mut history = Self::default();
         let versions = earlier.iter().chain(&current);
         for app in versions.filter_map(|version| version.record.as_deref()?.app()) {

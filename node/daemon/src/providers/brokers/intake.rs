@@ -12,8 +12,8 @@ use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::{ComponentId, Subject};
 use wattle_contracts::message::{Group, LiveMessage, MAX_BODY, MessageId};
 use wattle_mesh_core::outbox::MessageOrigin;
-use wattle_mesh_net::{Messenger, PublishError};
-use wattle_node_providers::messaging::{DropReason, Incoming, MAX_INCOMING, Report};
+use wattle_mesh_net::{MeshPublishError, Messenger};
+use wattle_node_providers::messaging::{DropReason, Incoming, MAX_INCOMING, SessionReporter};
 
 use super::live::LiveQueue;
 use crate::telemetry::{ClientTrace, Tracer, call_spans};
@@ -29,7 +29,7 @@ pub(super) struct Intake {
     /// The mark of the messages that this mesh's bridges have published.
     pub(super) mark: String,
     pub(super) live: LiveQueue,
-    pub(super) report: Report,
+    pub(super) report: SessionReporter,
 }
 
 /// A message that has recipients.
@@ -41,7 +41,7 @@ struct Routed {
 }
 
 /// A write to the outbox that is under way.
-type Write = BoxFuture<'static, Result<MessageId, PublishError>>;
+type Write = BoxFuture<'static, Result<MessageId, MeshPublishError>>;
 
 impl Intake {
     /// Takes in messages in their order until `stop`, and then finishes the acknowledgements. After an error, the broker
@@ -50,7 +50,7 @@ impl Intake {
         &self,
         incoming: &mut mpsc::Receiver<Incoming>,
         stop: &CancellationToken,
-    ) -> Result<(), PublishError> {
+    ) -> Result<(), MeshPublishError> {
         let (begun, mut writes) = mpsc::channel(MAX_INCOMING);
         let take = async move {
             while let Ok(slot) = begun.reserve().await {
@@ -88,13 +88,13 @@ impl Intake {
     }
 
     /// Puts a durable message into the outbox, once that has room. Returns no write if the message is dropped.
-    async fn keep(&self, message: Incoming) -> Result<Option<Write>, PublishError> {
+    async fn keep(&self, message: Incoming) -> Result<Option<Write>, MeshPublishError> {
         let Some(Routed { origin, subject, trace, .. }) = self.route(&message) else {
             return Ok(None);
         };
         loop {
             match self.messenger.keep(&origin, &subject, message.body.to_vec(), trace) {
-                Err(PublishError::Full(_)) => {}
+                Err(MeshPublishError::Full(_)) => {}
                 write => return write.map(Some),
             }
             sleep(FULL_RETRY_DELAY).await;

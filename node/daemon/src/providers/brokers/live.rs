@@ -11,7 +11,7 @@ use wattle_contracts::call::TraceContext;
 use wattle_contracts::message::{Group, LiveMessage};
 use wattle_mesh_net::{Messenger, NotTaken};
 use wattle_node_api::Status;
-use wattle_node_providers::messaging::{DropReason, Report};
+use wattle_node_providers::messaging::{DropReason, SessionReporter};
 
 use super::lane::Lane;
 use crate::providers::ProviderHost;
@@ -49,7 +49,7 @@ impl LiveQueue {
     pub(super) fn start(
         providers: Arc<ProviderHost>,
         messenger: Messenger,
-        report: Report,
+        report: SessionReporter,
     ) -> Self {
         let (messages, received) = mpsc::unbounded_channel();
         tokio::spawn(deliver(providers, messenger, report, received));
@@ -72,7 +72,7 @@ impl LiveQueue {
 async fn deliver(
     providers: Arc<ProviderHost>,
     messenger: Messenger,
-    report: Report,
+    report: SessionReporter,
     mut received: mpsc::UnboundedReceiver<(Vec<Group>, Queued)>,
 ) {
     let mut lanes: BTreeMap<Group, Lane<Arc<Queued>>> = BTreeMap::new();

@@ -3,7 +3,7 @@
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
-use wattle_mesh_net::Message;
+use wattle_mesh_net::DeliveredMessage;
 use wattle_node_providers::messaging::{NotPublished, Outgoing};
 
 use crate::providers::ProviderHost;
@@ -18,7 +18,7 @@ impl ProviderHost {
     pub(crate) async fn give_to_broker(
         &self,
         id: &ComponentId,
-        message: Message,
+        message: DeliveredMessage,
     ) -> Result<(), CallError> {
         let not_here = || {
             let message = format!("this node is not connected to the broker of `{id}`");
@@ -28,7 +28,7 @@ impl ProviderHost {
         let broker = self.brokers.connected(&provider).ok_or_else(not_here)?;
         let mark =
             if is_bridge { Some(self.state.mesh_started()?.mesh_id().to_string()) } else { None };
-        let Message { subject, body, id, .. } = message;
+        let DeliveredMessage { subject, body, id, .. } = message;
         let given = broker.publish(Outgoing { subject, body: body.into(), id, mark }).await;
         given.map_err(|error| match error {
             // The message is not at fault, so this does not count as an attempt.

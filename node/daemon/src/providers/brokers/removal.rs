@@ -10,7 +10,7 @@ use wattle_contracts::id::{AppName, ComponentId, SubjectPattern};
 use wattle_contracts::manifest::Process;
 use wattle_contracts::record::{App, Backend, ProviderKind};
 use wattle_mesh_core::outbox::Subscriptions;
-use wattle_node_providers::messaging::{Broker, MAX_INCOMING, Report, Session};
+use wattle_node_providers::messaging::{Broker, MAX_INCOMING, Session, SessionReporter};
 
 use super::session::session_name;
 use crate::providers::ProviderHost;
@@ -40,7 +40,7 @@ pub(super) async fn unsubscribe(
                 former: former.clone(),
                 incoming,
                 connected: Box::new(move || _ = done.send(())),
-                report: Report::default(),
+                report: SessionReporter::default(),
             };
             tokio::select! {
                 Ok(()) = is_done => return,

@@ -16,7 +16,7 @@ use wattle_contracts::record::Backend;
 use wattle_mesh_net::{Mesh, Messenger, WallClock};
 use wattle_node_providers::backends::{BackendSource as _, Service};
 use wattle_node_providers::error::BackendError;
-use wattle_node_providers::messaging::{Broker, Incoming, MAX_INCOMING, Report, Session};
+use wattle_node_providers::messaging::{Broker, Incoming, MAX_INCOMING, Session, SessionReporter};
 
 use super::history::History;
 use super::intake::Intake;
@@ -165,7 +165,7 @@ impl Keeper {
         &self,
         broker: &Arc<dyn Broker>,
         incoming: mpsc::Sender<Incoming>,
-        report: &Report,
+        report: &SessionReporter,
     ) -> Session {
         let History { patterns: mut former, backends } =
             History::of(&self.mesh.records(), &self.provider);
@@ -191,7 +191,7 @@ impl Keeper {
     }
 
     /// Logs and announces each change of the session's problem.
-    async fn announce_problems(&self, report: &Report) -> Infallible {
+    async fn announce_problems(&self, report: &SessionReporter) -> Infallible {
         let (provider, mut problem) = (&self.provider, report.problem());
         let mut known = None;
         loop {
@@ -213,7 +213,7 @@ impl Keeper {
     }
 
     /// Ends when a secret of the provider was rotated, so that `broker` is no longer its backend.
-    async fn replaced(&self, broker: &Arc<dyn Broker>, report: &Report) {
+    async fn replaced(&self, broker: &Arc<dyn Broker>, report: &SessionReporter) {
         let mut records = self.mesh.watch_records();
         let has_node_values = !self.purpose.backend.secrets.is_empty();
         loop {

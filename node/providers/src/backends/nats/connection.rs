@@ -18,7 +18,7 @@ use tokio::sync::broadcast::{self, error::RecvError, error::TryRecvError};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::error::{Denial, Error};
+use super::error::{Error, PermissionViolation};
 
 /// Timeout of a request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ pub(crate) struct Events {
     at: String,
     ended: CancellationToken,
     reason: OnceLock<String>,
-    denials: broadcast::Sender<Denial>,
+    denials: broadcast::Sender<PermissionViolation>,
     /// Subjects to which publishing was denied, and when.
     denied: Mutex<HashMap<String, Instant>>,
 }
@@ -55,7 +55,8 @@ impl Events {
     pub(crate) fn handle(&self, event: Event) {
         match event {
             Event::Disconnected | Event::Closed => self.end("closed, or silent for too long"),
-            Event::ServerError(ServerError::Other(text)) => match Denial::parse(&text) {
+            Event::ServerError(ServerError::Other(text)) => match PermissionViolation::parse(&text)
+            {
                 Some(denial) => self.deny(denial),
                 // Such as an expired JWT, or too many subscriptions.
                 None => self.end(&text),
@@ -65,9 +66,9 @@ impl Events {
         }
     }
 
-    fn deny(&self, denial: Denial) {
+    fn deny(&self, denial: PermissionViolation) {
         tracing::debug!(server = %self.at, %denial, "NATS denied an operation");
-        if let Denial::Publish(subject) = &denial {
+        if let PermissionViolation::Publish(subject) = &denial {
             let mut denied = self.denied();
             denied.retain(|_, at| at.elapsed() < DENIAL_MEMORY);
             if denied.len() < MAX_DENIALS {
@@ -91,16 +92,19 @@ impl Events {
     }
 }
 
-fn denies_responses(denial: &Denial) -> bool {
-    matches!(denial, Denial::Subscribe(inbox) if inbox.starts_with("_INBOX.") && inbox.ends_with(".*"))
+fn denies_responses(denial: &PermissionViolation) -> bool {
+    matches!(denial, PermissionViolation::Subscribe(inbox) if inbox.starts_with("_INBOX.") && inbox.ends_with(".*"))
 }
 
 /// The denials of a connection since [`Connection::denials`] was called.
-pub(crate) struct Denials(broadcast::Receiver<Denial>);
+pub(crate) struct Denials(broadcast::Receiver<PermissionViolation>);
 
 impl Denials {
     /// Waits for one that `is_relevant`.
-    pub(crate) async fn next(&mut self, is_relevant: impl Fn(&Denial) -> bool) -> Denial {
+    pub(crate) async fn next(
+        &mut self,
+        is_relevant: impl Fn(&PermissionViolation) -> bool,
+    ) -> PermissionViolation {
         loop {
             match self.0.recv().await {
                 Ok(denial) if is_relevant(&denial) => return denial,
@@ -111,7 +115,10 @@ impl Denials {
     }
 
     /// Returns one that `is_relevant` and has already arrived.
-    pub(crate) fn try_next(&mut self, is_relevant: impl Fn(&Denial) -> bool) -> Option<Denial> {
+    pub(crate) fn try_next(
+        &mut self,
+        is_relevant: impl Fn(&PermissionViolation) -> bool,
+    ) -> Option<PermissionViolation> {
         loop {
             match self.0.try_recv() {
                 Ok(denial) if is_relevant(&denial) => return Some(denial),
@@ -238,9 +245,9 @@ impl Connection {
         if !headers.is_empty() {
             request = request.headers(headers);
         }
-        let is_denied = |denial: &Denial| match denial {
-            Denial::Publish(denied) => denied == subject,
-            Denial::Subscribe(_) => denies_responses(denial),
+        let is_denied = |denial: &PermissionViolation| match denial {
+            PermissionViolation::Publish(denied) => denied == subject,
+            PermissionViolation::Subscribe(_) => denies_responses(denial),
         };
         let response = tokio::select! {
             biased;

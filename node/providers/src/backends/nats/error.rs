@@ -25,7 +25,7 @@ pub(crate) enum Error {
     )]
     NoResponders,
     #[error(transparent)]
-    Denied(Denial),
+    Denied(PermissionViolation),
     #[error(
         "a message of {size} bytes is too large: with its headers, it exceeds the server's `max_payload` of {most} bytes"
     )]
@@ -79,14 +79,14 @@ impl Error {
 
 /// An operation that the user's permissions do not allow, with its subject.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Denial {
+pub(crate) enum PermissionViolation {
     #[error("no permission to publish to `{0}`: allow it for this user on the server")]
     Publish(String),
     #[error("no permission to subscribe to `{0}`: allow it for this user on the server")]
     Subscribe(String),
 }
 
-impl Denial {
+impl PermissionViolation {
     /// Parses the text of an `-ERR`. The protocol has neither a code for it nor a reference to the operation.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('"');
@@ -113,10 +113,10 @@ mod tests {
         #[test]
         fn only_a_permissions_violation_is_a_denial(subject in "[a-zA-Z$.*>]{1,20}", other in ".*") {
             let text = format!("Permissions Violation for Publish to \"{subject}\"");
-            prop_assert_eq!(Denial::parse(&text), Some(Denial::Publish(subject.clone())));
+            prop_assert_eq!(PermissionViolation::parse(&text), Some(PermissionViolation::Publish(subject.clone())));
             let text = format!("Permissions Violation for Subscription to \"{subject}\" using queue \"q\"");
-            prop_assert_eq!(Denial::parse(&text), Some(Denial::Subscribe(subject)));
-            prop_assert_eq!(Denial::parse(&other), None);
+            prop_assert_eq!(PermissionViolation::parse(&text), Some(PermissionViolation::Subscribe(subject)));
+            prop_assert_eq!(PermissionViolation::parse(&other), None);
         }
     }
 }

@@ -47,14 +47,14 @@ impl StreamInfo {
 
 /// The position of a message that a consumer delivered.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Delivery {
+pub(crate) struct DeliveryPosition {
     pub(crate) stream_sequence: u64,
     pub(crate) consumer_sequence: u64,
     /// The number of messages that the consumer has after this one.
     pub(crate) pending: u64,
 }
 
-impl Delivery {
+impl DeliveryPosition {
     pub(crate) fn of(message: &Message) -> Result<Self, Error> {
         let delivery = message.reply.as_deref().and_then(Self::parse);
         delivery.ok_or_else(|| Error::Unexpected("a message without a sequence number".into()))
@@ -116,12 +116,12 @@ mod tests {
             other in "(\\$JS\\.ACK\\.)?[0-9a.]{0,30}",
         ) {
             let [stream_sequence, consumer_sequence, pending] = numbers;
-            let expected = Some(Delivery { stream_sequence, consumer_sequence, pending });
+            let expected = Some(DeliveryPosition { stream_sequence, consumer_sequence, pending });
             let rest = format!("S.c.1.{stream_sequence}.{consumer_sequence}.99.{pending}");
             for reply in [rest.clone(), format!("hub.A.{rest}"), format!("_.A.{rest}.x")] {
-                prop_assert_eq!(&Delivery::parse(&format!("$JS.ACK.{reply}")), &expected);
+                prop_assert_eq!(&DeliveryPosition::parse(&format!("$JS.ACK.{reply}")), &expected);
             }
-            prop_assert!(Delivery::parse(&other).is_none() || other.split('.').count() >= 9);
+            prop_assert!(DeliveryPosition::parse(&other).is_none() || other.split('.').count() >= 9);
         }
     }
 }

@@ -42,10 +42,10 @@ pub(crate) enum UrlError {
 #[derive(Clone)]
 pub(crate) struct Address {
     /// In the order in which they are tried; at least one.
-    pub(crate) hosts: Vec<Host>,
+    pub(crate) hosts: Vec<UrlHost>,
     pub(super) is_shuffled: bool,
     /// `target_session_attrs`, if the URL has it.
-    pub(crate) target: Option<Target>,
+    pub(crate) target: Option<TargetSessionAttrs>,
     pub(crate) user: String,
     pub(super) password: Option<Vec<u8>>,
     pub(crate) database: Option<String>,
@@ -58,7 +58,7 @@ pub(crate) struct Address {
 
 /// One server of a URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Host {
+pub(crate) struct UrlHost {
     /// A host name, an IP address, or the folder of a Unix socket.
     pub(crate) name: String,
     /// `hostaddr`, which replaces the DNS lookup.
@@ -68,7 +68,7 @@ pub(crate) struct Host {
 
 /// The kind of server to connect to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Target {
+pub(crate) enum TargetSessionAttrs {
     Any,
     ReadWrite,
     ReadOnly,
@@ -124,12 +124,12 @@ impl Address {
             target: parameters.choice(
                 "target_session_attrs",
                 &[
-                    ("any", Target::Any),
-                    ("read-write", Target::ReadWrite),
-                    ("read-only", Target::ReadOnly),
-                    ("primary", Target::Primary),
-                    ("standby", Target::Standby),
-                    ("prefer-standby", Target::PreferStandby),
+                    ("any", TargetSessionAttrs::Any),
+                    ("read-write", TargetSessionAttrs::ReadWrite),
+                    ("read-only", TargetSessionAttrs::ReadOnly),
+                    ("primary", TargetSessionAttrs::Primary),
+                    ("standby", TargetSessionAttrs::Standby),
+                    ("prefer-standby", TargetSessionAttrs::PreferStandby),
                 ],
             )?,
             // libpq would log in as the user of the operating system.
@@ -157,24 +157,31 @@ impl Address {
     }
 
     /// The kind of server to look for. After a failover, the first of several may be back as a standby.
-    pub(super) fn effective_target(&self) -> Target {
-        self.target.unwrap_or(if self.hosts.len() > 1 { Target::ReadWrite } else { Target::Any })
+    pub(super) fn effective_target(&self) -> TargetSessionAttrs {
+        self.target.unwrap_or(if self.hosts.len() > 1 {
+            TargetSessionAttrs::ReadWrite
+        } else {
+            TargetSessionAttrs::Any
+        })
     }
 
     /// Whether the URL does not ask for a server that may be read-only.
     pub(super) fn expects_writes(&self) -> bool {
-        matches!(self.target, None | Some(Target::ReadWrite | Target::Primary))
+        matches!(
+            self.target,
+            None | Some(TargetSessionAttrs::ReadWrite | TargetSessionAttrs::Primary)
+        )
     }
 }
 
-impl Host {
+impl UrlHost {
     pub(super) fn unix_socket(&self) -> Option<PathBuf> {
         let is_folder = self.name.starts_with('/') && self.address.is_none();
         is_folder.then(|| format!("{}/.s.PGSQL.{}", self.name, self.port).into())
     }
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for UrlHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, port, .. } = self;
         if name.contains(':') { write!(f, "[{name}]:{port}") } else { write!(f, "{name}:{port}") }
@@ -232,7 +239,7 @@ impl Parameters {
         Ok(Self(all))
     }
 
-    fn hosts(&mut self) -> Result<Vec<Host>, UrlError> {
+    fn hosts(&mut self) -> Result<Vec<UrlHost>, UrlError> {
         let names: Vec<Option<String>> = self.list("host", "a host")?;
         let addresses: Vec<Option<IpAddr>> = self.list("hostaddr", "an IP address")?;
         let ports: Vec<Option<u16>> = self.list("port", "a number up to 65535")?;
@@ -250,7 +257,7 @@ impl Parameters {
             let name = names.get(index).cloned().flatten().or(address.map(|ip| ip.to_string()));
             let port = ports.get(index).or(ports.first()).copied().flatten();
             let name = name.ok_or(UrlError::Missing("host"))?;
-            Ok(Host { name, address, port: port.unwrap_or(DEFAULT_PORT) })
+            Ok(UrlHost { name, address, port: port.unwrap_or(DEFAULT_PORT) })
         };
         (0..count).map(host).collect()
     }

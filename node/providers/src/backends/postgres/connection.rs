@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use postgres_protocol::message::backend::Message;
 use tokio::time::sleep;
 
-use super::address::Target;
+use super::address::TargetSessionAttrs;
 use super::failure::{Failure, ServerError};
-use super::login::{LoginError, Route, SessionKey, query_row};
+use super::login::{LoginError, ServerRoute, SessionKey, query_row};
 use super::wire::{Wire, unexpected};
 
 /// The silence after which a second session checks whether the server is still working on a statement.
@@ -37,17 +37,17 @@ pub(crate) struct Connection {
     pub(crate) may_have_prepared: bool,
     /// The statements that were prepared on it, and whether each is still valid.
     pub(crate) prepared: HashMap<u128, bool>,
-    route: Route,
+    route: ServerRoute,
     key: SessionKey,
     /// The server's [`START_TIME`]. It is `None` behind a pooler, where the session has no process of its own.
     server_start: Option<i64>,
-    state: State,
+    state: SessionState,
     /// The start of the last exchange.
     used_at: Instant,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum SessionState {
     Idle,
     InTransaction,
     /// A response has not been read to its end.
@@ -58,8 +58,8 @@ pub(crate) enum State {
 impl Connection {
     /// Logs in, and checks that the server is of the kind `target`.
     pub(crate) async fn open(
-        route: Route,
-        target: Target,
+        route: ServerRoute,
+        target: TargetSessionAttrs,
         step_timeout: Duration,
     ) -> Result<Self, LoginError> {
         let (mut wire, key) = route.log_in(step_timeout).await?;
@@ -73,10 +73,12 @@ impl Connection {
         let holds = |column| row.text(column).map(|text| text == "t");
         let (is_standby, is_read_only) = (holds(0)?, holds(1)?);
         let mismatch = match target {
-            Target::ReadWrite if is_read_only => Some("read-only"),
-            Target::ReadOnly if !is_read_only => Some("not read-only"),
-            Target::Primary if is_standby => Some("a standby"),
-            Target::Standby | Target::PreferStandby if !is_standby => Some("not a standby"),
+            TargetSessionAttrs::ReadWrite if is_read_only => Some("read-only"),
+            TargetSessionAttrs::ReadOnly if !is_read_only => Some("not read-only"),
+            TargetSessionAttrs::Primary if is_standby => Some("a standby"),
+            TargetSessionAttrs::Standby | TargetSessionAttrs::PreferStandby if !is_standby => {
+                Some("not a standby")
+            }
             _ => None,
         };
         if let Some(kind) = mismatch {
@@ -91,12 +93,12 @@ impl Connection {
             route,
             key,
             server_start: if holds(3)? { row.text(4)?.parse().ok() } else { None },
-            state: State::Idle,
+            state: SessionState::Idle,
             used_at: Instant::now(),
         })
     }
 
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> SessionState {
         self.state
     }
 
@@ -110,10 +112,10 @@ impl Connection {
         &mut self,
         mut handle: impl FnMut(Message) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        if matches!(self.state, State::Busy | State::Broken) {
+        if matches!(self.state, SessionState::Busy | SessionState::Broken) {
             return Err(io::Error::other("an earlier statement did not finish").into());
         }
-        (self.state, self.used_at) = (State::Busy, Instant::now());
+        (self.state, self.used_at) = (SessionState::Busy, Instant::now());
         let upload = (self.wire.output.len() / MIN_UPLOAD_RATE) as u64;
         let silence = SILENCE + Duration::from_secs(upload);
         let (mut rejection, mut is_utf8) = (None, true);
@@ -124,7 +126,7 @@ impl Connection {
                     return Err(Failure::TooLarge(error));
                 }
                 Err(error) => {
-                    self.state = State::Broken;
+                    self.state = SessionState::Broken;
                     // A server that ends a session reports the reason first.
                     return Err(rejection.map_or(error, io::Error::other).into());
                 }
@@ -139,7 +141,8 @@ impl Connection {
                 }
                 Message::ReadyForQuery(ready) => {
                     let is_idle = ready.status() == b'I';
-                    self.state = if is_idle { State::Idle } else { State::InTransaction };
+                    self.state =
+                        if is_idle { SessionState::Idle } else { SessionState::InTransaction };
                     self.wire.trim();
                     return rejection.map_or(Ok(()), |error| Err(Failure::Server(error)));
                 }
@@ -176,7 +179,12 @@ impl Connection {
 }
 
 /// Completes when a silent session turns out to be lost. A timeout would also end statements that are only slow.
-async fn until_lost(route: &Route, key: SessionKey, start: Option<i64>, mut silence: Duration) {
+async fn until_lost(
+    route: &ServerRoute,
+    key: SessionKey,
+    start: Option<i64>,
+    mut silence: Duration,
+) {
     loop {
         sleep(silence).await;
         match Box::pin(is_lost(route, key, start)).await {
@@ -189,7 +197,11 @@ async fn until_lost(route: &Route, key: SessionKey, start: Option<i64>, mut sile
 }
 
 /// Whether a session's process is gone or waits for this node. In the latter case it is ended, to release its locks.
-async fn is_lost(route: &Route, key: SessionKey, start: Option<i64>) -> Result<bool, LoginError> {
+async fn is_lost(
+    route: &ServerRoute,
+    key: SessionKey,
+    start: Option<i64>,
+) -> Result<bool, LoginError> {
     let (mut wire, _) = route.log_in(CHECK_TIMEOUT).await?;
     let Some(start) = start else { return Ok(false) };
     let query = format!(

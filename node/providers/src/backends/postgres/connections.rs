@@ -15,10 +15,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::address::{Address, Host, Target};
-use super::connection::{Connection, State};
+use super::address::{Address, TargetSessionAttrs, UrlHost};
+use super::connection::{Connection, SessionState};
 use super::failure::Failure;
-use super::login::{LoginError, Route, Socket};
+use super::login::{LoginError, ServerRoute, Socket};
 use super::tls::Tls;
 use super::wire::{unexpected, within};
 
@@ -109,12 +109,13 @@ impl Connections {
             let pool = self.pool.lock();
             (pool.generation, pool.first_host)
         };
-        let mut hosts: Vec<(usize, &Host)> = self.address.hosts.iter().enumerate().collect();
+        let mut hosts: Vec<(usize, &UrlHost)> = self.address.hosts.iter().enumerate().collect();
         let count = hosts.len();
         hosts.rotate_left(first.checked_rem(count).unwrap_or(0));
         self.shuffle(&mut hosts);
         let target = self.address.effective_target();
-        let fallback = (target == Target::PreferStandby).then_some(Target::Any);
+        let fallback =
+            (target == TargetSessionAttrs::PreferStandby).then_some(TargetSessionAttrs::Any);
         let (mut failures, mut is_denied) = (Vec::new(), false);
         for target in [target].into_iter().chain(fallback) {
             failures.clear();
@@ -141,7 +142,11 @@ impl Connections {
     }
 
     /// Tries each address of `host`.
-    async fn connect_to(&self, host: &Host, target: Target) -> Result<Connection, LoginError> {
+    async fn connect_to(
+        &self,
+        host: &UrlHost,
+        target: TargetSessionAttrs,
+    ) -> Result<Connection, LoginError> {
         let step_timeout = self.address.connect_timeout.unwrap_or(LOGIN_STEP_TIMEOUT);
         let mut sockets = match (host.unix_socket(), host.address) {
             (Some(path), _) => vec![Socket::Unix(path)],
@@ -155,7 +160,7 @@ impl Connections {
         let mut failure = LoginError::Io(unexpected("empty list of addresses"));
         for socket in sockets {
             let (address, tls) = (Arc::clone(&self.address), Arc::clone(&self.tls));
-            let route = Route { address, tls, host: host.clone(), socket };
+            let route = ServerRoute { address, tls, host: host.clone(), socket };
             match Connection::open(route, target, step_timeout).await {
                 Ok(connection) => return Ok(connection),
                 // A server's refusal is more informative than a closed port at another address.
@@ -250,15 +255,15 @@ impl Drop for InUse {
         let Some(pooled) = self.pooled.take() else { return };
         let connection = &pooled.connection;
         match connection.state() {
-            State::Idle if !connection.needs_reset && connection.wire.output.is_empty() => {
+            SessionState::Idle if !connection.needs_reset && connection.wire.output.is_empty() => {
                 let mut pool = self.pool.lock();
                 if pooled.generation == pool.generation {
                     pool.idle.push((Instant::now(), pooled));
                 }
             }
             // Closing it rolls back.
-            State::Idle | State::InTransaction => {}
-            State::Busy => {
+            SessionState::Idle | SessionState::InTransaction => {}
+            SessionState::Busy => {
                 // Behind a pooler, a caller's timeout is the only sign of a silent loss.
                 if connection.is_overdue() {
                     self.pool.lock().retire(pooled.generation);
@@ -269,7 +274,7 @@ impl Drop for InUse {
                 }
             }
             // The others are likely to be broken, too.
-            State::Broken => drop(self.pool.lock().retire(pooled.generation)),
+            SessionState::Broken => drop(self.pool.lock().retire(pooled.generation)),
         }
     }
 }

@@ -18,10 +18,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_postgres::fallible_iterator::FallibleIterator as _;
 
-use super::address::{Address, Host, Keepalive, SslMode};
+use super::address::{Address, Keepalive, SslMode, UrlHost};
 use super::failure::{PASSWORD_ADVICE, ServerError};
 use super::tls::Tls;
-use super::wire::{Row, Stream, Wire, unexpected, within};
+use super::wire::{AsyncStream, DataRow, Wire, unexpected, within};
 
 /// TCP defaults, with which the kernel gives up a dead peer after 30 seconds.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
@@ -83,10 +83,10 @@ pub(super) enum Socket {
 
 /// Everything that is needed to reach one address of one server.
 #[derive(Clone)]
-pub(crate) struct Route {
+pub(crate) struct ServerRoute {
     pub(super) address: Arc<Address>,
     pub(crate) tls: Arc<Tls>,
-    pub(crate) host: Host,
+    pub(crate) host: UrlHost,
     pub(super) socket: Socket,
 }
 
@@ -100,13 +100,13 @@ pub(super) struct SessionKey {
 
 /// A stream that is ready for the startup message.
 struct Channel {
-    stream: Box<dyn Stream>,
+    stream: Box<dyn AsyncStream>,
     is_encrypted: bool,
     /// The hash of the server's certificate, to which a password can be bound.
     end_point: Option<Vec<u8>>,
 }
 
-impl Route {
+impl ServerRoute {
     /// Opens a session. `step_timeout` applies to each step.
     pub(super) async fn log_in(
         &self,
@@ -285,12 +285,12 @@ pub(super) async fn query_row(
     wire: &mut Wire,
     text: &str,
     step_timeout: Duration,
-) -> Result<Row, LoginError> {
+) -> Result<DataRow, LoginError> {
     frontend::query(text, &mut wire.output)?;
     let mut row = None;
     for _ in 0..MAX_MESSAGES {
         match next(wire, step_timeout).await? {
-            Message::DataRow(body) => row = Some(Row(body)),
+            Message::DataRow(body) => row = Some(DataRow(body)),
             Message::ReadyForQuery(_) => return Ok(row.ok_or_else(|| unexpected("result"))?),
             _ => {}
         }

@@ -23,9 +23,9 @@ const READ_SIZE: usize = 8 * 1024;
 /// Buffers are freed after a message of more than this many bytes.
 const MAX_KEPT_BUFFER: usize = 64 * 1024;
 
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait AsyncStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncStream for T {}
 
 /// The encoding of a parameter or of results.
 #[derive(Debug, Clone, Copy)]
@@ -43,7 +43,7 @@ pub(crate) trait Parameter {
 
 /// A stream with its buffers.
 pub(crate) struct Wire {
-    stream: Box<dyn Stream>,
+    stream: Box<dyn AsyncStream>,
     input: BytesMut,
     /// Messages that [`Wire::transfer`] has not sent yet.
     pub(crate) output: BytesMut,
@@ -52,7 +52,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
+    pub(crate) fn new(stream: Box<dyn AsyncStream>) -> Self {
         let (input, output) = (BytesMut::new(), BytesMut::new());
         Self { stream, input, output, needs_flush: false, has_grown: false }
     }
@@ -161,9 +161,9 @@ pub(super) fn unexpected(what: &str) -> io::Error {
 }
 
 /// A row of a result.
-pub(crate) struct Row(pub(crate) DataRowBody);
+pub(crate) struct DataRow(pub(crate) DataRowBody);
 
-impl Row {
+impl DataRow {
     /// The value of each column; `None` is NULL.
     pub(crate) fn values(&self) -> impl Iterator<Item = io::Result<Option<&[u8]>>> {
         let value = |range| self.0.buffer().get(range);

@@ -19,7 +19,7 @@ use crate::error::BackendError;
 
 /// The state of the provider's process.
 #[derive(Clone)]
-pub(crate) enum State {
+pub(crate) enum ProcessStatus {
     /// The process is starting.
     Starting,
     Ready(Arc<Connection>),
@@ -61,7 +61,7 @@ impl From<Gone> for Failure {
 
 /// The client of a provider's process.
 pub(crate) struct Client {
-    state: watch::Receiver<State>,
+    state: watch::Receiver<ProcessStatus>,
     /// Timeout of one request.
     time: Duration,
     /// The number of sessions begun so far.
@@ -75,7 +75,7 @@ pub(crate) struct Client {
 impl Client {
     /// Creates a client, and the supervisor that keeps its process running.
     pub(crate) fn new(program: Program, root: PathBuf) -> (Self, Supervisor) {
-        let (sender, state) = watch::channel(State::Starting);
+        let (sender, state) = watch::channel(ProcessStatus::Starting);
         let (time, stop) = (program.process.time, CancellationToken::new());
         let supervisor = Supervisor::new(program, root, sender, stop.clone());
         (
@@ -125,13 +125,19 @@ impl Client {
         &self,
         begin: impl FnOnce(u64) -> Request,
         give_up: fn(u64) -> Request,
-    ) -> Result<Session, Failure> {
+    ) -> Result<RequestSequence, Failure> {
         let until = Instant::now() + self.time;
         let connection = ready(&mut self.state.clone(), until).await.map_err(Failure::Away)?;
         let number = self.sessions.fetch_add(1, Ordering::Relaxed) + 1;
         let give_up = Some(give_up(number));
-        let mut session =
-            Session { connection, number, time: self.time, give_up, last: None, guard: None };
+        let mut session = RequestSequence {
+            connection,
+            number,
+            time: self.time,
+            give_up,
+            last: None,
+            guard: None,
+        };
         session.ask(begin(number), Vec::new()).await?;
         Ok(session)
     }
@@ -149,7 +155,7 @@ impl Client {
 
 /// A sequence of related requests, which all go to the same process in order. Dropping an unfinished session aborts
 /// it.
-pub(crate) struct Session {
+pub(crate) struct RequestSequence {
     connection: Arc<Connection>,
     pub(crate) number: u64,
     time: Duration,
@@ -160,7 +166,7 @@ pub(crate) struct Session {
     pub(crate) guard: Option<OwnedMutexGuard<()>>,
 }
 
-impl Session {
+impl RequestSequence {
     /// The connection to the session's process, for requests outside of the sequence.
     pub(crate) fn connection(&self) -> Arc<Connection> {
         Arc::clone(&self.connection)
@@ -188,7 +194,7 @@ impl Session {
     }
 }
 
-impl Drop for Session {
+impl Drop for RequestSequence {
     fn drop(&mut self) {
         // There is no runtime when the node exits, and the process then exits too.
         let (Some(give_up), Ok(runtime)) = (self.give_up.take(), Handle::try_current()) else {
@@ -219,7 +225,7 @@ fn late(time: Duration) -> Failure {
 
 /// Waits for a process that is ready, and returns its connection.
 async fn ready(
-    state: &mut watch::Receiver<State>,
+    state: &mut watch::Receiver<ProcessStatus>,
     until: Instant,
 ) -> Result<Arc<Connection>, String> {
     let ended = |why: String| format!("the provider's process is not running: {why}");
@@ -227,10 +233,10 @@ async fn ready(
     loop {
         let now = state.borrow_and_update().clone();
         match now {
-            State::Ready(connection) => return Ok(connection),
-            State::Ended(why, again) if again > until => return Err(ended(why)),
-            State::Ended(why, _) => last = Some(why),
-            State::Starting => {}
+            ProcessStatus::Ready(connection) => return Ok(connection),
+            ProcessStatus::Ended(why, again) if again > until => return Err(ended(why)),
+            ProcessStatus::Ended(why, _) => last = Some(why),
+            ProcessStatus::Starting => {}
         }
         match timeout_at(until, state.changed()).await {
             Ok(Ok(())) => {}

@@ -14,7 +14,7 @@ use wattle_provider::protocol::{self, Greeting, Request, Welcome};
 
 use super::Program;
 use super::backoff::Backoff;
-use super::client::State;
+use super::client::ProcessStatus;
 use super::connection::{Connection, Gone, greet, write_frames};
 use super::files::{Files, prepare};
 use super::launch::{Running, launch};
@@ -34,7 +34,7 @@ const EXIT_TIME: Duration = Duration::from_millis(50);
 pub(crate) struct Supervisor {
     program: Arc<Program>,
     root: PathBuf,
-    state: watch::Sender<State>,
+    state: watch::Sender<ProcessStatus>,
     /// Cancelled when the process is no longer needed.
     stop: CancellationToken,
 }
@@ -50,7 +50,7 @@ impl Supervisor {
     pub(crate) fn new(
         program: Program,
         root: PathBuf,
-        state: watch::Sender<State>,
+        state: watch::Sender<ProcessStatus>,
         stop: CancellationToken,
     ) -> Self {
         Self { program: Arc::new(program), root, state, stop }
@@ -61,13 +61,13 @@ impl Supervisor {
         let mut backoff = Backoff::new();
         while !self.stop.is_cancelled() {
             let begun = Instant::now();
-            self.state.send_replace(State::Starting);
+            self.state.send_replace(ProcessStatus::Starting);
             let End::Failed(why) = self.run_once().await else { return };
             let wait = backoff.after(begun.elapsed());
             self.log("error", &format!("{why}; restarting it in {wait:?}"));
             let provider = &self.program.provider;
             tracing::warn!(%provider, why, "a provider's process has exited");
-            self.state.send_replace(State::Ended(why, Instant::now() + wait));
+            self.state.send_replace(ProcessStatus::Ended(why, Instant::now() + wait));
             tokio::select! {
                 () = sleep(wait) => {}
                 () = self.stop.cancelled() => {}
@@ -93,7 +93,7 @@ impl Supervisor {
         self.log("info", &format!("started as process {}", running.id()));
         let (connection, mut frames) = Connection::new(requests);
         let connection = Arc::new(connection);
-        self.state.send_replace(State::Ready(Arc::clone(&connection)));
+        self.state.send_replace(ProcessStatus::Ready(Arc::clone(&connection)));
         let why = tokio::select! {
             why = connection.listen(reader) => Some(why),
             why = write_frames(writer, &mut frames) => Some(why),

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 
 use super::S3;
 use super::client::{Failure, Repeat};
-use super::place::Place;
+use super::place::ContainerLocation;
 use crate::error::BackendError;
 
 /// The container that is listed. It need not exist.
@@ -26,7 +26,7 @@ enum Need {
     /// The app has not written, and the key was read-only from the start.
     ReadOnly,
     /// The app has tried to write this key, or a probe of it has passed.
-    Write(Box<Place>, String),
+    Write(Box<ContainerLocation>, String),
 }
 
 #[derive(Default)]
@@ -34,7 +34,7 @@ pub(super) struct WriteNeed(Mutex<Need>);
 
 impl WriteNeed {
     /// Records that the app tries to write `object`.
-    pub(super) fn set(&self, place: &Place, object: &str) {
+    pub(super) fn set(&self, place: &ContainerLocation, object: &str) {
         *self.0.lock() = Need::Write(Box::new(place.clone()), place.key(object));
     }
 
@@ -89,7 +89,7 @@ impl S3 {
 
     /// Sends an empty part of an upload that does not exist. That needs the same right as writing `key`, and fails with
     /// `NoSuchUpload` if it is granted.
-    async fn probe_write(&self, place: &Place, key: &str) -> Result<(), Failure> {
+    async fn probe_write(&self, place: &ContainerLocation, key: &str) -> Result<(), Failure> {
         let request = {
             let (credentials, key) = (Some(&self.client.credentials), [key, PROBE_SUFFIX].concat());
             let action = place.bucket.upload_part(credentials, &key, 1, UNKNOWN_UPLOAD);

@@ -52,13 +52,13 @@ pub(super) struct Places {
 
 /// The location of one container.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct ContainerLocation {
     pub(super) bucket: Bucket,
     /// The prefix of its objects' keys.
     pub(super) prefix: String,
 }
 
-impl Place {
+impl ContainerLocation {
     pub(super) fn key(&self, object: &str) -> String {
         format!("{}{object}", self.prefix)
     }
@@ -152,12 +152,14 @@ impl Places {
         self.shared.is_some()
     }
 
-    pub(super) fn of(&self, container: &str) -> Result<Place, BackendError> {
+    pub(super) fn of(&self, container: &str) -> Result<ContainerLocation, BackendError> {
         let bucket =
             |name: &str| self.bucket(name).map_err(|why| BackendError::Rejected(why.into()));
         match &self.shared {
-            Some(shared) => Ok(Place { bucket: bucket(shared)?, prefix: format!("{container}/") }),
-            None => Ok(Place { bucket: bucket(container)?, prefix: String::new() }),
+            Some(shared) => {
+                Ok(ContainerLocation { bucket: bucket(shared)?, prefix: format!("{container}/") })
+            }
+            None => Ok(ContainerLocation { bucket: bucket(container)?, prefix: String::new() }),
         }
     }
 

@@ -15,7 +15,7 @@ use wattle_runtime::BlobData;
 
 use super::S3;
 use super::client::{Failure, READ_TIMEOUT, Repeat};
-use super::place::Place;
+use super::place::ContainerLocation;
 use crate::blobstore::{ObjectPage, PAGE, no_container};
 use crate::error::BackendError;
 
@@ -41,7 +41,7 @@ impl S3 {
     /// Returns the headers of an object, or of its bucket if `key` is empty. Returns `None` if it does not exist.
     pub(super) async fn head(
         &self,
-        place: &Place,
+        place: &ContainerLocation,
         key: &str,
     ) -> Result<Option<HeaderMap>, Failure> {
         let request = {
@@ -62,7 +62,7 @@ impl S3 {
     /// Lists a page of the keys under the prefix of `place`, without the prefix, and the token of the next page.
     pub(super) async fn keys(
         &self,
-        place: &Place,
+        place: &ContainerLocation,
         from: Option<String>,
         most: usize,
     ) -> Result<ObjectPage, Failure> {
@@ -93,7 +93,7 @@ impl S3 {
     }
 
     /// Whether any key has the prefix of `place`. A page may be empty although more follow.
-    pub(super) async fn has_keys(&self, place: &Place) -> Result<bool, Failure> {
+    pub(super) async fn has_keys(&self, place: &ContainerLocation) -> Result<bool, Failure> {
         let (mut keys, mut next) = self.keys(place, None, 1).await?;
         while keys.is_empty() && next.is_some() {
             (keys, next) = self.keys(place, next, PAGE).await?;
@@ -104,7 +104,7 @@ impl S3 {
     pub(super) async fn delete_all(
         &self,
         container: &str,
-        place: &Place,
+        place: &ContainerLocation,
         objects: &[String],
     ) -> Result<(), BackendError> {
         let request = |object: &String| {

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use wattle_runtime::BlobData;
 
 use super::client::{Failure, Repeat, S3Client, element};
-use super::place::Place;
+use super::place::ContainerLocation;
 
 /// The size of a part, in bytes. The node holds two at a time: one being sent and one being received. Some servers
 /// require all parts but the last to have the same size.
@@ -53,7 +53,7 @@ impl Parts {
 /// Writes an object.
 pub(super) async fn write(
     client: &Arc<S3Client>,
-    place: &Place,
+    place: &ContainerLocation,
     object: &str,
     data: BlobData,
 ) -> Result<(), Failure> {
@@ -81,14 +81,18 @@ pub(super) async fn write(
 /// A multipart upload in progress. Dropping it before completion deletes its parts on the server.
 struct Upload {
     client: Arc<S3Client>,
-    place: Place,
+    place: ContainerLocation,
     key: String,
     id: String,
     is_complete: bool,
 }
 
 impl Upload {
-    async fn begin(client: &Arc<S3Client>, place: &Place, key: String) -> Result<Self, Failure> {
+    async fn begin(
+        client: &Arc<S3Client>,
+        place: &ContainerLocation,
+        key: String,
+    ) -> Result<Self, Failure> {
         let credentials = Some(&client.credentials);
         let request = client.request(
             &place.bucket.create_multipart_upload(credentials, &key),

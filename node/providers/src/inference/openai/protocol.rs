@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use wattle_runtime::value::inference::{Embeddings, Finish, Generation, Message, Role};
+use wattle_runtime::value::inference::{Embeddings, Finish, Generation, Message, MessageRole};
 
 #[derive(Serialize)]
 pub(super) struct EmbeddingRequest<'a> {
@@ -38,9 +38,9 @@ impl<'a> ChatRequest<'a> {
     ) -> Self {
         let messages = messages.iter().map(|message| ChatMessage {
             role: match message.role {
-                Role::System => "system",
-                Role::User => "user",
-                Role::Assistant => "assistant",
+                MessageRole::System => "system",
+                MessageRole::User => "user",
+                MessageRole::Assistant => "assistant",
             },
             content: &message.text,
         });

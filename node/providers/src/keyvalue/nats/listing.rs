@@ -18,7 +18,7 @@ use super::failure::Failure;
 use super::{KeyPage, name};
 use crate::backends::nats::connection::REQUEST_TIMEOUT;
 use crate::backends::nats::error::Error;
-use crate::backends::nats::jetstream::{Delivery, pull_error};
+use crate::backends::nats::jetstream::{DeliveryPosition, pull_error};
 use crate::keyvalue::UnnamableKey;
 
 /// Time after which the server deletes the consumer of an abandoned listing.
@@ -124,7 +124,7 @@ impl Bucket {
                 Some(StatusCode::TIMEOUT) if next.is_some() => break,
                 Some(_) => return Err(pull_error(&message).into()),
             }
-            let delivery = Delivery::of(&message)?;
+            let delivery = DeliveryPosition::of(&message)?;
             if delivery.consumer_sequence != expected {
                 return Err(Failure::ListingIncomplete);
             }

@@ -43,13 +43,13 @@ fn name(hash: &[u8], bytes: Option<&[u8]>) -> Result<String, Failure> {
 
 /// The last row of a page of all buckets.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct PageCursor {
     pub(super) bucket: Vec<u8>,
     pub(crate) hash: Vec<u8>,
 }
 
-impl Place {
-    /// Parses the output of [`Place::write`].
+impl PageCursor {
+    /// Parses the output of [`PageCursor::write`].
     pub(crate) fn read(text: &str) -> Option<Self> {
         let (bucket, hash) = text.split_once('.')?;
         Some(Self { bucket: BASE64.decode(bucket).ok()?, hash: BASE64.decode(hash).ok()? })
@@ -64,7 +64,7 @@ impl Place {
 pub(super) fn page_of_all(found: &[(&[u8], Hashed<'_>)]) -> Result<KeyPage, Failure> {
     let last = found.last().filter(|_| found.len() == KeyValueRequest::MAX_KEYS);
     let last =
-        last.map(|(bucket, (hash, _))| Place { bucket: bucket.to_vec(), hash: hash.to_vec() });
+        last.map(|(bucket, (hash, _))| PageCursor { bucket: bucket.to_vec(), hash: hash.to_vec() });
     let keys = found
         .iter()
         .map(|(bucket, (hash, key))| Ok((name(hash, Some(bucket))?, name(hash, *key)?)));
@@ -94,10 +94,10 @@ mod tests {
         let rows: Vec<_> =
             hashes.iter().map(|hash| (&b"b"[..], (&hash[..], Some(&b"a"[..])))).collect();
         let page = page_of_all(&rows).unwrap();
-        let last = Place { bucket: b"b".to_vec(), hash: 999_u16.to_be_bytes().to_vec() };
-        assert_eq!((Place::read(&page.next.unwrap()), page.keys.len()), (Some(last), 1_000));
+        let last = PageCursor { bucket: b"b".to_vec(), hash: 999_u16.to_be_bytes().to_vec() };
+        assert_eq!((PageCursor::read(&page.next.unwrap()), page.keys.len()), (Some(last), 1_000));
         assert_eq!(page_of_all(&rows[..999]).unwrap().next, None);
-        assert!(Place::read("7").is_none() && Place::read("!.!").is_none());
+        assert!(PageCursor::read("7").is_none() && PageCursor::read("!.!").is_none());
     }
 
     #[test]

@@ -77,7 +77,7 @@ impl Parameter for Argument<'_> {
 }
 
 /// A statement, and whether it changes keys.
-pub(crate) struct Statement {
+pub(crate) struct StoreStatement {
     pub(crate) text: String,
     pub(super) is_write: bool,
 }
@@ -86,27 +86,27 @@ pub(crate) struct Statement {
 pub(super) struct Statements {
     /// The table's quoted name.
     pub(crate) table: String,
-    pub(crate) create: Statement,
+    pub(crate) create: StoreStatement,
     /// `$3` is the key. A value that is too long is returned as NULL.
-    pub(crate) get: Statement,
+    pub(crate) get: StoreStatement,
     /// `$3` has the keys. Returns each value with its key's index and the total size. If the total is too large, the
     /// values are NULL.
-    pub(super) get_many: Statement,
+    pub(super) get_many: StoreStatement,
     /// `$3` is the key.
-    pub(super) exists: Statement,
+    pub(super) exists: StoreStatement,
     /// `$3` is the first hash. Here and below, a key that is too long is returned as NULL.
-    pub(crate) list: Statement,
+    pub(crate) list: StoreStatement,
     /// `$2` and `$3` are the bucket and the hash after which the listing continues.
-    pub(super) list_all: Statement,
+    pub(super) list_all: StoreStatement,
     /// `$3` is the key, `$4` its value.
-    pub(crate) set: Statement,
+    pub(crate) set: StoreStatement,
     /// `$3` has the keys, sorted and without duplicates, and `$4` their values.
-    pub(super) set_many: Statement,
+    pub(super) set_many: StoreStatement,
     /// `$3` is the key, and `$4` the increment in digits. Returns no row if the value is not a number, or would
     /// overflow.
-    pub(super) increment: Statement,
+    pub(super) increment: StoreStatement,
     /// `$3` has the keys, sorted and without duplicates.
-    pub(super) delete: Statement,
+    pub(super) delete: StoreStatement,
 }
 
 impl Statements {
@@ -178,13 +178,13 @@ impl Statements {
     }
 }
 
-fn repeatable(text: String) -> Statement {
-    Statement { text, is_write: false }
+fn repeatable(text: String) -> StoreStatement {
+    StoreStatement { text, is_write: false }
 }
 
 /// It is not repeated after a broken connection: even a repeated `set` could undo another node's write.
-fn write(text: String) -> Statement {
-    Statement { text, is_write: true }
+fn write(text: String) -> StoreStatement {
+    StoreStatement { text, is_write: true }
 }
 
 /// Validates and quotes the name of a table, which may include a schema.

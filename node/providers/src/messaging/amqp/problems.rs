@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::messaging::Report;
+use crate::messaging::SessionReporter;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Problem {
@@ -16,14 +16,14 @@ pub(super) enum Problem {
 }
 
 pub(super) struct Problems {
-    report: Report,
+    report: SessionReporter,
     /// The server, for errors.
     pub(super) at: String,
     current: Mutex<BTreeMap<Problem, String>>,
 }
 
 impl Problems {
-    pub(super) fn new(report: Report, at: String) -> Self {
+    pub(super) fn new(report: SessionReporter, at: String) -> Self {
         Self { report, at, current: Mutex::default() }
     }
 

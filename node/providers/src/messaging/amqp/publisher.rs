@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::error::in_time;
 use super::problems::{Problem, Problems};
-use super::transport::Link;
+use super::transport::AmqpLink;
 use crate::messaging::{MARK, NotPublished, Outgoing};
 
 /// The delivery modes of messages that are lost in a restart of the broker, and of those that are not.
@@ -26,7 +26,7 @@ const MAX_UNCONFIRMED: usize = 64;
 /// A broker refuses a message by closing its channel, which fails all unconfirmed messages on it. So each durable
 /// message has a channel to itself: no other uses up its tries.
 pub(super) struct Publisher {
-    pub(super) link: Link,
+    pub(super) link: AmqpLink,
     exchange: ShortString,
     problems: Arc<Problems>,
     idle: Mutex<Vec<Channel>>,
@@ -38,7 +38,7 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    pub(super) fn new(link: Link, exchange: ShortString, problems: Arc<Problems>) -> Self {
+    pub(super) fn new(link: AmqpLink, exchange: ShortString, problems: Arc<Problems>) -> Self {
         Self {
             link,
             exchange,

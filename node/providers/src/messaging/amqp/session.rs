@@ -24,7 +24,7 @@ use super::error::AmqpError;
 use super::problems::{Problem, Problems};
 use super::publisher::{PERSISTENT, Publisher};
 use super::topology::{Binding, Topology};
-use super::transport::Link;
+use super::transport::AmqpLink;
 use super::{Amqp, Server};
 use crate::messaging::{Incoming, MARK, Session};
 
@@ -53,7 +53,7 @@ impl Amqp {
     pub(super) async fn run(
         &self,
         server: &Server,
-        link: Link,
+        link: AmqpLink,
         session: Session,
     ) -> Result<Infallible, AmqpError> {
         let Session { name, patterns, former, incoming, connected, report } = session;

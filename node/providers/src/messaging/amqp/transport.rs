@@ -32,7 +32,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
 /// A connection that is closed when it is dropped.
-pub(super) struct Link {
+pub(super) struct AmqpLink {
     pub(super) connection: Connection,
     _socket: Socket,
 }
@@ -56,7 +56,7 @@ pub(super) async fn open(
     server: &Server,
     tls: Option<&Arc<ClientConfig>>,
     uri: AMQPUri,
-) -> lapin::Result<Link> {
+) -> lapin::Result<AmqpLink> {
     let stream = TcpStream::connect((server.host.as_str(), server.port)).await?.into_std()?;
     stream.set_nodelay(true)?;
     let socket = Socket(Some(stream.try_clone()?));
@@ -69,7 +69,7 @@ pub(super) async fn open(
         None => Box::new(stream.compat()),
     };
     let properties = ConnectionProperties::default().with_connection_name("wattle".into());
-    Ok(Link { connection: connect(stream, uri, properties).await?, _socket: socket })
+    Ok(AmqpLink { connection: connect(stream, uri, properties).await?, _socket: socket })
 }
 
 /// Speaks AMQP over `stream`.

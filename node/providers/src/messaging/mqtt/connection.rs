@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::client::{Reply, Request, Requests};
 use super::error::{Error, Reason};
 use super::inbox::Inbox;
-use super::link::Link;
+use super::link::MqttLink;
 use super::packet::{Inbound, Message, Outbound};
 use crate::messaging::Incoming;
 
@@ -33,7 +33,7 @@ const MAX_IN_FLIGHT: u16 = 64;
 const MAX_UNWRITTEN: usize = 64 * 1024;
 
 pub(super) struct Connection {
-    link: Link,
+    link: MqttLink,
     inbox: Inbox,
     requests: Requests,
     incoming: mpsc::Sender<Incoming>,
@@ -67,7 +67,7 @@ enum Kind {
 
 impl Connection {
     pub(super) fn new(
-        link: Link,
+        link: MqttLink,
         inbox: Inbox,
         requests: Requests,
         incoming: mpsc::Sender<Incoming>,

@@ -17,7 +17,7 @@ use super::client::Request;
 use super::history::History;
 use super::packet::{Message, Receipt};
 use super::topic;
-use crate::messaging::{DropReason, Incoming, Report};
+use crate::messaging::{DropReason, Incoming, SessionReporter};
 
 /// The size at which the inbox is full, in bytes. Durable messages may take as much again.
 pub(super) const MAX_BUFFERED: usize = 32 * 1024 * 1024;
@@ -28,7 +28,7 @@ const COPY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Inbox {
     patterns: BTreeSet<SubjectPattern>,
-    report: Report,
+    report: SessionReporter,
     /// Present on MQTT 3.1.1.
     history: Option<Arc<Mutex<History>>>,
     /// Takes topics that an unknown subscription may have brought.
@@ -58,7 +58,7 @@ fn cost(topic: &str, body: &[u8]) -> usize {
 impl Inbox {
     pub(super) fn new(
         patterns: BTreeSet<SubjectPattern>,
-        report: Report,
+        report: SessionReporter,
         history: Option<Arc<Mutex<History>>>,
         strays: mpsc::Sender<String>,
         control: mpsc::UnboundedSender<Request>,
@@ -201,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    fn inbox(report: &Report, history: Option<&Arc<Mutex<History>>>) -> Inbox {
+    fn inbox(report: &SessionReporter, history: Option<&Arc<Mutex<History>>>) -> Inbox {
         let (strays, control) = (mpsc::channel(1).0, mpsc::unbounded_channel().0);
         Inbox::new(
             [SubjectPattern::all()].into(),
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_full_inbox_counts_live_messages_and_leaves_durable_ones_at_the_broker() {
-        let (report, large) = (Report::default(), Bytes::from(vec![0; MAX_BUFFERED]));
+        let (report, large) = (SessionReporter::default(), Bytes::from(vec![0; MAX_BUFFERED]));
         let mut inbox = inbox(&report, None);
         let [first, second, third] = [1, 2, 3].map(Receipt::AtLeastOnce);
         inbox.push(message(&large), None);
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_retained_value_is_left_out_only_if_the_node_has_taken_it_in() {
-        let (report, history, on) = (Report::default(), Arc::default(), Bytes::from("on"));
+        let (report, history, on) = (SessionReporter::default(), Arc::default(), Bytes::from("on"));
         let receipt = Receipt::AtLeastOnce(1);
         for (is_passed_on, is_acknowledged) in [(true, false), (true, true), (false, false)] {
             let mut inbox = inbox(&report, Some(&history));

@@ -30,7 +30,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 
 /// A connection whose login the broker has accepted.
-pub(super) struct Link {
+pub(super) struct MqttLink {
     pub(super) version: Version,
     pub(super) limits: Limits,
     pub(super) reader: Reader,
@@ -82,7 +82,7 @@ impl Writer {
     }
 }
 
-impl Link {
+impl MqttLink {
     /// Connects with `version`. Without one, it uses 5 if the broker speaks that, and otherwise 3.1.1.
     pub(super) async fn open(
         server: &Server,

@@ -16,7 +16,7 @@ use wattle_contracts::id::SubjectPattern;
 use super::client::{Client, Request, Response};
 use super::error::{Error, Reason};
 use super::topic;
-use crate::messaging::Report;
+use crate::messaging::SessionReporter;
 
 /// The delay before a refused subscription is requested again.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -29,7 +29,7 @@ pub(super) struct Subscriptions<'a> {
     pub(super) client: &'a Client,
     pub(super) patterns: &'a BTreeSet<SubjectPattern>,
     pub(super) former: &'a BTreeSet<SubjectPattern>,
-    pub(super) report: &'a Report,
+    pub(super) report: &'a SessionReporter,
 }
 
 impl Subscriptions<'_> {

@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep_until};
 use super::incoming;
 use crate::backends::nats::connection::{Connection, PROBE};
 use crate::backends::nats::endpoint::Endpoint;
-use crate::backends::nats::error::{Denial, Error};
-use crate::messaging::{DropReason, Report, Session};
+use crate::backends::nats::error::{Error, PermissionViolation};
+use crate::messaging::{DropReason, Session, SessionReporter};
 
 /// Limits of the buffer. Messages beyond them are dropped and counted.
 pub(super) const MAX_BUFFERED_MESSAGES: usize = 65_536;
@@ -32,7 +32,7 @@ struct Buffer {
 }
 
 impl Buffer {
-    fn push(&mut self, message: Message, report: &Report) {
+    fn push(&mut self, message: Message, report: &SessionReporter) {
         if message.headers.as_ref().is_some_and(|headers| headers.get(PROBE).is_some()) {
             return;
         }
@@ -59,7 +59,7 @@ pub(super) async fn receive(
     let Session { name, patterns, incoming: queue, connected, report, .. } = session;
     let mut connected = Some(connected);
     let mut denials = connection.denials();
-    let is_ours = |denial: &Denial| matches!(denial, Denial::Subscribe(denied) if patterns.iter().any(|p| p.as_str() == denied));
+    let is_ours = |denial: &PermissionViolation| matches!(denial, PermissionViolation::Subscribe(denied) if patterns.iter().any(|p| p.as_str() == denied));
     let mut subscribers = BTreeMap::<&str, Subscriber>::new();
     let mut buffer = Buffer::default();
     loop {
@@ -105,7 +105,11 @@ pub(super) async fn receive(
 }
 
 /// Waits for messages, and moves all that have arrived into the buffer: the library's own has no limit in bytes.
-async fn fill(buffer: &mut Buffer, subscribers: &mut BTreeMap<&str, Subscriber>, report: &Report) {
+async fn fill(
+    buffer: &mut Buffer,
+    subscribers: &mut BTreeMap<&str, Subscriber>,
+    report: &SessionReporter,
+) {
     let drain = poll_fn(|context| {
         let mut outcome = Poll::Pending;
         for subscriber in subscribers.values_mut() {

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::backends::nats::connection::Connection;
-use crate::backends::nats::error::{Denial, Error};
+use crate::backends::nats::error::{Error, PermissionViolation};
 use crate::messaging::{MARK, Outgoing};
 
 /// Timeout for the acknowledgement of a durable message.
@@ -21,7 +21,7 @@ const LOOKUP_DELAY: Duration = Duration::from_secs(3);
 
 /// The reason why the server does not have a message.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PublishError {
+pub(crate) enum NatsPublishError {
     #[error(
         "no stream takes `{0}`, so nothing would store the message: add one in JetStream (nats stream add), or publish \
          live messages"
@@ -37,7 +37,7 @@ pub(crate) enum PublishError {
     Request(#[from] Error),
 }
 
-impl PublishError {
+impl NatsPublishError {
     /// Whether the message is not at fault, so that no try counts.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
@@ -51,7 +51,7 @@ impl PublishError {
 pub(crate) async fn publish(
     connection: &Connection,
     message: Outgoing,
-) -> Result<(), PublishError> {
+) -> Result<(), NatsPublishError> {
     let Outgoing { subject, body, id, mark } = message;
     let (subject, size) = (subject.as_str(), body.len());
     let mut headers = HeaderMap::new();
@@ -61,7 +61,7 @@ pub(crate) async fn publish(
     let Some(id) = id else {
         // The denial of a live message arrives too late for that message, but it fails the following ones.
         if connection.was_denied(subject) {
-            return Err(Error::Denied(Denial::Publish(subject.to_owned())).into());
+            return Err(Error::Denied(PermissionViolation::Publish(subject.to_owned())).into());
         }
         return Ok(connection.send(subject, headers, body).await?);
     };
@@ -84,7 +84,7 @@ pub(crate) async fn publish(
         Err(error) if error.is(ErrorCode::STREAM_STORE_FAILED) => {
             Err(match stream_of(connection, subject).await {
                 Ok(Some(stream)) if never_has_room(&stream, size) => {
-                    PublishError::NoRoom(stream.name, error)
+                    NatsPublishError::NoRoom(stream.name, error)
                 }
                 _ => error.into(),
             })
@@ -94,18 +94,18 @@ pub(crate) async fn publish(
 }
 
 /// Finds out why no stream responded to a message.
-async fn explain_silence(connection: &Connection, subject: &str) -> PublishError {
+async fn explain_silence(connection: &Connection, subject: &str) -> NatsPublishError {
     match stream_of(connection, subject).await {
-        Ok(Some(stream)) if stream.no_ack => PublishError::NoAcknowledgements(stream.name),
+        Ok(Some(stream)) if stream.no_ack => NatsPublishError::NoAcknowledgements(stream.name),
         // Its cluster is electing a leader, or the link to it is slow.
-        Ok(Some(_)) => PublishError::Unavailable(subject.to_owned()),
+        Ok(Some(_)) => NatsPublishError::Unavailable(subject.to_owned()),
         // The link to the domain is down.
         Err(Error::NoResponders) if connection.domain_prefix().is_some() => {
-            PublishError::Unavailable(subject.to_owned())
+            NatsPublishError::Unavailable(subject.to_owned())
         }
         Err(error) if error.is_outage() => error.into(),
         // An error proves that the server is reachable: it has no JetStream, or this user may not query it.
-        Ok(None) | Err(_) => PublishError::NoStream(subject.to_owned()),
+        Ok(None) | Err(_) => NatsPublishError::NoStream(subject.to_owned()),
     }
 }
 

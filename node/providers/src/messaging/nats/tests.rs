@@ -28,7 +28,7 @@ use wattle_tests::requirement::left_out;
 use super::*;
 use crate::keyvalue::Store;
 use crate::keyvalue::nats::KEY_VALUE;
-use crate::messaging::{MAX_INCOMING, Report};
+use crate::messaging::{MAX_INCOMING, SessionReporter};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const JETSTREAM: &str = "jetstream { store_dir: \"FOLDER\" }";
@@ -176,7 +176,7 @@ impl Admin {
 /// A node's session.
 struct Node {
     received: mpsc::Receiver<Incoming>,
-    report: Report,
+    report: SessionReporter,
     served: AbortOnDropHandle<String>,
 }
 
@@ -185,7 +185,7 @@ impl Node {
         let parse = |all: &[&str]| all.iter().map(|pattern| pattern.parse().unwrap()).collect();
         let (incoming, received) = mpsc::channel(MAX_INCOMING);
         let (connected, is_connected) = oneshot::channel();
-        let report = Report::default();
+        let report = SessionReporter::default();
         let session = Session {
             name: "wattle_test".into(),
             patterns: parse(patterns),

@@ -13,7 +13,7 @@ use tokio_postgres::types::Type;
 use super::parameters::ParameterTypes;
 use crate::backends::postgres::connections::InUse;
 use crate::backends::postgres::failure::Failure;
-use crate::backends::postgres::wire::Row;
+use crate::backends::postgres::wire::DataRow;
 
 /// The capacity of each cache: a type name counts 1, and a statement 1 plus an eighth of its parameters.
 const MAX_WEIGHT: usize = 16_384;
@@ -42,7 +42,7 @@ impl Catalog {
         let mut name = String::new();
         let found = connection.exchange(|message| {
             if let Message::DataRow(body) = message {
-                Row(body).text(0)?.clone_into(&mut name);
+                DataRow(body).text(0)?.clone_into(&mut name);
             }
             Ok(())
         });

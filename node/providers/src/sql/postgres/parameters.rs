@@ -14,7 +14,7 @@ use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlStatement, SqlValue}
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::queue_command;
-use crate::backends::postgres::connection::State;
+use crate::backends::postgres::connection::SessionState;
 use crate::backends::postgres::connections::InUse;
 use crate::backends::postgres::failure::Failure;
 
@@ -213,7 +213,7 @@ async fn describe(
     text: &str,
     declared: Vec<Oid>,
 ) -> Result<ParameterTypes, Failure> {
-    let is_in_transaction = connection.state() != State::Idle;
+    let is_in_transaction = connection.state() != SessionState::Idle;
     let wire = &mut connection.wire;
     if is_in_transaction {
         queue_command(wire, "SAVEPOINT wattle_describe")?;

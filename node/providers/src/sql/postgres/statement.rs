@@ -15,8 +15,8 @@ use super::value::decode;
 use super::{queue_begin, queue_command};
 use crate::backends::postgres::connections::InUse;
 use crate::backends::postgres::failure::{Failure, ServerError};
-use crate::backends::postgres::wire::{Format, Row};
-use crate::sql::Answer;
+use crate::backends::postgres::wire::{DataRow, Format};
+use crate::sql::RowCollector;
 
 /// Selects ISO dates and exact floats until the next `Sync`, also behind a pooler.
 const USUAL_OUTPUT: &str = "SELECT pg_catalog.set_config('DateStyle', 'ISO', true), \
@@ -154,7 +154,7 @@ struct Response {
     /// Whether the statement got as far as its execution.
     is_bound: bool,
     columns: Vec<(String, Oid)>,
-    answer: Answer,
+    answer: RowCollector,
     changed: u64,
     may_have_prepared: bool,
 }
@@ -175,7 +175,7 @@ impl Response {
                     .collect()?;
             }
             Message::DataRow(body) if statement.returns_rows => {
-                let row = Row(body);
+                let row = DataRow(body);
                 let mut values = Vec::with_capacity(self.columns.len());
                 for (printed, (name, oid)) in row.values().zip(&self.columns) {
                     values.push(decode(*oid, printed?).ok_or_else(|| {

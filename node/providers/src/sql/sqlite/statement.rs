@@ -10,7 +10,7 @@ use super::check::{damaged, is_damage};
 use super::connection::Guarded;
 use super::quota::MAX_HEAP;
 use super::reclaim;
-use crate::sql::Answer;
+use crate::sql::RowCollector;
 
 const REFUSED: &str = "the statement is not allowed: it may not begin or end a transaction (there \
      are functions for that), use another file, load an extension, or change how the connection \
@@ -25,7 +25,7 @@ pub(super) fn run_alone(
     if is_vacuum(&statement.text) {
         reclaim::vacuum(connection).map_err(explain)?;
         return Ok(if statement.returns_rows {
-            Answer::default().into()
+            RowCollector::default().into()
         } else {
             SqlReply::Changed(0)
         });
@@ -148,7 +148,7 @@ fn run_prepared(
     let columns = prepared.columns();
     let columns: Vec<(String, bool)> =
         columns.map(|column| (column.name().to_owned(), is_boolean(column.decl_type()))).collect();
-    let mut answer = Answer::default();
+    let mut answer = RowCollector::default();
     if statement.returns_rows {
         answer.describe(prepared.columns().map(|column| {
             (column.name().to_owned(), column.decl_type().unwrap_or_default().to_owned())

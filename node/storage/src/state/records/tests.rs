@@ -113,7 +113,7 @@ fn break_page_of(path: &Path, record: &Record) {
     std::fs::write(path, bytes).unwrap();
 }
 
-fn find<'a>(loaded: &'a Loaded, record: &Record) -> Option<&'a Stored> {
+fn find<'a>(loaded: &'a LoadedRecords, record: &Record) -> Option<&'a Stored> {
     loaded.records.iter().find(|stored| stored.record.key == record.key)
 }
 

@@ -24,12 +24,12 @@ fn a_url_means_what_it_means_to_libpq() {
     assert!(address.security.trusts_system);
     assert_eq!(address.keepalive.count, Some(3));
     assert_eq!(address.connect_timeout, Some(Duration::from_secs(9)));
-    assert_eq!(address.effective_target(), Target::ReadWrite);
+    assert_eq!(address.effective_target(), TargetSessionAttrs::ReadWrite);
 
     let address = Address::parse("postgresql://shop@one.example").unwrap();
-    assert!(address.effective_target() == Target::Any && address.expects_writes());
+    assert!(address.effective_target() == TargetSessionAttrs::Any && address.expects_writes());
     let address = Address::parse("postgres://shop@a,b/?target_session_attrs=any").unwrap();
-    assert!(address.effective_target() == Target::Any && !address.expects_writes());
+    assert!(address.effective_target() == TargetSessionAttrs::Any && !address.expects_writes());
 
     assert_eq!(hosts("postgres://shop@[::1]:6000,[::2]"), ["[::1]:6000", "[::2]:5432"]);
     assert_eq!(hosts("postgres://shop@a,b/shop?port=6000"), ["a:6000", "b:6000"]);

@@ -15,8 +15,8 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 
 use super::consumer::Consumer;
 use crate::backends::nats::connection::{Connection, Denials};
-use crate::backends::nats::error::{Denial, Error};
-use crate::backends::nats::jetstream::{Delivery, pull_error};
+use crate::backends::nats::error::{Error, PermissionViolation};
+use crate::backends::nats::jetstream::{DeliveryPosition, pull_error};
 use crate::messaging::nats::closer::Closer;
 use crate::messaging::nats::incoming;
 use crate::messaging::{Incoming, MAX_INCOMING};
@@ -87,7 +87,7 @@ struct Subjects {
 }
 
 impl Subjects {
-    fn include(&self, denial: &Denial) -> bool {
+    fn include(&self, denial: &PermissionViolation) -> bool {
         let subject = denial.subject();
         subject == self.inbox || subject == self.pull || subject.starts_with(&self.acknowledge)
     }
@@ -208,7 +208,7 @@ impl Puller {
             _ => return Err(pull_error(&message)),
         };
         self.requested = self.requested.saturating_sub(1);
-        let sequence = Delivery::of(&message)?.stream_sequence;
+        let sequence = DeliveryPosition::of(&message)?.stream_sequence;
         self.consumer.position = self.consumer.position.max(sequence);
         let inherited = self.consumer.inherited.as_ref();
         if inherited.is_some_and(|handled| handled.contains(&message.subject, sequence)) {
