@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_trusted_publisher_signed_is_taken() {
+    fn an_artifact_signed_by_a_trusted_publisher_is_accepted() {
         let signed = sign(&component(), &key(1)).unwrap();
         assert_eq!(verify(&signed, &[publisher(2), publisher(1)]), Ok(publisher(1)));
         assert_eq!(signers(&signed).unwrap(), [publisher(1)]);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn signing_twice_adds_and_signing_again_replaces() {
+    fn a_second_key_adds_a_signature_and_the_same_key_replaces_its_own() {
         let once = sign(&component(), &key(1)).unwrap();
         assert_eq!(sign(&once, &key(1)).unwrap(), once);
         let both = sign(&once, &key(2)).unwrap();
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn one_signature_more_than_can_be_read_is_not_made() {
+    fn signing_beyond_the_signature_limit_is_refused() {
         let full = (1..=64).fold(component(), |file, seed| sign(&file, &key(seed)).unwrap());
         assert_eq!(verify(&full, &[publisher(64)]), Ok(publisher(64)));
         assert_eq!(sign(&full, &key(65)), Err(ArtifactError::Full));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signature_beside_the_file_is_as_good_as_one_in_it() {
+    fn a_detached_signature_is_equivalent_to_an_embedded_one() {
         let detached = sign_detached(&component(), &key(1)).unwrap();
         let signed = attach(&component(), &detached).unwrap();
         assert_eq!(signed, sign(&component(), &key(1)).unwrap());
@@ -292,7 +292,7 @@ mod tests {
     ];
 
     #[test]
-    fn other_tools_read_what_is_signed_here_and_the_other_way_round() {
+    fn signatures_interoperate_with_other_tools() {
         // Ed25519 is deterministic, so both tools produce the same bytes.
         assert_eq!(hex::encode(sign(&component(), &key(1)).unwrap()), BY_WASMSIGN2[1]);
         for theirs in BY_WASMSIGN2 {
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_module_and_garbage_are_named() {
+    fn a_core_module_and_garbage_get_specific_errors() {
         let error = sign(&MODULE_HEADER, &key(1)).unwrap_err().to_string();
         assert!(error.contains("core module"), "{error}");
         assert!(matches!(sign(b"hello", &key(1)), Err(ArtifactError::NotAComponent(_))));
@@ -328,7 +328,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = verify(&[COMPONENT_HEADER.as_slice(), &bytes].concat(), &[]);
         }
     }

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_node_itself_can_sign_how_far_its_log_reaches() {
+    fn only_the_node_itself_can_sign_its_log_head() {
         let key = SigningKey::from_seed([2; 32]).unwrap();
         let node = NodeId::from_bytes(key.public());
         let head = Head { number: 4, hash: Digest::of(b"x") };

@@ -268,14 +268,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_message_is_cut_between_characters() {
+    fn a_long_message_is_truncated_at_a_character_boundary() {
         let error = CallError::new(ErrorKind::Trapped, "é".repeat(CallError::MAX_MESSAGE));
         assert!(error.message.len() <= CallError::MAX_MESSAGE);
         assert!(error.message.chars().all(|c| c == 'é'));
     }
 
     #[test]
-    fn the_names_are_those_of_the_json() {
+    fn names_match_the_json_names() {
         for kind in ErrorKind::ALL {
             assert!(kind.http_status() >= 400);
             assert!(kind.name().chars().all(|c| c.is_ascii_lowercase() || c == '-'));

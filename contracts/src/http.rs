@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_the_head_of_version_0_1_and_more_behind_it() {
+    fn a_request_extends_the_head_of_version_0_1_with_options() {
         let options = HttpRequestOptions {
             idle: Duration::from_secs(30),
             connect: None,
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_is_a_response_or_the_error_of_the_host_outside() {
+    fn a_reply_is_a_response_or_an_upstream_error() {
         let response = HttpReply::Response(HttpResponseHead { status: 204, headers: vec![] });
         let failure = HttpFailure { code: "DNS-error".into(), detail: "?".into() };
         for (reply, golden) in

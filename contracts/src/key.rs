@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_survives_its_text_form_and_a_damaged_one_is_refused() {
+    fn a_key_round_trips_through_text_and_a_damaged_one_is_refused() {
         let key = SigningKey::from_seed([7; 32]).unwrap();
         let text = key.to_text();
         assert_eq!(SigningKey::from_text(&text).unwrap().public(), key.public());
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signature_for_one_purpose_is_none_for_another() {
+    fn a_signature_is_invalid_for_another_purpose() {
         let key = SigningKey::from_seed([1; 32]).unwrap();
         let signature = key.sign(Purpose::Record, b"body");
         assert!(signature.verifies(&key.public(), Purpose::Record, b"body"));

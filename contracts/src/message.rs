@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_passes_a_delivery_on_can_not_change_it_or_give_it_to_another() {
+    fn a_relay_cannot_alter_or_redirect_a_delivery() {
         let key = SigningKey::from_seed([2; 32]).unwrap();
         let to = NodeId::from_bytes([9; 32]);
         let mut signed = delivery(NodeId::from_bytes(key.public()));
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_passes_a_receipt_on_can_not_change_it_or_use_it_again() {
+    fn a_relay_cannot_alter_or_replay_a_receipt() {
         let key = SigningKey::from_seed([2; 32]).unwrap();
         let node = NodeId::from_bytes(key.public());
         let signatures = [3, 4].map(|floor| {

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_on_many_keys_has_bounds_and_says_them() {
+    fn a_batch_operation_is_bounded_and_reports_its_limits() {
         use KeyValueOperation as Op;
         let keys = |count: usize| (0..count).map(|key| key.to_string()).collect::<Vec<_>>();
         check(Op::GetMany(keys(1_000))).unwrap();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_the_same_bounds() {
+    fn a_reply_has_the_same_bounds() {
         let key = |size: usize| "k".repeat(size);
         let fits = [
             KeyValueReply::Keys(vec![key(KeyValueRequest::MAX_KEY)], Some(1)),
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_values_have_a_longest() {
+    fn names_and_values_have_a_maximum_length() {
         use KeyValueOperation as Op;
         let key = "k".repeat(KeyValueRequest::MAX_KEY);
         check(Op::Delete(key.clone())).unwrap();

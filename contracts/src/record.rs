@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_survives_the_wire() {
+    fn a_record_round_trips_through_the_wire_format() {
         let record = Record::sign(&key(), about(), AT, RecordBody::Tombstone).unwrap();
         let read: Record = wire::decode(&wire::encode(&record).unwrap()).unwrap();
         assert_eq!(read, record);

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_an_example() {
+    fn an_invalid_schedule_is_reported_with_an_example() {
         for (pattern, zone, part) in [
             ("soon", "UTC", "0 3 * * 1-5"),
             ("0 0 3 * * 1-5", "UTC", "0 3 * * 1-5"),
@@ -183,7 +183,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_latest_moment_is_the_one_after_which_the_next_comes(
+        fn the_latest_and_the_next_occurrence_are_consistent(
             millis in 1_600_000_000_000u64..2_000_000_000_000,
             pattern in prop_oneof![
                 Just("*/7 * * * *"), Just("0 3 * * 1-5"), Just("30 1,2,3 * * *"),

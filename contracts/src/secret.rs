@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn only_those_whom_it_is_sealed_to_open_it() {
+    fn only_recipients_can_open_a_secret() {
         let secret = seal(&about(), b"hush", &[node(1), node(2)]).unwrap();
         for seed in [1, 2] {
             assert_eq!(**open(&about(), &secret, &key(seed)).unwrap(), *b"hush");
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_open_it_hands_on_the_same_and_nothing_else() {
+    fn a_recipient_can_reseal_only_the_same_secret() {
         let secret = seal(&about(), b"hush", &[node(1)]).unwrap();
         let handed = seal_on(&about(), &secret, &key(1), &[node(2)]).unwrap();
         assert_eq!(handed.sealed, secret.sealed);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_sealed_is_refused() {
+    fn invalid_input_to_sealing_is_refused() {
         let long = vec![0; Secret::MAX_VALUE + 1];
         assert!(matches!(seal(&about(), &long, &[node(1)]), Err(SecretError::TooLong { .. })));
         assert!(matches!(seal(&about(), b"x", &[]), Err(SecretError::Nodes { .. })));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_twice_looks_different() {
+    fn sealing_twice_gives_different_ciphertexts() {
         let sealed = || seal(&about(), b"hush", &[node(1)]).unwrap();
         let (one, other) = (sealed(), sealed());
         assert_ne!(one.sealed, other.sealed);
@@ -264,7 +264,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_value_comes_back_and_no_changed_one_opens(
+        fn every_value_round_trips_and_a_tampered_secret_does_not_open(
             value in prop::collection::vec(any::<u8>(), 0..200),
             at in any::<prop::sample::Index>(),
             in_key in any::<bool>(),
@@ -281,7 +281,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_opening_panic(
+        fn opening_arbitrary_bytes_does_not_panic(
             sealed in prop::collection::vec(any::<u8>(), 0..100),
             wrapped in prop::collection::vec(any::<u8>(), 0..100),
         ) {

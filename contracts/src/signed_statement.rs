@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_node_itself_can_say_it() {
+    fn only_the_node_itself_can_sign_its_statement() {
         let key = SigningKey::from_seed([2; 32]).unwrap();
         let statement = SignedStatement::sign(&key, "labels", 4, &vec!["a".to_string()]).unwrap();
         assert!(statement.is_genuine());

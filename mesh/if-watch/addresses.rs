@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_of_the_other_end_is_none_of_this_machine() {
+    fn the_peer_address_of_a_link_is_not_a_local_address() {
         let mut addresses = Addresses::default();
         addresses.add(&link(1, "10.0.0.1", "10.0.0.2"));
         addresses.add(&link(2, "fd00::1", "fd00::2"));
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_several_links_is_there_until_the_last_of_them_is_gone() {
+    fn an_address_on_several_links_stays_until_the_last_link_is_gone() {
         let mut addresses = Addresses::default();
         let links = [
             link(1, "10.0.0.1", "10.0.0.2"),

@@ -255,7 +255,7 @@ mod tests {
 
     /// Apps refer to adapters by these digests. To change a released file, add a new one instead.
     #[test]
-    fn each_file_is_the_one_that_apps_mean() {
+    fn built_in_adapters_match_their_pinned_digests() {
         for one in &BUILT_IN {
             let digest = Digest::of(one.text.as_bytes());
             assert_eq!(one.digest, digest.hex(), "{:?}", one.exports);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_component_gets_the_adapters_of_what_the_host_has_not() {
+    fn a_component_gets_adapters_for_imports_that_the_host_lacks() {
         let needed = |interface: &str| Adapter::needed_by(&importing(interface), &[]).len();
         for one in BUILT_IN.iter().flat_map(|one| one.exports) {
             assert_eq!(needed(one), 1, "{one}");
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_adapter_that_is_given_takes_the_place_of_a_built_in_one() {
+    fn a_supplied_adapter_replaces_a_built_in_one() {
         let interface = "fermyon:spin/variables@2.0.0";
         let text = format!("(component (instance $i) (export \"{interface}\" (instance $i)))");
         let file = wat::parse_str(text).unwrap();

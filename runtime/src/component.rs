@@ -300,14 +300,14 @@ mod tests {
     }
 
     #[test]
-    fn a_core_module_is_refused_with_the_way_out() {
+    fn a_core_module_is_refused_with_a_remedy() {
         let error = load(&wat::parse_str("(module)").unwrap()).err().unwrap();
         assert!(matches!(error, LoadError::Module), "{error}");
         assert!(error.to_string().contains("wasm32-wasip2"));
     }
 
     #[test]
-    fn a_component_of_several_memories_or_tables_takes_several_places() {
+    fn a_component_with_several_memories_or_tables_takes_several_slots() {
         let within = |module: &str| {
             let text =
                 format!("(component (core module $m {module}) (core instance (instantiate $m)))");
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_and_damage_are_told_apart() {
+    fn garbage_and_damage_get_distinct_errors() {
         assert!(matches!(load(b"not at all").err().unwrap(), LoadError::NotWasm));
         assert!(matches!(load(b"").err().unwrap(), LoadError::NotWasm));
         let mut bytes = wat::parse_str("(component)").unwrap();
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_component_imports_and_exports_can_be_read() {
+    fn the_imports_and_exports_of_a_component_can_be_read() {
         let component = load(
             &wat::parse_str(
                 r#"(component

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_moves_is_not_cut_off_before_it_stops_or_has_had_all_its_time() {
+    async fn a_streaming_call_is_not_cut_off_until_it_stalls_or_reaches_its_time_limit() {
         assert_eq!(lasts(None).await, 23);
         assert_eq!(lasts(Some(10 * SECOND)).await, 10);
         assert_eq!(lasts(Some(SECOND)).await, 3);

@@ -364,7 +364,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pool_is_the_default_and_knows_how_many_live() {
+    fn a_pool_is_the_default_and_counts_live_instances() {
         let engine =
             Engine::new(EngineConfig { instances: 10, ..EngineConfig::default() }).unwrap();
         assert_eq!(engine.allocator(), &Allocator::Pooling { instances: 10 });

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_lead_where_they_do_on_a_disk_and_never_above_their_beginning() {
+    fn paths_resolve_as_on_a_disk_and_never_escape_the_root() {
         let files = files(&["a/b/c.txt", "a/d", "é f"]).unwrap();
         for (path, expected) in [
             (".", Ok(r#"["a", "é f"]"#)),

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn all_of_them_go_into_one_linker() {
+    fn all_interfaces_fit_into_one_linker() {
         let mut linker = Linker::new(&wasmtime::Engine::default());
         for interface in HostInterface::all() {
             interface

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_within_a_component_are_its_own() {
+    fn names_in_nested_components_and_modules_are_ignored() {
         let bytes = wat::parse_str(
             r#"(component
                 (import "a:b/c@1.0.0" (instance $i))

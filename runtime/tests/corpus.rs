@@ -8,7 +8,7 @@ use std::path::Path;
 use properties::TARGETS;
 
 #[test]
-fn every_input_that_fuzzing_kept_holds() {
+fn every_input_of_the_fuzz_corpus_passes() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
     TARGETS.iter().for_each(|target| target.replay(&folder));
 }
@@ -16,7 +16,7 @@ fn every_input_that_fuzzing_kept_holds() {
 /// `cargo test -p wattle-runtime --test corpus -- --ignored` after a change of a format.
 #[test]
 #[ignore = "writes the inputs from which fuzzing begins into the repository"]
-fn the_seeds_are_planted() {
+fn write_the_corpus_seeds() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
     TARGETS.iter().for_each(|target| target.plant(&folder));
 }

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_rule_is_found_and_what_is_left_of_its_schedule_still_breaks_it() {
+    fn a_violated_invariant_is_found_and_its_shrunk_schedule_still_violates_it() {
         let scenario = small();
         let broken = Some(Mutant::NoRedial);
         let plan = ExplorationPlan { first: 1, seeds: 40, jobs: 2, code: None, broken };

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn things_come_by_time_and_then_in_the_order_in_which_they_were_put_in() {
+    fn events_are_ordered_by_time_and_then_by_insertion() {
         let at = |second| Time::since_start(Duration::from_secs(second));
         let mut queue = Queue::default();
         for (second, what) in [(2, "c"), (1, "a"), (2, "d"), (1, "b"), (3, "e")] {

@@ -178,7 +178,7 @@ mod tests {
         [[edit]]\nevery = \"2s\"\n[[fault]]\nat = \"40s\"\nfor = \"20s\"\ncut = \"b\"\n";
 
     #[test]
-    fn the_page_stands_alone_names_what_happened_and_has_axes_with_units() {
+    fn the_report_is_self_contained_names_events_and_has_axes_with_units() {
         let scenario = Scenario::parse("s.toml", SCENARIO, &|name| Err(name.into())).unwrap();
         let outcome = run(&scenario, &Options::default(), |_| {});
         let page = html(&scenario, &outcome);

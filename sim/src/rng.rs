@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_numbers_are_those_of_the_paper() {
+    fn the_numbers_match_the_reference_values() {
         let mut rng = Seeded::new(1_234_567);
         let numbers = [rng.next_u64(), rng.next_u64()];
         assert_eq!(numbers, [6_457_827_717_110_365_317, 3_203_168_211_198_807_973]);

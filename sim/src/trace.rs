@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_noted_otherwise_has_another_hash() {
+    fn different_events_give_a_different_hash() {
         let hash = |notes: &[(&str, &[u8])]| {
             let mut trace = Trace::default();
             notes.iter().for_each(|(text, bytes)| trace.note(format_args!("{text}"), bytes));

@@ -33,7 +33,7 @@ async fn refused(asked: &TestNode, component: &str, node: &TestNode, why: &[&str
 }
 
 #[tokio::test]
-async fn what_runs_stops_when_its_publisher_or_a_rule_goes() {
+async fn a_component_stops_when_its_publisher_or_rule_is_removed() {
     let mesh = TestMesh::new().await;
     let nodes = [mesh.node("a").trusting_nobody(), mesh.node("b").trusting_nobody()];
     let [a, b] = Up::start_all(nodes).await;
@@ -82,7 +82,7 @@ async fn what_runs_stops_when_its_publisher_or_a_rule_goes() {
 }
 
 #[tokio::test]
-async fn a_signature_beside_the_file_counts_and_one_byte_changed_does_not_run() {
+async fn a_detached_signature_is_accepted_and_a_tampered_artifact_does_not_run() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let wasm = mesh.folder().join("plain.wasm");
@@ -178,7 +178,7 @@ fn node_data(node: &TestNode) -> &std::path::Path {
 
 /// Names become parts of paths and addresses, so only valid names are accepted.
 #[tokio::test]
-async fn names_that_lead_elsewhere_are_no_names() {
+async fn names_with_path_traversal_are_refused() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let before = fs::read_dir(mesh.folder()).unwrap().count();

@@ -52,7 +52,7 @@ async fn two_invited(mesh: &TestMesh) -> ([TestNode; 2], Invite) {
 }
 
 #[tokio::test]
-async fn by_an_invitation_nodes_come_without_the_authority_and_no_more_than_it_has_uses() {
+async fn an_invitation_admits_nodes_without_the_authority_up_to_its_number_of_uses() {
     let mesh = TestMesh::new().await;
     let ([a, mut b], invite) = two_invited(&mesh).await;
     // No holder of the mesh's key is present.
@@ -89,7 +89,7 @@ async fn by_an_invitation_nodes_come_without_the_authority_and_no_more_than_it_h
 }
 
 #[tokio::test]
-async fn an_invitation_that_was_changed_or_is_of_another_kind_is_refused_with_words() {
+async fn a_tampered_or_wrong_kind_of_invitation_is_refused_with_the_reason() {
     let mesh = TestMesh::new().await;
     let invite = mesh.invite(["--uses", "1"]).await;
     let data = mesh.folder().join("x");
@@ -147,8 +147,8 @@ async fn a_revoked_node_is_cut_off_at_once_and_stays_so_across_restarts() {
 }
 
 #[tokio::test]
-async fn what_is_revoked_while_it_is_cut_off_is_refused_on_both_sides_after_the_heal() {
-    let test = "what_is_revoked_while_it_is_cut_off_is_refused_on_both_sides_after_the_heal";
+async fn a_node_revoked_during_a_partition_is_refused_on_both_sides_after_the_heal() {
+    let test = "a_node_revoked_during_a_partition_is_refused_on_both_sides_after_the_heal";
     if !networks(test) {
         return;
     }
@@ -222,7 +222,7 @@ async fn what_is_revoked_while_it_is_cut_off_is_refused_on_both_sides_after_the_
 }
 
 #[tokio::test]
-async fn a_member_declares_what_its_role_allows_and_a_node_alone_nothing() {
+async fn an_operator_declares_what_its_role_allows_and_a_node_key_declares_nothing() {
     let mesh = TestMesh::new().await;
     let nodes = ["a", "b"].map(|name| mesh.node(name));
     let [a, b] = Up::start_all(nodes).await;
@@ -330,7 +330,7 @@ async fn a_mesh_for_development_is_one_node_on_loopback_whose_owner_is_its_admin
 }
 
 #[tokio::test]
-async fn a_certificate_that_runs_out_is_renewed_over_the_mesh_and_kept() {
+async fn an_expiring_certificate_is_renewed_over_the_mesh_and_saved() {
     let mesh = TestMesh::new().await;
     let invite = mesh.invite(["--papers", "30d"]).await;
     let nodes = [mesh.node("a"), mesh.node("b").invited(&invite.token)];
@@ -358,7 +358,7 @@ async fn a_certificate_that_runs_out_is_renewed_over_the_mesh_and_kept() {
 }
 
 #[tokio::test]
-async fn what_a_revoked_publisher_signed_stops_everywhere_and_is_not_taken_again() {
+async fn the_components_of_a_revoked_publisher_stop_everywhere_and_are_refused() {
     let mesh = TestMesh::new().await;
     let nodes = ["a", "b"].map(|name| mesh.node(name));
     let [a, b] = Up::start_all(nodes).await;

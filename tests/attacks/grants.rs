@@ -203,7 +203,7 @@ bytes_per_call = "100B"
 }
 
 #[tokio::test]
-async fn where_a_call_leaves_the_component_is_told_which_rule_is_missing() {
+async fn the_calling_side_reports_the_missing_rule_to_the_component() {
     let mesh = TestMesh::new().await;
     let [near, far] = Up::start_all([mesh.node("near").http(), mesh.node("far")]).await;
     meet(&[&near, &far], PATIENCE).await;
@@ -263,7 +263,7 @@ async fn where_a_call_leaves_the_component_is_told_which_rule_is_missing() {
 }
 
 #[tokio::test]
-async fn a_node_may_refuse_people_who_call_through_others() {
+async fn a_node_may_refuse_operators_who_call_through_other_nodes() {
     let mesh = TestMesh::new().await;
     let strict = mesh.node("far").args(["--no-remote-operators"]);
     let [near, far] = Up::start_all([mesh.node("near"), strict]).await;

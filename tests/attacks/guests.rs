@@ -59,7 +59,7 @@ fn slow_to_compile() -> String {
 }
 
 #[tokio::test]
-async fn a_component_that_is_slow_to_compile_is_given_up_and_others_are_served_meanwhile() {
+async fn a_slow_compilation_is_aborted_and_other_components_are_served_meanwhile() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").args(["--compile-time", "12"]).start().await;
     echo(&mesh, &node).await;
@@ -109,7 +109,7 @@ const HOSTILE: &str = r#"(component
     (export "flood" (func $flood)))"#;
 
 #[tokio::test]
-async fn a_huge_list_and_a_flood_of_lines_end_where_they_are_to_end() {
+async fn a_huge_list_and_a_flood_of_log_lines_hit_their_limits() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     echo(&mesh, &node).await;

@@ -75,7 +75,7 @@ async fn courier(http: SocketAddr, method: &str, host: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn of_outgoing_requests_a_link_grants_hosts_methods_and_bytes_at_both_ends() {
+async fn a_link_limits_hosts_methods_and_bytes_of_outgoing_requests_at_both_ends() {
     let mesh = TestMesh::new().await;
     let outside = HostServices::open().await;
     let host = outside.address.to_string();
@@ -180,7 +180,7 @@ component = "courier"
 }
 
 #[tokio::test]
-async fn who_serves_by_the_labels_of_an_invitation_does_so_with_a_later_certificate_too() {
+async fn the_labels_of_an_invitation_still_apply_with_a_later_certificate() {
     let mesh = TestMesh::new().await;
     let outside = HostServices::open().await;
     let host = outside.address.to_string();
@@ -231,7 +231,7 @@ component = "courier"
 }
 
 #[tokio::test]
-async fn of_messages_a_link_grants_subjects_functions_and_bytes() {
+async fn a_link_limits_subjects_functions_and_bytes_of_messages() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let text = r#"app = "news"

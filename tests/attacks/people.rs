@@ -54,7 +54,7 @@ impl Signed<'_> {
 }
 
 #[tokio::test]
-async fn a_member_alone_calls_as_nobody_where_people_have_keys() {
+async fn a_member_cannot_call_without_an_operator_key_once_operators_exist() {
     let mesh = TestMesh::new().await;
     let [near, far] = Up::start_all([mesh.node("near"), mesh.node("far")]).await;
     meet(&[&near, &far], PATIENCE).await;
@@ -141,7 +141,7 @@ async fn a_member_alone_calls_as_nobody_where_people_have_keys() {
 }
 
 #[tokio::test]
-async fn a_signed_call_that_came_before_a_restart_does_not_come_again_after_it() {
+async fn a_signed_call_cannot_be_replayed_after_a_restart() {
     let mesh = TestMesh::new().await;
     let [near, mut far] = Up::start_all([mesh.node("near"), mesh.node("far")]).await;
     meet(&[&near, &far], PATIENCE).await;

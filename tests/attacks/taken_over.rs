@@ -44,7 +44,7 @@ fn answer_all(socket: &Path, answer: Vec<u8>) -> Arc<Mutex<Vec<String>>> {
 }
 
 #[tokio::test]
-async fn a_node_in_other_hands_gets_nothing_signed_but_what_was_asked_for() {
+async fn a_compromised_node_gets_only_the_requested_records_signed() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("near").start().await;
     let admin = mesh.admin(&node).await;

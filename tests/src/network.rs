@@ -374,8 +374,8 @@ mod tests {
     use crate::requirement::networks;
 
     #[test]
-    fn what_leaves_for_anything_but_the_mesh_is_counted() {
-        let test = "what_leaves_for_anything_but_the_mesh_is_counted";
+    fn traffic_to_destinations_outside_the_mesh_is_counted() {
+        let test = "traffic_to_destinations_outside_the_mesh_is_counted";
         if !networks(test) {
             return;
         }

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_may_be_anything_and_nothing_else_may() {
+    fn documented_output_must_match_except_for_ellipses_and_numbers() {
         let shown = |text: &str| text.lines().map(Into::into).collect::<Vec<String>>();
         let said = ["it took 0.31 s", "a", "b", "at http://10.77.0.1:8080/"];
         for (page, ended, is) in [

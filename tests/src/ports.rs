@@ -51,7 +51,7 @@ mod tests {
     use crate::wait::PATIENCE;
 
     #[test]
-    fn a_port_is_free_for_a_node_and_given_once() {
+    fn a_port_is_free_for_a_node_and_allocated_once() {
         let addresses = [udp(), udp(), tcp(), tcp()];
         for (at, address) in addresses.iter().enumerate() {
             assert!(!addresses[..at].contains(address), "{addresses:?}");

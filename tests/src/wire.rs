@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn packets_pass_both_ways_until_the_cut_and_again_after_the_heal() {
+    async fn packets_pass_both_ways_before_the_partition_and_after_the_heal() {
         let wires = Wires::default();
         let wire = wires.string().await;
         let node = UdpSocket::bind(wire.inside()).await.unwrap();

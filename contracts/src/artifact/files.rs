@@ -36,7 +36,7 @@ mod tests {
     use crate::key::SigningKey;
 
     #[test]
-    fn files_come_out_of_a_signed_file_as_they_were() {
+    fn files_are_extracted_unchanged_from_a_signed_artifact() {
         let all = [("a", vec![]), ("b/c.json", b"{}".to_vec()), ("d", vec![0; 1000])];
         let all: BTreeMap<String, Vec<u8>> = all.map(|(path, file)| (path.into(), file)).into();
         let key = SigningKey::from_seed([1; 32]).unwrap();

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_survive_and_long_ones_are_refused() {
+    fn numbers_round_trip_and_overlong_ones_are_refused() {
         for value in [0, 1, 127, 128, 300, u32::MAX] {
             let mut bytes = Vec::new();
             write(value, &mut bytes);

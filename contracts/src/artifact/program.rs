@@ -52,7 +52,7 @@ mod tests {
     use crate::key::SigningKey;
 
     #[test]
-    fn a_program_is_signed_like_a_component_and_comes_out_as_it_was() {
+    fn a_program_is_signed_like_a_component_and_extracted_unchanged() {
         let script = b"#!/bin/sh\nexit 0\n";
         assert!(is_program(script) && !is_program(b"\0asm") && !is_program(b"text"));
         let key = SigningKey::from_seed([1; 32]).unwrap();

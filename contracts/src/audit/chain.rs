@@ -249,21 +249,21 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_too_long_is_cut() {
+    fn overlong_text_is_truncated() {
         let lines = log(&["\u{1}".repeat(MAX_ENTRY_BYTES)]);
         assert!(lines[0].len() < MAX_ENTRY_BYTES);
         check(&lines).unwrap();
     }
 
     #[test]
-    fn what_is_no_entry_is_refused_in_few_words() {
+    fn an_invalid_entry_is_refused_with_a_short_error() {
         let line = format!("aa {{\"n\":\"{}\",\"at\":1}}", "x".repeat(10_000));
         let refused = Chain::begin(node()).follow(&line).unwrap_err().to_string();
         assert!(refused.contains("is malformed") && refused.len() < 400, "{} bytes", refused.len());
     }
 
     #[test]
-    fn what_comes_after_damage_can_be_read() {
+    fn entries_after_damage_are_readable() {
         let mut lines = log(&["a".into(), "b".into(), "c".into()]);
         lines[1] = lines[1].replace("\"b\"", "\"x\"");
         let mut chain = Chain::begin(node());
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_survives_its_text() {
+    fn a_header_round_trips_through_text() {
         let header = Header { node: node(), after: Chain::begin(node()).head() };
         assert_eq!(header.to_string().parse(), Ok(header));
         assert!("".parse::<Header>().is_err());
@@ -282,7 +282,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_change_of_a_log_shows(
+        fn any_change_to_a_log_is_detected(
             whys in prop::collection::vec(".{0,20}", 2..12),
             change in 0..5_usize,
             at in any::<prop::sample::Index>(),
@@ -313,7 +313,7 @@ mod tests {
         }
 
         #[test]
-        fn no_line_makes_following_panic(line in ".*") {
+        fn following_arbitrary_lines_does_not_panic(line in ".*") {
             let mut chain = Chain::begin(node());
             let _ = chain.follow(&line);
             let _ = chain.skip(&line);

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_on_the_way_can_make_another_call_of_it() {
+    fn a_relay_cannot_alter_a_signed_call() {
         let (target, other): (ComponentId, ComponentId) =
             ("shop/basket".parse().unwrap(), "shop/till".parse().unwrap());
         let (contract, another): (ContractId, ContractId) =
@@ -146,7 +146,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_signed_call_survives_its_bytes(arguments in ".*", nonce in any::<[u8; 16]>()) {
+        fn a_signed_call_round_trips_through_bytes(arguments in ".*", nonce in any::<[u8; 16]>()) {
             let (target, contract) = ("a/b".parse().unwrap(), "a:b/c".parse().unwrap());
             let asks = OperatorCall {
                 mesh: MeshId::from_bytes([1; 32]),
@@ -162,7 +162,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_reading_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn reading_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let _ = OperatorCallProof::read(&bytes);
         }
     }

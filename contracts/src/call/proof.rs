@@ -63,7 +63,7 @@ mod tests {
     use crate::call::{Encoding, Source};
 
     #[test]
-    fn whoever_passes_a_call_on_can_not_change_it() {
+    fn a_relay_cannot_alter_a_forwarded_call() {
         let key = SigningKey::from_seed([2; 32]).unwrap();
         let caller = NodeId::from_bytes(key.public());
         let route = CallRoute {

@@ -223,7 +223,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_body_is_read_as_it_was_written_however_it_is_cut(
+        fn a_body_round_trips_however_it_is_split(
             parts in vec(vec(any::<u8>(), 0..300), 0..6),
             end in ends(),
             cuts in vec(1_usize..400, 1..9),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_these() {
+    fn the_encoding_is_stable() {
         assert_eq!(hex::encode(encode_data(b"abc")), "00030000".to_owned() + "616263");
         assert!(encode_data(b"").is_empty());
         let end = HttpBodyEnd::Complete(vec![("a".into(), b"b".to_vec())]);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn in_parts_the_bytes_are_the_same() {
+    fn encoding_in_parts_gives_the_same_bytes() {
         for length in [0, MIN_UNCOPIED - 1, MIN_UNCOPIED, MAX_RECORD, MAX_RECORD + 1] {
             let data = Bytes::from(vec![7; length]);
             assert!(encode_data_in_parts(data.clone()).concat() == encode_data(&data), "{length}");

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_go_together_along_a_semantic_track() {
+    fn versions_are_compatible_within_a_semver_track() {
         let goes = |a: &str, b: &str| id(&format!("a:b/c@{a}")).covers(&id(&format!("a:b/c@{b}")));
         assert!(goes("0.2.6", "0.2.0"));
         assert!(goes("0.2.0", "0.2.6"));
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_contract_is_refused() {
+    fn an_invalid_contract_is_refused() {
         for bad in
             ["", "wasi", "wasi:", ":http", "wasi:http/", "wasi:http/a@x", "wa si:http", "a:b/c/d"]
         {
@@ -226,16 +226,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn text_survives(text in "[a-z][a-z0-9-]{0,8}:[a-z][a-z0-9]{0,8}(/[a-z]{1,8})?(@[0-9]\\.[0-9]\\.[0-9](-draft)?)?") {
+        fn a_contract_round_trips_through_text(text in "[a-z][a-z0-9-]{0,8}:[a-z][a-z0-9]{0,8}(/[a-z]{1,8})?(@[0-9]\\.[0-9]\\.[0-9](-draft)?)?") {
             prop_assert_eq!(id(&text).to_string(), &*text);
             prop_assert!(id(&text) == *text);
         }
         #[test]
-        fn only_its_own_text_is_equal(a in "[ab]:[ab](/[ab])?(@1\\.0\\.[01])?", b in "[ab]:[ab](/[ab])?(@1\\.0\\.[01])?") {
+        fn a_contract_equals_only_its_own_text(a in "[ab]:[ab](/[ab])?(@1\\.0\\.[01])?", b in "[ab]:[ab](/[ab])?(@1\\.0\\.[01])?") {
             prop_assert_eq!(id(&a) == *b, a == b);
         }
         #[test]
-        fn no_text_panics(text in ".*") {
+        fn arbitrary_text_does_not_panic(text in ".*") {
             let _ = text.parse::<ContractId>();
         }
     }

@@ -252,7 +252,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_identifier_survives_its_text(bytes in any::<[u8; 32]>()) {
+        fn every_identifier_round_trips_through_text(bytes in any::<[u8; 32]>()) {
             let node = NodeId::from_bytes(bytes);
             prop_assert_eq!(node.to_string().parse::<NodeId>().unwrap(), node);
             prop_assert!(node.to_string().ends_with(&node.short()) && node.short().len() == 8);
@@ -263,7 +263,7 @@ mod tests {
         }
 
         #[test]
-        fn the_order_is_that_of_the_bytes(one in any::<[u8; 32]>(), other in any::<[u8; 32]>(), same in 0usize..=32) {
+        fn identifiers_are_ordered_by_their_bytes(one in any::<[u8; 32]>(), other in any::<[u8; 32]>(), same in 0usize..=32) {
             let mut other = other;
             other[..same].copy_from_slice(&one[..same]);
             let ids = (Digest::from_bytes(one), Digest::from_bytes(other));
@@ -271,7 +271,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_parsing_panic(text in ".*") {
+        fn parsing_arbitrary_text_does_not_panic(text in ".*") {
             let _ = text.parse::<NodeId>();
             let _ = text.parse::<Digest>();
             let _ = text.parse::<MeshId>();

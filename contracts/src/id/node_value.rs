@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_that_of_one_file_and_of_one_variable() {
+    fn a_name_is_valid_as_a_file_name_and_as_a_variable_name() {
         for (name, variable) in
             [("db-host", "DB_HOST"), ("tls.crt", "TLS_CRT"), ("API_KEY", "API_KEY"), ("7", "7")]
         {

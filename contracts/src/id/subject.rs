@@ -203,7 +203,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_makes_the_parser_panic_and_a_subject_matches_itself(text in ".{0,40}") {
+        fn arbitrary_text_does_not_panic_and_a_subject_matches_itself(text in ".{0,40}") {
             if let Ok(subject) = text.parse::<Subject>() {
                 prop_assert!(text.parse::<SubjectPattern>().unwrap().matches(&subject));
             }

@@ -80,7 +80,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_answer_is_the_same_as_without(
+        fn cached_verification_gives_the_same_result_as_uncached(
             checks in prop::collection::vec((0u8..3, 0u8..3, 0u8..3, 0usize..64), 1..40),
         ) {
             let keys: Vec<SigningKey> =
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_not_checked_again_and_nothing_is_outside() {
+    fn a_cached_signature_is_not_verified_again_inside_the_cache_scope() {
         let mut remembered = Remembered::default();
         let ask = |answer: bool| or_check(&[1; 32], b"message", &[2; 64], || answer);
         assert!(!remembered.during(|| ask(false)));

@@ -73,7 +73,7 @@ mod tests {
 
     /// All zeros, the first input that a fuzzer tries.
     #[test]
-    fn nobody_signs_with_a_key_that_is_no_secret() {
+    fn signatures_by_weak_keys_are_refused() {
         let neutral = first(1);
         let mut signature = [0; 64];
         signature[0] = 1;

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provider_names_its_back_end_and_settings() {
+    fn a_provider_names_its_backend_and_settings() {
         let redis = "contract = \"wasi:keyvalue\"\nbackend = \"redis\"\n\
             settings = { url = \"redis://cache.example\", retries = 3, tls = true }";
         let manifest = parse(redis).unwrap();
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_belong_to_a_back_end_is_shown_with_its_place() {
+    fn an_invalid_backend_setting_is_reported_with_its_position() {
         let store = "contract = \"wasi:keyvalue\"";
         for (rest, place, part) in [
             ("settings = { url = \"x\" }", "4:14", "backend = \"redis\""),

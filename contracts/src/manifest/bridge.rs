@@ -147,7 +147,7 @@ subjects = ["prices.*"]
     }
 
     #[test]
-    fn what_leads_to_no_broker_or_has_the_name_of_one_is_shown_with_its_place() {
+    fn an_unknown_broker_or_a_name_clash_with_one_is_reported_with_its_position() {
         let subscribe = "[[subscribe]]\ncomponent = \"ledger\"\nsubjects = [\"a\"]\n";
         for (rest, place, part) in [
             ("[[bridge]]\nsubjects = [\"a\"]\n".into(), "12:12", "either `from` or `to`"),

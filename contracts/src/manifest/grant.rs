@@ -113,7 +113,7 @@ from = "basket"
     }
 
     #[test]
-    fn a_link_says_what_it_grants() {
+    fn a_link_declares_its_grant() {
         let store = parse(
             r#"contract = "wasi:keyvalue"
 to = "store"
@@ -150,7 +150,7 @@ methods = ["GET", "HEAD"]
     }
 
     #[test]
-    fn what_makes_no_sense_is_shown_with_its_place() {
+    fn an_invalid_grant_is_reported_with_its_position() {
         let pricing = "contract = \"example:shop/pricing\"\nto = \"pricing\"\n";
         let store = "contract = \"wasi:keyvalue\"\nto = \"store\"\n";
         let web = "contract = \"wasi:http/outgoing-handler\"\nto = \"web\"\n";

@@ -129,7 +129,7 @@ group = "watchers"
     }
 
     #[test]
-    fn what_is_wrong_is_pointed_at() {
+    fn errors_are_reported_with_their_position() {
         let (line, column, message) = error("\"stock.>\"", "\"stock.>.x\"");
         assert_eq!((line, column), (20, 32), "{message}");
         assert!(message.contains("only at the end"), "{message}");

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_process_can_not_be_is_shown_with_its_place() {
+    fn an_invalid_process_is_reported_with_its_position() {
         let store = "contract = \"wasi:keyvalue\"";
         for (rest, place, part) in [
             (format!("{store}\nprocess = \"\""), "4:11", "expected its program"),

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn every_place_takes_every_spelling_and_writes_one_that_earlier_versions_read() {
+    fn every_field_accepts_every_spelling_and_writes_one_that_earlier_versions_read() {
         let released = written_back("30min", "512MiB", "60%");
         assert_eq!(written_back("0.5h", "512Mi", "60 %"), released);
         assert_eq!(written_back("30m", "0.5GiB", "60.0%"), released);

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_range_is_refused_with_what_to_write() {
+    fn an_invalid_range_is_refused_with_a_hint() {
         for (says, part) in [
             ("replicas = \"2\"", "write 2 without quotes"),
             ("replicas = \"two\"", "a range such as \"1..8\""),

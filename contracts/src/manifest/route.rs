@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_are_taken_as_people_write_them() {
+    fn routes_are_accepted_in_common_spellings() {
         for (line, host, path) in [
             ("path = \"/x/*\"", None, "/x"),
             ("path = \"/x/...\"", None, "/x"),

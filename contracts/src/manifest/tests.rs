@@ -53,7 +53,7 @@ fn a_whole_manifest_is_read() {
 }
 
 #[test]
-fn a_component_says_how_it_is_built() {
+fn a_component_declares_its_build() {
     let wasm = "wasm = \"counter.wasm\"";
     let built = format!("{wasm}\nsource = \"web\"\nbuild = \"make\"\nadapters = [\"bill.wasm\"]");
     let manifest = parse(&COUNTER.replacen(wasm, &built, 1)).unwrap();
@@ -70,21 +70,21 @@ fn a_component_says_how_it_is_built() {
 }
 
 #[test]
-fn a_wrong_type_is_placed() {
+fn a_wrong_type_is_reported_with_its_position() {
     let (line, column, message) = error("replicas = 2", "replicas = \"two\"");
     assert_eq!((line, column), (6, 12));
     assert!(message.contains("expected u32"), "{message}");
 }
 
 #[test]
-fn an_unknown_key_is_placed_and_the_known_ones_are_named() {
+fn an_unknown_key_is_reported_with_its_position_and_the_known_keys() {
     let (line, _, message) = error("replicas = 2", "replica = 2");
     assert_eq!(line, 6);
     assert!(message.contains("`replica`") && message.contains("`replicas`"), "{message}");
 }
 
 #[test]
-fn a_dangling_reference_is_placed_and_the_names_are_listed() {
+fn a_dangling_reference_is_reported_with_its_position_and_the_known_names() {
     let (line, column, message) = error("to = \"counts\"", "to = \"count\"");
     assert_eq!((line, column), (17, 6));
     assert!(message.contains("`counter`, `counts`"), "{message}");
@@ -95,7 +95,7 @@ fn a_dangling_reference_is_placed_and_the_names_are_listed() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn an_invalid_manifest_is_refused() {
     for (from, to, part) in [
         ("app = \"counter\"", "app = \"Counter\"", "lower-case"),
         ("contract = \"wasi:keyvalue\"\non", "contract = \"wasi:sql\"\non", "no provider of"),
@@ -139,7 +139,7 @@ hedge = "50ms"
 "#;
 
 #[test]
-fn a_link_says_what_may_be_called_again() {
+fn a_link_declares_which_calls_may_be_retried() {
     let link = &parse(SHOP).unwrap().links[0];
     assert_eq!(link.options.idempotent, ["price", "catalogue"]);
     assert_eq!(link.options.hedge_millis, Some(50));
@@ -182,7 +182,7 @@ fn a_link_may_have_a_name_a_weight_and_labels() {
 }
 
 #[test]
-fn a_config_value_that_no_record_could_hold_is_placed() {
+fn an_oversized_config_value_is_reported_with_its_position() {
     let config = "config = { bucket = \"visits\" }";
     let (line, column, message) = error(config, "config = { \"a=b\" = \"visits\" }");
     assert_eq!((line, column), (7, 12));
@@ -202,12 +202,12 @@ fn an_error_shows_its_line() {
 
 proptest! {
     #[test]
-    fn no_text_panics(text in "\\PC*") {
+    fn arbitrary_text_does_not_panic(text in "\\PC*") {
         let _ = parse(&text);
     }
 
     #[test]
-    fn no_cut_manifest_panics(at in 0..COUNTER.len()) {
+    fn a_truncated_manifest_does_not_panic(at in 0..COUNTER.len()) {
         let _ = parse(&COUNTER[..at]);
     }
 }

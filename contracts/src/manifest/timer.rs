@@ -214,7 +214,7 @@ catch_up = "none"
     }
 
     #[test]
-    fn what_is_wrong_is_pointed_at() {
+    fn errors_are_reported_with_their_position() {
         for (from, to, place, part) in [
             ("every = \"90min\"", "", (7, 13), "every = \"15min\""),
             ("every = \"90min\"", "every = \"soon\"", (8, 9), "\"15min\""),

@@ -163,7 +163,7 @@ revert = "manual"
     }
 
     #[test]
-    fn what_is_wrong_is_pointed_at() {
+    fn errors_are_reported_with_their_position() {
         for (from, to, place, part) in [
             ("\"10s\"", "\"soon\"", (11, 17), "\"500ms\""),
             ("\"10s\"", "\"2h\"", (11, 17), "before the deadline"),

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_stands_in_the_manifest_or_is_the_nodes() {
+    fn a_value_is_inline_or_comes_from_the_node() {
         let till = parse(
             "config = { currency = \"EUR\", db-host = { from_node = \"shop.db-host\" } }\n\
              secrets.token = { from_node = \"token\" }",
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_neither_is_shown_with_its_place_and_what_to_write() {
+    fn an_invalid_value_is_reported_with_its_position_and_a_hint() {
         for (values, place, part) in [
             ("config = { port = 8080 }", "4:19", "write it in quotes: \"8080\""),
             (

@@ -313,7 +313,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_again(
+        fn a_written_manifest_is_read_back(
             web in component(),
             back in component(),
             options in some_options(),

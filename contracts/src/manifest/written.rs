@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_word_processor_has_made_better_is_straightened_outside_of_strings() {
+    fn word_processor_punctuation_is_normalised_outside_strings() {
         let text =
             "```toml\na\u{a0}= “x y” # “note”\nb = \"“kept”\u{a0}\"\nc = ‘z’\n```\nand so on\n";
         let toml = "\na = \"x y\" # “note”\nb = \"“kept”\u{a0}\"\nc = \"z\"\n\n";
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_says_what_to_write() {
+    fn a_hint_suggests_the_correction() {
         for (message, hint) in [
             ("invalid type: map, expected a sequence", "[[http]]"),
             ("invalid type: integer `8080`, expected a string", "\"8080\""),
@@ -240,7 +240,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_file_panics_and_lines_stay_where_they_are(bytes in any::<Vec<u8>>(), text in "(?s)[a“”\"'#\\\\ \u{a0}\n=`]{0,40}") {
+        fn arbitrary_files_do_not_panic_and_line_numbers_are_preserved(bytes in any::<Vec<u8>>(), text in "(?s)[a“”\"'#\\\\ \u{a0}\n=`]{0,40}") {
             let _ = decode("x", &bytes);
             let toml = as_toml(&text);
             if !text.contains("```") {

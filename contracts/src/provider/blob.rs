@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_has_a_name_that_no_back_end_reads_as_something_else() {
+    fn a_container_name_is_unambiguous_on_every_backend() {
         for name in ["photos", "Photos_2026.eu-1", &"a".repeat(63)] {
             request(name, BlobOperation::Clear).check().unwrap();
         }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_may_be_called_almost_anything() {
+    fn an_object_may_have_almost_any_name() {
         let has = |name: &str| request("a", BlobOperation::HasObject(name.into())).check();
         for name in ["a", "/a//b/", "...", "a/.b/c..", "%2e%2e/ü?x=1#&+ ", &"é".repeat(480)] {
             has(name).unwrap();

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_is_told_with_what_there_may_be() {
+    fn an_exceeded_limit_is_reported_with_the_maximum() {
         run("SELECT $1", vec![SqlValue::Integer(1); SqlStatement::MAX_PARAMETERS]).check().unwrap();
         let half = || SqlValue::Blob(vec![0; SqlRows::MAX_BYTES / 2]);
         for (request, kind, part) in [
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_one_on_every_back_end() {
+    fn a_database_name_is_valid_on_every_backend() {
         for name in ["default", "Orders-2026_eu", &"a".repeat(63)] {
             SqlRequest::check_name(name).unwrap();
         }
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_answer_can_be_read_by_another_node() {
+    fn the_largest_reply_can_be_read_by_another_node() {
         let row = vec![SqlValue::Blob(vec![7; SqlRows::MAX_BYTES - SqlValue::OVERHEAD])];
         let numbers = SqlRows::MAX_BYTES / SqlValue::OVERHEAD;
         let many = vec![vec![SqlValue::Integer(i64::MAX); 11]; numbers / 11];

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_knows_what_led_to_it_and_nothing_else() {
+    fn a_record_knows_its_ancestors_and_nothing_else() {
         let first = write(1, 10, None, app());
         let second = write(2, 20, Some(&first), app());
         let aside = write(3, 25, Some(&first), app());
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn who_declares_a_key_after_it_was_deleted_knew_what_was_before() {
+    fn a_record_declared_after_a_deletion_descends_from_the_earlier_ones() {
         let first = write(1, 10, None, app());
         let deleted = write(1, 20, Some(&first), RecordBody::Tombstone);
         let again = write(2, 30, Some(&deleted), app());
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ancestry_that_can_not_be_is_refused() {
+    fn an_impossible_ancestry_is_refused() {
         let own =
             Version { at: Hlc { millis: 9, counter: 0 }, writer: NodeId::from_bytes([9; 32]) };
         let seen = |writer, millis| (NodeId::from_bytes([writer; 32]), Hlc { millis, counter: 0 });

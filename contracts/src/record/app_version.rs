@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_the_declaration_as_it_was_signed_and_nothing_else_passes_for_one() {
+    fn a_version_holds_the_signed_declaration_and_a_forgery_is_refused() {
         let (app, record) = ("shop".parse().unwrap(), shop("/"));
         let version = AppVersion::new(12, &record);
         let (about, body) = version.to_record(&app);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_declaration_that_is_too_large_the_number_is_kept() {
+    fn an_oversized_declaration_keeps_only_its_version_number() {
         let (app, record) = ("shop".parse().unwrap(), shop(&"/long".repeat(40_000)));
         let (about, body) = AppVersion::new(1, &record).to_record(&app);
         let kept = Record::sign(&key(2), about, AT, body).unwrap();

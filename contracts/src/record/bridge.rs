@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_concerns_brokers_is_in_the_record_of_an_app() {
+    fn broker_declarations_are_in_the_app_record() {
         let mut app = app();
         let plain = app.clone();
         app.bridges = vec![bridge(BridgeDirection::In), bridge(BridgeDirection::Out)];

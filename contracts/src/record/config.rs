@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_survives_its_text_whatever_the_name_holds() {
+    fn a_key_with_any_name_round_trips_through_text() {
         for text in ["shop/basket/currency", "shop/basket/a/b", "shop/basket/naïve name"] {
             assert_eq!(text.parse::<ConfigKey>().unwrap().to_string(), text);
         }

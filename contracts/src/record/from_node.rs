@@ -32,7 +32,7 @@ mod tests {
     use crate::wire;
 
     #[test]
-    fn an_app_that_reads_values_of_nodes_is_kept_from_nodes_that_would_run_it_without_them() {
+    fn an_app_that_reads_node_values_is_withheld_from_nodes_that_do_not_support_them() {
         let mut component = ComponentSpec {
             digest: Digest::of(b"till"),
             publisher: PublisherKey::from_bytes([1; 32]),

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_survives_its_text_form_and_other_text_is_refused() {
+    fn a_key_round_trips_through_text_and_other_text_is_refused() {
         for key in [
             RecordKey::App("shop".parse().unwrap()),
             RecordKey::Config("shop/basket/currency".parse().unwrap()),

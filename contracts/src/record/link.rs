@@ -157,7 +157,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_key_survives_its_text(
+        fn a_key_round_trips_through_text(
             text in "[a-z]{1,5}/[a-z]{1,5}/[a-z]{1,5}:[a-z]{1,5}(/[a-z]{1,5})?(@[0-9]\\.[0-9]\\.[0-9])?/[a-z]{1,5}",
         ) {
             let key: LinkKey = text.parse().unwrap();
@@ -165,7 +165,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(text in ".*") {
+        fn arbitrary_text_does_not_panic(text in ".*") {
             let _ = text.parse::<LinkKey>();
         }
     }

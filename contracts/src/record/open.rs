@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_an_unknown_kind_survives_its_text_form() {
+    fn a_key_of_an_unknown_kind_round_trips_through_text() {
         for text in [
             "rollout/app:shop/history/shop/7",
             "verdict/member/latest/a node of ours",
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_deleted_and_what_is_kept_stands_in_the_key() {
+    fn the_key_encodes_whether_a_record_is_deletable_and_has_a_history() {
         let key =
             |kept: &str| -> RecordKey { format!("other/rollout/mesh/{kept}/x").parse().unwrap() };
         for (kept, is_for_good, has_history) in
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_any_member_may_write_is_short() {
+    fn records_that_any_member_may_write_are_small() {
         let long = "1".repeat(OtherKey::MAX_BYTES_BY_MEMBER + 1);
         sign("other/rollout/mesh/latest/x".parse().unwrap(), open(&long)).unwrap();
         sign("other/verdict/member/latest/x".parse().unwrap(), open(&long)).unwrap_err();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn an_app_keeps_its_key_in_a_new_form_and_what_nodes_say_of_nodes_has_none() {
+    fn apps_and_config_accept_the_open_format_and_cell_and_policy_records_do_not() {
         sign("app/shop".parse().unwrap(), open("{}")).unwrap();
         sign("config/shop/basket/currency".parse().unwrap(), open("{}")).unwrap();
         sign("cell/north".parse().unwrap(), open("{}")).unwrap_err();

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_app_is_written_in_the_oldest_form_that_can_say_it_and_read_in_any() {
+    fn an_app_is_written_in_the_oldest_sufficient_format_and_read_in_any() {
         let plain = shop(&embedded());
         assert_eq!(RecordBody::of_app(plain.clone()), RecordBody::App(Box::new(plain.clone())));
         let sql = ProviderKind::embedded("wattle:sql").unwrap();
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_says_is_kept_by_who_changes_something_else() {
+    fn fields_of_a_later_version_survive_an_unrelated_change() {
         let app = shop(&[redis()]);
         let RecordBody::Open(open) = RecordBody::of_app(app.clone()) else { panic!("a new form") };
         let text = String::from_utf8(open.bytes.clone()).unwrap();
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn adapters_stand_beside_what_the_first_version_knows_of_a_component() {
+    fn adapters_are_stored_beside_the_component_fields_of_the_first_version() {
         let component = ComponentSpec {
             digest: Digest::of(b"web"),
             publisher: PublisherKey::from_bytes([1; 32]),
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn an_app_with_timers_says_so_only_in_the_form_that_can_grow() {
+    fn timers_are_encoded_only_in_the_extensible_format() {
         let timer = |text: &str| serde_json::from_str::<TimerSpec>(text).unwrap();
         let mut app = shop(&embedded());
         app.timers.push(timer(r#"{"name": "night", "component": "till", "cron": "0 3 * * *"}"#));
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_has_the_version_before_and_none_before_that() {
+    fn an_update_holds_only_the_immediately_previous_version() {
         let update = |previous: App| {
             let (since, deadline) = (Hlc { millis: 4, counter: 1 }, UnixMillis(9));
             let update =
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_grants_what_is_not_known_grants_nothing() {
+    fn a_link_with_an_unknown_grant_grants_nothing() {
         let RecordBody::Open(open) = RecordBody::of_app(shop(&[redis()])) else {
             panic!("a new form")
         };

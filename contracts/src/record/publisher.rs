@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_takes_something_away() {
+    fn each_rule_narrows_what_a_publisher_may_sign() {
         let id: ComponentId = "store-eu/desk".parse().unwrap();
         let contract: ContractId = "example:shop/pricing@0.1.0".parse().unwrap();
         let digest = Digest::of(b"x");

@@ -85,7 +85,7 @@ mod tests {
     use crate::record::{App, FromNode, LimitSpec, RecordBody};
 
     #[test]
-    fn an_app_that_scales_or_spreads_is_kept_from_nodes_that_would_run_another_number_elsewhere() {
+    fn an_app_that_scales_or_spreads_is_withheld_from_nodes_that_do_not_support_it() {
         let plain = ComponentSpec {
             digest: Digest::of(b"till"),
             publisher: PublisherKey::from_bytes([1; 32]),

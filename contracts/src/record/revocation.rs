@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_revoked_survives_its_text() {
+    fn a_revocation_target_round_trips_through_text() {
         for revoked in [
             Revoked::Node(NodeId::from_bytes([1; 32])),
             Revoked::Invitation(InviteKey::from_bytes([2; 32])),

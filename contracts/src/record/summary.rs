@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_speaks_for_its_own_cell_and_within_bounds() {
+    fn a_node_summarises_only_its_own_cell_and_within_bounds() {
         let writer = NodeId::from_bytes([1; 32]);
         let of = |members: Vec<CellMember>| Summary { members }.check(writer);
         of(vec![member(1), member(2)]).unwrap();

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_report_of_all_timers_of_an_app_is_taken_as_a_record() {
+    fn the_largest_timer_report_of_an_app_fits_in_a_record() {
         let key = SigningKey::from_seed([6; 32]).unwrap();
         let node = NodeId::from_bytes(key.public());
         let why = "\"\\\n".repeat(1000);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_told_on_one_line_and_never_cut_within_a_character() {
+    fn a_failure_is_one_line_and_is_truncated_at_a_character_boundary() {
         assert_eq!(TimerRun::short_failure("no\nroom"), "no room");
         assert_eq!(TimerRun::short_failure(&"é".repeat(80)), "é".repeat(50));
     }

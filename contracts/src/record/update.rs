@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_most_exact_route_of_the_app_is_probed() {
+    fn the_most_specific_route_of_the_app_is_probed() {
         let route = |host: Option<&str>, path: &str, component: &str| HttpRoute {
             host: host.map(Into::into),
             path: path.into(),

@@ -120,7 +120,7 @@ mod tests {
     use crate::record::Hlc;
 
     #[test]
-    fn of_too_many_verdicts_failures_stay() {
+    fn failures_are_kept_when_verdicts_exceed_the_limit() {
         let key = SigningKey::from_seed([6; 32]).unwrap();
         let node = NodeId::from_bytes(key.public());
         let verdict = |number: u64| {

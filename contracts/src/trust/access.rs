@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_taken_by_its_mesh_and_its_node_while_it_is_valid() {
+    fn a_token_is_accepted_by_its_mesh_and_node_while_valid() {
         let token = AccessToken::sign(&key(), body()).unwrap();
         token.verify(mesh(), node(), NOW).unwrap();
         let elsewhere = token.verify(MeshId::from_bytes([9; 32]), node(), NOW);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_one_can_not_make_more_of_it() {
+    fn a_holder_cannot_widen_a_token() {
         let token = AccessToken::sign(&key(), AccessBody { read_only: true, ..body() }).unwrap();
         let wider = [
             AccessBody { read_only: false, ..token.body.clone() },
@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_survives_its_text_and_a_changed_one_is_refused(
+        fn a_token_round_trips_through_text_and_a_tampered_one_is_refused(
             read_only in any::<bool>(),
             there in prop::option::of(any::<[u8; 32]>()),
             life in 1u64..1_000_000,
@@ -239,7 +239,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_reading_panic(text in ".*", bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn reading_arbitrary_text_does_not_panic(text in ".*", bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let _ = AccessToken::from_text(&text);
             let body = bs58::encode(bytes).with_check().into_string();
             let _ = AccessToken::from_text(&format!("wattle-token:{body}"));

@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn its_key_changes_so_often() {
+    fn the_number_of_key_rotations_is_limited() {
         let numbers: Vec<u8> = (1..=9).collect();
         let last = rotated(&numbers);
         let one_more = last.rotate_key(key(10), NOW, NOW, &BTreeSet::new());
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_holds_the_key_and_how_it_came() {
+    fn a_file_holds_the_key_and_its_rotation_chain() {
         for numbers in [&[1][..], &[1, 2], &[1, 2, 3]] {
             let authority = rotated(numbers);
             let text = authority.to_text().unwrap();

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_is_signed_by_both_for_one_mesh_with_one_list_of_what_stays() {
+    fn a_rotation_is_signed_by_both_keys_for_one_mesh_and_one_retained_list() {
         let (mesh, now) = (MeshId::from_bytes([1; 32]), UnixMillis(5));
         let retained = BTreeSet::from([Fingerprint([3; 16])]);
         let made = NodeKeyRotation::sign(mesh, &key(1), &key(2), now, &retained).unwrap();

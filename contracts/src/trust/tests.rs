@@ -100,7 +100,7 @@ fn a_chain_from_the_authority_over_an_invitation_admits_its_node_and_nobody_else
 }
 
 #[test]
-fn whoever_has_the_key_of_an_invitation_makes_no_certificate_for_others() {
+fn an_invitation_key_cannot_issue_certificates_for_others() {
     let (invitation, key, node) = invited(Invited::Node, None);
     let mesh = invitation.body.mesh;
     let good = NodeCertificate::by_invitation(invitation.clone(), &key, &bearer(), NOW).unwrap();
@@ -133,7 +133,7 @@ fn whoever_has_the_key_of_an_invitation_makes_no_certificate_for_others() {
 }
 
 #[test]
-fn who_came_by_an_invitation_stays_invited_whatever_the_authority_gives_it_later() {
+fn a_reissued_certificate_keeps_its_invitation() {
     let (invitation, key, node) = invited(Invited::Node, Some(HOUR));
     let by = Some(invitation.body.key);
     let came = NodeCertificate::by_invitation(invitation, &key, &bearer(), NOW).unwrap();
@@ -181,7 +181,7 @@ fn a_certificate_can_not_go_beyond_its_invitation() {
 }
 
 #[test]
-fn a_certificate_survives_its_text() {
+fn a_certificate_round_trips_through_text() {
     let (_, _, certificate) = certificate(None);
     assert_eq!(NodeCertificate::from_text(&certificate.to_text().unwrap()).unwrap(), certificate);
     assert!(NodeCertificate::from_text("wattle-paper:abc").is_err());
@@ -221,7 +221,7 @@ fn a_renewed_certificate_lasts_as_long_as_the_delegation_says_and_no_longer() {
 }
 
 #[test]
-fn a_renewal_is_worth_nothing_beyond_its_delegation_and_on_another_certificate() {
+fn a_renewal_is_invalid_beyond_its_delegation_and_on_another_certificate() {
     let (delegation, renewer) = delegated(24 * HOUR);
     let (mesh, node, old) = certificate(Some(NOW.plus(2 * HOUR)));
     let beyond = |certificate: NodeCertificate| {
@@ -257,7 +257,7 @@ fn a_renewal_is_worth_nothing_beyond_its_delegation_and_on_another_certificate()
 }
 
 #[test]
-fn nobody_is_admitted_by_a_renewer() {
+fn a_renewer_cannot_admit_nodes() {
     let (delegation, renewer) = delegated(24 * HOUR);
     let stranger = NodeId::from_bytes(SigningKey::from_seed([13; 32]).unwrap().public());
     let (mesh, _, member) = certificate(Some(NOW.plus(HOUR)));
@@ -273,7 +273,7 @@ fn nobody_is_admitted_by_a_renewer() {
 }
 
 #[test]
-fn a_renewal_shortens_nothing_and_what_the_authority_says_later_counts() {
+fn a_renewal_never_shortens_validity_and_a_later_certificate_supersedes_it() {
     let (delegation, renewer) = delegated(HOUR);
     let (_, node, long) = certificate(Some(NOW.plus(1000 * HOUR)));
     let renewed = long.renew(delegation.clone(), &renewer, NOW.plus(HOUR)).unwrap();
@@ -287,7 +287,7 @@ fn a_renewal_shortens_nothing_and_what_the_authority_says_later_counts() {
 }
 
 #[test]
-fn the_last_quarter_of_a_validity_is_late() {
+fn a_certificate_is_late_in_the_last_quarter_of_its_validity() {
     let validity = ValidityPeriod { from: NOW, until: NOW.plus(4 * HOUR) };
     assert!(!validity.is_late(NOW.plus(2 * HOUR)));
     assert!(validity.is_late(NOW.plus(3 * HOUR)) && validity.is_late(NOW.plus(9 * HOUR)));
@@ -298,7 +298,7 @@ fn the_last_quarter_of_a_validity_is_late() {
 }
 
 #[test]
-fn a_certificate_goes_on_with_the_nodes_next_key_renewed_or_not() {
+fn a_certificate_carries_over_to_the_next_node_key_whether_renewed_or_not() {
     let keys: Vec<SigningKey> =
         (30..36).map(|seed| SigningKey::from_seed([seed; 32]).unwrap()).collect();
     let id = |at: usize| NodeId::from_bytes(keys[at].public());
@@ -377,7 +377,7 @@ fn the_largest_certificate_fits_into_a_message() {
 }
 
 #[test]
-fn a_certificate_by_a_later_key_of_the_authority_proves_how_that_came() {
+fn a_certificate_by_a_rotated_authority_key_carries_the_rotation_chain() {
     let (mesh, node, _) = certificate(None);
     let first = super::Authority::first(authority());
     let next = SigningKey::from_seed([77; 32]).unwrap();

@@ -130,13 +130,13 @@ mod tests {
     }
 
     #[test]
-    fn its_private_half_is_never_shown() {
+    fn the_private_key_of_a_token_is_never_displayed() {
         let token = token(1, "x", vec!["192.0.2.1:4747".into()]).unwrap();
         assert!(!format!("{token:?}").contains("seed"));
     }
 
     #[test]
-    fn what_is_out_of_bounds_is_not_made() {
+    fn a_token_that_is_out_of_bounds_is_not_created() {
         assert!(token(0, "x", Vec::new()).is_err());
         assert!(token(1, &"x".repeat(65), Vec::new()).is_err());
         assert!(token(1, "x", vec![String::new(); 9]).is_err());
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn one_with_the_key_of_another_is_refused() {
+    fn a_token_with_a_mismatched_key_is_refused() {
         let good = token(1, "x", Vec::new()).unwrap();
         let swapped = Token { seed: [8; 32], ..good };
         let text = swapped.to_text().unwrap();
@@ -154,7 +154,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_token_survives_its_text_and_a_changed_one_is_refused(
+        fn a_token_round_trips_through_text_and_a_tampered_one_is_refused(
             uses in 1u32..1000,
             label in "[a-z]{1,20}",
             join in prop::collection::vec("[a-z0-9.:]{1,30}", 0..4),
@@ -170,7 +170,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_reading_panic(text in ".*", bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn reading_arbitrary_text_does_not_panic(text in ".*", bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let _ = Token::from_text(&text);
             let body = bs58::encode(bytes).with_check().into_string();
             let _ = Token::from_text(&format!("wattle-invite:{body}"));

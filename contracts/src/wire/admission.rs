@@ -119,7 +119,7 @@ mod tests {
 
     /// The format on the wire, in this version and every later one.
     #[test]
-    fn the_bytes_of_a_proof_and_a_refusal_stay() {
+    fn the_encoding_of_proofs_and_refusals_is_stable() {
         let proof = MeshIdProof::new(MeshId::from_bytes([3; 32]), node(1), node(2));
         let token = "ecd5270f4a39a731178321a0bca18c52a5a8459ca6baf11283d84c33a92c5233";
         let bytes =

@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_at_once_are_the_same_as_one_by_one(fields in any::<Fields>()) {
+        fn bulk_encoding_of_bytes_equals_encoding_one_by_one(fields in any::<Fields>()) {
             let (a, b, c, d) = fields;
             let (one_by_one, whole) = (OneByOne(a.clone(), b.clone(), c.clone(), d.clone()), Whole(a, b, c, d));
             let bytes = encode(&one_by_one).unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_is_not_there_is_an_error() {
+    fn a_length_beyond_the_input_is_an_error() {
         // A length of a gigabyte, which exceeds the limit, and a length of four with too few bytes after it.
         for bytes in [&[0xfc, 0, 0, 0, 0x40][..], &[4, 1]] {
             decode::<Whole>(bytes).unwrap_err();

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_adds_is_left_out_and_the_rest_is_read() {
+    fn fields_of_a_later_version_are_skipped_and_the_rest_is_read() {
         let read = |message: &Later| decode_known::<Now>(&encode(message).unwrap(), 2);
         assert_eq!(read(&Later::One(7, "more".into())), Ok(Some(Now::One(7))));
         assert_eq!(read(&Later::Three(vec![1, 2])), Ok(None));

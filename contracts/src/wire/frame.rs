@@ -293,7 +293,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_survive_any_cutting_of_the_stream(
+        fn frames_are_decoded_however_the_stream_is_split(
             frames in prop::collection::vec((heads(), prop::collection::vec(any::<u8>(), 0..200)), 1..8),
             cuts in prop::collection::vec(1usize..64, 1..64),
         ) {
@@ -324,7 +324,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_the_decoder_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let mut decoder = FrameDecoder::default();
             decoder.buffer().extend_from_slice(&bytes);
             while let Ok(Some(_)) = decoder.next_frame() {}
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_claims_too_much_is_refused_before_it_is_buffered() {
+    fn an_oversized_frame_is_refused_before_it_is_buffered() {
         let mut decoder = FrameDecoder::default();
         decoder.buffer().extend_from_slice(&u32::MAX.to_le_bytes());
         assert!(matches!(decoder.next_frame(), Err(WireError::TooLong { .. })));

@@ -150,7 +150,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn both_sides_mean_the_same_route_also_when_there_are_more_than_places(
+        fn both_sides_agree_on_routes_even_when_the_table_overflows(
             functions in prop::collection::vec(0..2 * MAX_REMEMBERED_ROUTES, 0..6 * MAX_REMEMBERED_ROUTES),
             lost in prop::collection::vec(any::<prop::sample::Index>(), 0..8),
         ) {
@@ -174,7 +174,7 @@ mod tests {
         }
 
         #[test]
-        fn a_number_that_was_never_given_is_malformed(place in any::<u16>()) {
+        fn an_unassigned_route_number_is_malformed(place in any::<u16>()) {
             let mut read = ReadRoutes::default();
             let (mut short, _) = WrittenRoutes::default().shorten(header("f".into()));
             short.route = WireRoute::Known(place);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_without_end_has_a_week() {
+    fn an_unlimited_deadline_is_capped_at_a_week() {
         let mut endless = header("price".into());
         endless.time_left = Duration::MAX;
         let (short, _) = WrittenRoutes::default().shorten(endless);

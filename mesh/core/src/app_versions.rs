@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_counted_on_while_the_oldest_are_forgotten() {
+    fn version_numbers_keep_growing_while_the_oldest_versions_are_dropped() {
         let mut ring: BTreeMap<RecordKey, Record> = BTreeMap::new();
         let mut declared = shop(10);
         for number in 1..=25 {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn who_planned_on_one_side_of_a_partition_sees_that_there_was_another() {
+    fn a_version_declared_on_the_other_side_of_a_partition_is_detected() {
         let (first, here, there) = (shop(10), shop(20), shop(30));
         let ring = [kept(1, &first)];
         let number = |declared: &Record, lost: &[Record]| {

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reading_from_the_far_future_moves_nothing() {
+    fn a_timestamp_from_the_far_future_does_not_advance_the_clock() {
         let mut clock = Clock::after(None);
         let wall = UnixMillis(1_000_000);
         let far = Hlc { millis: 1_000_000 + 60_001, counter: 0 };

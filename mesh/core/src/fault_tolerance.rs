@@ -186,7 +186,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_said_to_break_is_what_the_mesh_can_not_place_any_more(
+        fn predicted_failures_match_what_the_mesh_can_no_longer_place(
             nodes in prop::collection::vec(any::<NodeTraits>(), 0..7), home in 0..7usize, is_bound: bool,
         ) {
             let app = shop(if is_bound { role("store") } else { Labels::new() }, home);

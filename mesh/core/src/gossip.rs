@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_small_cell_everything_is_said_and_in_a_large_one_about_the_same_number_of_bytes() {
+    fn a_small_cell_gossips_freely_and_a_large_one_within_a_constant_budget() {
         assert_eq!(begun(10, 100), 300);
         assert_eq!(begun(15, 100), 300);
         assert!((90..=105).contains(&begun(50, 100)), "{}", begun(50, 100));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rounds_of_a_large_cell_are_evenly_apart() {
+    fn the_rounds_of_a_large_cell_are_evenly_spaced() {
         let mut budget = GossipBudget::new(Config::with_rounds_of(ROUND), Time::ZERO);
         let mut last = 0;
         for round in 0..100 {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn news_are_told_at_once_and_then_it_rests() {
+    fn changes_are_gossiped_immediately_and_then_throttled() {
         let config = Config::with_rounds_of(ROUND);
         let mut budget = GossipBudget::new(config, Time::ZERO);
         let told = |budget: &mut GossipBudget, round: u32| {
@@ -161,7 +161,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn in_no_time_more_is_begun_than_the_allowance_one_round_and_one_message(
+        fn gossip_never_exceeds_the_allowance_plus_one_round_and_one_message(
             steps in prop::collection::vec((0u64..2_000, 1usize..70_000), 1..200),
         ) {
             let config = Config::with_rounds_of(ROUND);

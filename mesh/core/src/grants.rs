@@ -143,7 +143,7 @@ mod tests {
     proptest! {
         /// The bound for any period is the rate times the period, plus the burst.
         #[test]
-        fn a_meter_never_lets_more_through_than_its_rate(
+        fn a_meter_never_exceeds_its_rate(
             per_second in 1u64..1000,
             steps in prop::collection::vec((0u64..200, 1u64..50), 1..200),
         ) {
@@ -168,7 +168,7 @@ mod tests {
 
         /// A caller that keeps to the rate is never refused.
         #[test]
-        fn a_meter_lets_through_what_keeps_to_its_rate(per_second in 1u64..500, calls in 1usize..300) {
+        fn a_meter_admits_traffic_within_its_rate(per_second in 1u64..500, calls in 1usize..300) {
             let mut meter = RateMeter::new(INGRESS_BURST_WINDOW);
             for call in 0..calls as u64 {
                 prop_assert_eq!(meter.take(at(call * 1000 / per_second + call), 1, per_second), Ok(()));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_is_let_through_at_once_and_then_a_call_at_a_time() {
+    fn a_meter_admits_a_burst_of_one_second_and_then_one_call_at_a_time() {
         let (mut meters, grant) =
             (Meters::default(), Grant { calls_per_second: Some(10), ..Grant::ALL });
         let mut take = |millis, from| meters.take(at(millis), &link(), from, &grant, 0);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_larger_than_a_second_passes_alone_and_is_paid_for() {
+    fn a_piece_larger_than_the_burst_passes_alone_and_is_charged() {
         let (mut meters, grant) =
             (Meters::default(), Grant { bytes_per_second: Some(100), ..Grant::ALL });
         let mut take = |millis, bytes| meters.take(at(millis), &link(), None, &grant, bytes);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn meters_at_rest_are_forgotten_and_the_others_are_not() {
+    fn only_idle_meters_are_forgotten() {
         let (mut meters, grant) =
             (Meters::default(), Grant { calls_per_second: Some(1), ..Grant::ALL });
         let node = |number: u32| {

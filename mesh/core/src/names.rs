@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_plain_text_and_stands_beside_the_labels() {
+    fn a_name_is_plain_text_and_is_carried_with_the_labels() {
         let mut labels: Labels = [("role".to_string(), "store".to_string())].into();
         let shown = labels.clone();
         assert_eq!(take(&mut labels), None);

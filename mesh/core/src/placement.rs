@@ -253,7 +253,7 @@ mod tests {
         }
 
         #[test]
-        fn as_many_fitting_nodes_as_there_are_and_no_other(
+        fn placement_selects_all_matching_nodes_and_no_others(
             mesh in a_mesh(), spec in a_spec(), which in 0..50usize,
         ) {
             let placement = mesh.place(which, &spec);
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_person_is_told_what_is_missing() {
+    fn the_error_names_the_missing_requirement() {
         let told = |numbers: &[u64], replicas, on: &[(&str, &str)]| {
             let mesh = Mesh::of(numbers.iter().copied());
             mesh.place(0, &spec(replicas, labels(on))).reason.unwrap().to_string()

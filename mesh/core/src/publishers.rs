@@ -139,7 +139,7 @@ mod tests {
     proptest! {
         /// An unlisted publisher can't run anything, and reservations apply to all publishers.
         #[test]
-        fn only_who_is_named_is_trusted(
+        fn only_listed_publishers_are_trusted(
             all in prop::collection::btree_map(0u8..4, (prop::collection::vec("[ab]", 0..2), any::<bool>()), 0..4),
             by in 0u8..5,
             app in "[abc]",

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_neither_fills_the_door_nor_connects_for_ever() {
+    fn one_address_is_limited_in_pending_connections_and_in_rate() {
         let mut rate_limiter = small();
         assert_eq!(rate_limiter.check(at(0), 1), Ok(()));
         assert_eq!(rate_limiter.check(at(0), 1), Ok(()));
@@ -147,7 +147,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_known_and_who_waits_stay_in_bounds_and_time_opens_the_door_again(
+        fn state_stays_bounded_and_limits_expire(
             connections in prop::collection::vec((0u8..20, 0u64..50, any::<bool>()), 1..400),
         ) {
             let mut rate_limiter = small();

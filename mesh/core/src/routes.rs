@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_exact_route_is_taken_and_of_equals_that_of_the_last_declaration() {
+    fn the_most_specific_route_wins_and_the_last_declaration_breaks_ties() {
         let one = app("a", &[(None, "/", "any"), (None, "/long", "long")]);
         let other = app("b", &[(None, "/", "other"), (Some("h"), "/", "host")]);
         let routes = Routes::new([(&one, Version::GREATEST), (&other, Version::LEAST)].into_iter());

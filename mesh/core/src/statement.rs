@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_load_of_a_component_with_a_fixed_number_of_replicas_is_what_it_always_was() {
+    fn the_load_encoding_is_unchanged_for_a_fixed_number_of_replicas() {
         for (calls, busy_percent, number) in
             [(7, 0, 7), (0, 1, 0x1_0000), (u16::MAX, u16::MAX, u32::MAX)]
         {

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_the_oldest_version_and_the_last_word_counts() {
+    fn a_silent_node_counts_as_the_oldest_version_and_the_latest_announcement_wins() {
         let members = || (1..=3).map(node);
         let mut versions = Versions::default();
         assert_eq!(versions.behind(VERSION, members()), []);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_survives_a_restart_and_damage_costs_a_line() {
+    fn announced_versions_survive_a_restart_and_damage_loses_one_line() {
         let mut versions = Versions::default();
         versions.hear(node(1), 7);
         versions.hear(node(2), 6);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_says_it_and_is_not_shown() {
+    fn the_version_is_announced_in_a_hidden_label() {
         let mut labels: Labels = [("role".to_string(), "store".to_string())].into();
         let shown = labels.clone();
         assert_eq!(Versions::take(&mut labels), None);

@@ -158,7 +158,7 @@ mod tests {
     use wattle_mesh_core::rate_limiter::RateLimited;
 
     #[test]
-    fn a_network_that_gives_addresses_away_counts_as_one() {
+    fn addresses_in_one_ipv6_prefix_count_as_one() {
         let every = Duration::from_millis(100);
         let mut rate_limiter =
             ConnectionRateLimiter::new(Config { pending: 2, burst: 4, every, addresses: 8 });

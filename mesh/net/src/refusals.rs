@@ -74,7 +74,7 @@ mod tests {
     use crate::discovery::peer_id;
 
     #[test]
-    fn a_refusal_holds_until_the_peer_says_something_else() {
+    fn a_refusal_holds_until_the_peer_changes_its_response() {
         let refusals = Refusals::default();
         let peers = [1, 2].map(|number| {
             let key = wattle_contracts::key::SigningKey::from_seed([number; 32]).unwrap();

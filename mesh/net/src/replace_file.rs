@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_what_was_written_last_and_leaves_no_draft() {
+    fn a_file_holds_the_last_write_and_no_temporary_file_remains() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("said");
         replace_file(&path, b"a longer one").unwrap();

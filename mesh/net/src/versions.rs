@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_said_is_remembered_while_it_is_away() {
+    fn the_version_of_a_node_is_remembered_while_it_is_unreachable() {
         let folder = tempfile::tempdir().unwrap();
         let (one, other) = (NodeId::from_bytes([1; 32]), NodeId::from_bytes([2; 32]));
         let file = VersionsFile::open(Some(folder.path()));

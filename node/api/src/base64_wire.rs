@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_nothing_else() {
+    fn values_round_trip_and_invalid_text_is_refused() {
         let wired = Base64Wire::of(&("carts".to_string(), 7_u64)).unwrap();
         assert_eq!(wired.read::<(String, u64)>().unwrap(), ("carts".to_string(), 7_u64));
         assert!(

@@ -396,7 +396,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_go_in_as_few_batches_as_their_size_lets_them() {
+    fn records_are_sent_in_as_few_batches_as_their_size_allows() {
         let half = BATCH_SIZE / 2;
         let batches = in_batches(vec![half, half, 1, 2 * BATCH_SIZE, 2], |size| *size);
         assert_eq!(batches, [vec![half, half], vec![1, 2 * BATCH_SIZE], vec![2]]);

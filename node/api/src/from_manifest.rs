@@ -111,7 +111,7 @@ mod tests {
         [[link]]\nfrom = \"till\"\ncontract = \"wasi:keyvalue\"\nto = \"carts\"\n";
 
     #[test]
-    fn another_app_than_the_manifests_is_seen() {
+    fn an_app_that_differs_from_its_manifest_is_detected() {
         let manifest = Manifest::parse("app.toml", MANIFEST).unwrap();
         let till: LocalName = "till".parse().unwrap();
         let own = AdapterSpec {

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_stands_beside_the_id_and_never_in_its_place() {
+    fn a_name_is_shown_beside_the_id_and_never_instead_of_it() {
         let [one, other] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
         let names: Names = [(one, "kitchen".to_owned())].into_iter().collect();
         assert_eq!(names.short(one), format!("kitchen {}", one.short()));

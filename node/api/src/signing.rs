@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_asked_for_is_not_signed() {
+    fn unrequested_records_are_not_signed() {
         let key = SigningKey::from_seed([1; 32]).unwrap();
         let about = || RecordKey::Config("shop/basket/currency".parse().unwrap());
         let value = |text: &str| RecordBody::Config(ConfigRecord { value: text.into() });
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn with_the_time_of_a_clock_that_is_off_nothing_is_signed_and_the_person_is_told_of_clocks() {
+    fn a_skewed_clock_prevents_signing_and_the_error_mentions_clocks() {
         let key = SigningKey::from_seed([1; 32]).unwrap();
         let at = |millis: u64| {
             let causal_context = CausalContext { at: Hlc { millis, counter: 0 }, previous: None };

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_node_that_was_asked_for_answers_and_no_other() {
+    async fn only_the_requested_node_is_accepted() {
         let said = meet(id(1), server(&key(1)).unwrap()).await;
         assert_eq!(said.as_deref(), Ok(b"hello".as_slice()));
         let said = meet(id(2), server(&key(1)).unwrap()).await.unwrap_err();
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_certificate_that_was_copied_is_worth_nothing_without_the_key() {
+    async fn a_copied_certificate_is_useless_without_its_key() {
         // The certificate of node 1, which any client can obtain, combined with the key of node 2.
         #[derive(Debug)]
         struct Copied(Arc<rustls::sign::CertifiedKey>);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_older_protocol_is_not_spoken() {
+    async fn an_older_protocol_is_refused() {
         let (near, far) = tokio::io::duplex(64 * 1024);
         let verifier = Pinned { node: id(1), provider: provider() };
         let old = ClientConfig::builder_with_provider(provider())

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_takes_long_is_told_now_and_then() {
+    fn slow_compilation_is_reported_periodically() {
         let info = |millis| CompilingInfo {
             component: "js/hello".parse().unwrap(),
             node: NodeId::from_bytes([1; 32]),

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pair_is_cut_at_its_first_equals_sign() {
+    fn a_pair_is_split_at_its_first_equals_sign() {
         let (name, value) = pair("url=http://x/?a=b").unwrap();
         assert_eq!((name.as_str(), &*value), ("url", "http://x/?a=b"));
         assert_eq!(pair("empty=").unwrap().1, "");

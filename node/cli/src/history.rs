@@ -121,13 +121,13 @@ mod tests {
     use super::about;
 
     #[test]
-    fn a_key_with_anything_in_it_is_one_part_of_a_path() {
+    fn any_key_is_escaped_as_one_path_segment() {
         let key = "config/shop/basket/tax rate?#é".parse().unwrap();
         assert_eq!(super::in_path(&key), "config/shop/basket/tax%20rate%3F%23%C3%A9");
     }
 
     #[test]
-    fn an_app_is_meant_by_its_name_and_by_its_key() {
+    fn an_app_is_identified_by_its_name_or_its_key() {
         assert_eq!(about("shop").unwrap(), about("app/shop").unwrap());
         assert_eq!(about("config/shop/web/a").unwrap().to_string(), "config/shop/web/a");
         assert!(about("Shop!").is_err() && about("shop/web").is_err());

@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_of_the_usual_size_has_a_picture() {
+    fn a_token_of_the_usual_size_has_a_qr_code() {
         let picture = drawn(&format!("wattle-invite:{}", "x".repeat(700))).unwrap();
         assert!(picture.lines().count() > 20, "{picture}");
     }

@@ -282,7 +282,7 @@ mod tests {
 
     /// Scripts depend on them: a command or flag may get a new name only in addition to the old one.
     #[test]
-    fn every_released_verb_and_flag_is_there() {
+    fn every_released_verb_and_flag_exists() {
         let mut missing = Vec::new();
         let released = [include_str!("surface-0.1.txt"), include_str!("surface-0.2.txt")];
         for line in released.into_iter().flat_map(str::lines) {

@@ -309,7 +309,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_said_of_a_link_is_shown() {
+    fn only_the_options_set_on_a_link_are_shown() {
         assert_eq!(options(&LinkOptions::default()), "-");
         let require = [("zone".to_string(), "a".to_string())].into();
         let some = LinkOptions { weight: 0, require, ..LinkOptions::default() };

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn an_app_is_all_of_its_components() {
+    fn an_app_name_selects_all_of_its_components() {
         let covers =
             |text: &str, id: &str| Wanted::parse(text).unwrap().covers(&id.parse().unwrap());
         assert!(covers("shop", "shop/basket") && covers("shop/basket", "shop/basket"));

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_is_told_nothing() {
+    fn terminal_control_characters_are_escaped() {
         assert_eq!(shown("a\tb\u{1b}[2J\r"), "a\tb\\u{1b}[2J\\r");
     }
 }

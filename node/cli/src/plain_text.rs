@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_the_same_however_it_is_cut() {
+    fn text_is_the_same_however_it_is_split() {
         let bytes = "naïve \u{1b}[2J 雪\r\nno\rway\t\u{9b}1m".as_bytes();
         for cut in 0..=bytes.len() {
             let (first, second) = bytes.split_at(cut);
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_marked() {
+    fn invalid_utf8_is_marked() {
         let mut plain = PlainText::default();
         assert_eq!(plain.next(b"a\xffb\xe9"), "a\u{fffd}b");
         assert_eq!(plain.end(), "\u{fffd}");

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_publisher_may_sign_takes_one_line() {
+    fn the_rules_of_a_publisher_fit_on_one_line() {
         let publisher = |apps: &[&str], exclusive| Publisher {
             name: "acme".parse().unwrap(),
             apps: apps.iter().map(ToString::to_string).collect(),

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_editors_add_to_a_password_is_told_and_keys_are_left_alone() {
+    fn editor_additions_to_a_password_are_reported_and_keys_are_unchanged() {
         let told: [(&[u8], &str); 6] = [
             (b"", "empty"),
             (b"token\r", "line break"),

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_count_before_the_nodes_file_and_that_before_the_machines() {
+    fn flags_override_the_node_file_which_overrides_the_machine_file() {
         let known = ["http", "label", "name"].map(|name| SettingSpec {
             name: name.into(),
             kind: if name == "label" { Arity::Many } else { Arity::One },

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_models_folder_is_signed_what_nodes_need() {
+    fn only_the_model_files_that_nodes_need_are_signed() {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str| {
             let path = folder.path().join(name);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_signed_stays_the_file_that_it_was() {
+    fn signing_preserves_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         let mode = |name: &str| fs::metadata(at(name)).unwrap().mode() & 0o777;

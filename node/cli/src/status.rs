@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_screen_says_where_it_runs_since_when_and_what_fails() {
+    fn one_screen_shows_placement_uptime_and_failures() {
         let [here, there, away] = [1, 2, 3].map(|byte| NodeId::from_bytes([byte; 32]));
         let node = |id: NodeId, status: &str, runs: &[&str]| -> NodeInfo {
             let node = json!({

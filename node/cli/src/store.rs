@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_told_in_a_unit_that_fits() {
+    fn bytes_are_shown_in_a_suitable_unit() {
         let all = [0, 1023, 1024, 5 << 20, 20 << 20, 3 << 30, 12 << 30].map(bytes);
         assert_eq!(all, ["0 B", "1023 B", "1 KiB", "5120 KiB", "20 MiB", "3072 MiB", "12 GiB"]);
     }

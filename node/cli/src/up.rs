@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn what_flags_said_once_holds_until_it_is_taken_back() {
+    fn flags_are_remembered_until_they_are_unset() {
         let folder = tempfile::tempdir().unwrap();
         let start = |args: &[&str]| {
             let complete = up(folder.path(), args).unwrap();
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_can_not_be_is_told_with_its_line() {
+    fn an_invalid_value_is_reported_with_its_line() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(FILE), "drain = 5\nhttp = \"localhost\"\n").unwrap();
         let error = up(folder.path(), &[]).unwrap_err().to_string();
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn https_that_is_switched_off_needs_no_certificate_and_none_is_left_alone() {
+    fn disabled_https_needs_no_certificate_and_dependent_settings_are_checked() {
         let folder = tempfile::tempdir().unwrap();
         let text = "https = '0.0.0.0:443'\nhttps-cert = 'a.pem'\nhttps-key = 'b.pem'\n";
         std::fs::write(folder.path().join(FILE), text).unwrap();

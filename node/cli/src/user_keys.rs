@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_persons_folder_is_below_their_configuration() {
+    fn the_user_folder_is_inside_the_configuration_directory() {
         let root = |config: Option<&str>, home: Option<&str>| {
             UserKeys::of(config.map(Into::into), home.map(Into::into))
                 .map(|user_keys| user_keys.root)
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_made_once_and_only_their_owner_reads_them() {
+    fn keys_are_generated_once_and_only_their_owner_reads_them() {
         let folder = tempfile::tempdir().unwrap();
         let user_keys = UserKeys::of(Some(folder.path().into()), None).unwrap();
         assert!(user_keys.mesh_key().unwrap().is_none());

@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn the_load_and_the_places_of_replicas_are_reasons() {
+    fn load_and_spread_of_replicas_are_given_as_reasons() {
         let range = |busy_percent| Some(RangeInfo { min: 0, max: 8, busy_percent });
         let spread = Some("role".to_owned());
         let scaled =
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_comes_with_what_to_do() {
+    fn a_missing_requirement_comes_with_a_remedy() {
         let component = ComponentInfo {
             shortfall: Some("1 of 2 replicas has no node".into()),
             ..component(2, &[2], &[2], &[])

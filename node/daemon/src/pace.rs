@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_first_look_is_at_once_and_a_long_one_is_followed_by_the_longest_rest() {
+    async fn the_first_run_is_immediate_and_a_long_one_is_followed_by_the_maximum_pause() {
         let (mut pace, begun) = (Pace::new(), Instant::now());
         pace.run_throttled(|| std::thread::sleep(2 * MAX_REST / REST_FACTOR)).await;
         assert_eq!(begun.elapsed(), Duration::ZERO);

@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_that_was_given_up_has_not_failed() {
+    fn a_cancelled_call_is_not_a_failure() {
         let (counts, to) = (PeerCallCounts::default(), NodeId::from_bytes([1; 32]));
         for outcome in [Ok(()), Err(ErrorKind::Cancelled), Err(ErrorKind::Trapped)] {
             counts.count(to, outcome);

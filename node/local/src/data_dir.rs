@@ -373,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_is_made_once_and_is_private() {
+    fn an_identity_is_generated_once_and_is_private() {
         let folder = tempfile::tempdir().unwrap();
         let data_dir = DataDir::open(&folder.path().join("data")).unwrap();
         let first = data_dir.node_key().unwrap().public();
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_opened_as_private_is_that_also_if_it_was_not() {
+    fn opening_a_file_as_private_fixes_its_permissions() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state");
         let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o777;

@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_has_its_date_and_one_beyond_all_dates_its_number() {
+    fn a_timestamp_is_shown_as_a_date_or_as_a_number_if_out_of_range() {
         assert_eq!(rfc3339(951_782_400_999), "2000-02-29T00:00:00Z");
         assert_eq!(rfc3339(END - 1), "9999-12-31T23:59:59Z");
         assert_eq!(rfc3339(END), "253402300800000 ms after 1970");

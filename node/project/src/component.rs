@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_webassembly_is_refused() {
+    fn a_file_that_is_not_webassembly_is_refused() {
         for bytes in [&b""[..], b"hello", b"\0asm"] {
             assert!(componentize(bytes, None).is_err(), "{bytes:?}");
         }

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_build_tells_another_component_from_the_same_one() {
+    fn a_build_detects_whether_the_component_changed() {
         let folder = tempfile::tempdir().unwrap();
         let part = project(folder.path(), "(component)");
         assert!(part.build(&mut |_| {}).unwrap().changed);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_build_writes_is_no_source() {
+    fn build_output_is_not_a_source() {
         let folder = tempfile::tempdir().unwrap();
         let part = project(folder.path(), "(component)");
         let before = part.sources();
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_build_leaves_what_was_built_before() {
+    fn a_failing_build_keeps_the_previous_output() {
         let folder = tempfile::tempdir().unwrap();
         let part = project(folder.path(), "(component)");
         part.build(&mut |_| {}).unwrap();

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_repeats_what_was_printed_and_a_missing_tool_says_how_to_get_it() {
+    fn a_failure_includes_the_output_and_a_missing_tool_has_an_install_hint() {
         let tool = Tool { name: "no-such-tool", install: "get it" };
         let mut shell = command(Path::new("/"), "sh");
         shell.args(["-c", "echo one; echo two >&2; exit 3"]);

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_language_without_a_tool_chain_has_no_templates() {
+    fn a_language_without_a_toolchain_has_no_templates() {
         let folder = tempfile::tempdir().unwrap();
         let made = create(&folder.path().join("hello"), Template::Calls, Language::Other);
         let Err(ProjectError::NoTemplate { languages, .. }) = made else { panic!("{made:?}") };
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_no_app_can_have_is_told_with_one_that_it_can() {
+    fn an_invalid_app_name_is_reported_with_a_valid_suggestion() {
         let folder = tempfile::tempdir().unwrap();
         for (name, like) in [("My App", "my-app"), ("1st", "st"), ("é", "hello")] {
             let made = create(&folder.path().join(name), Template::Http, Language::Rust);

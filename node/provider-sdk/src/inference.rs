@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_provider_does_not_have_is_unsupported() {
+    fn unimplemented_operations_are_unsupported() {
         let ask = |what| {
             ask(&Served(Lengths), &format!(r#""do":"{what}","model":"m","texts":["ab"]"#), b"").0
         };

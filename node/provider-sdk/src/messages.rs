@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_comes_until_it_is_acknowledged_and_none_after_its_subscription() {
+    fn a_message_is_redelivered_until_acknowledged_and_none_follows_unsubscribing() {
         let served = Served::new(Queue::default());
         let done = |fields, data: &[u8]| assert_eq!(ask(&served, fields, data).0, r#"{"id":1}"#);
         let receive = r#""do":"receive","subscription":4,"wait":0"#;

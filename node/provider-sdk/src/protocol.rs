@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn each_request_can_be_read_and_later_fields_are_passed_over() {
+    fn each_request_can_be_read_and_later_fields_are_ignored() {
         let read = |text: &str| head::<Call>(text.as_bytes()).unwrap().request;
         assert_eq!(read(r#"{"do":"health","id":1,"soon":true}"#), Request::Health);
         let most = u64::MAX;
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_or_does_not_add_up_is_refused() {
+    fn an_oversized_or_inconsistent_frame_is_refused() {
         lengths([255; PREFIX]).unwrap_err();
         assert_eq!(values(b"abc", &[Some(1), None, Some(2)]).unwrap().len(), 3);
         values(b"abc", &[Some(4)]).unwrap_err();

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn values_keep_their_kinds_and_only_what_is_committed_is_done() {
+    fn values_keep_their_types_and_only_committed_changes_apply() {
         let done = Mutex::default();
         let served = Served::new(Log(&done, Vec::new()));
         let values = r#"[null,true,3,3.0,"3",{"blob":"AP8="}]"#;

@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_open_is_looked_at_again_when_any_record_has_changed() {
+    fn open_backends_are_rechecked_when_any_record_changes() {
         let (backends, provider) = (Backends::default(), "shop/cache".parse().unwrap());
         let backend = |name: &str| Backend {
             contract: "wasi:keyvalue".into(),
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_told_with_what_there_is() {
+    fn an_unknown_backend_is_reported_with_the_available_ones() {
         let backend = |name: &str, settings: &[(&str, &str)]| Backend {
             contract: "wasi:keyvalue".into(),
             name: name.into(),

@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_object_ends_where_the_grant_does() {
+    async fn an_object_is_limited_to_the_granted_size() {
         let grant = Grant { bytes_per_call: Some(4), ..Grant::ALL };
         let data = |parts: [&'static str; 2]| {
             let parts = parts.into_iter().map(|part| Ok(part.into()));

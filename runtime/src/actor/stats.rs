@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_the_component_did_wrong_is_its_failure() {
+    fn only_errors_caused_by_the_component_count_as_its_failures() {
         let counter = CallCounter::default();
         for kind in [ErrorKind::Overloaded, ErrorKind::Cancelled] {
             counter.failed(&CallError::new(kind, "not begun, or given up"));

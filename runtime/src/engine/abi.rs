@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_has_async_functions_or_wasi_0_3_needs_the_other_engine() {
+    fn only_components_with_async_functions_or_wasi_0_3_need_the_other_engine() {
         let lowered = |ty: &str, options: &str| {
             format!(
                 r#"(import "a:b/c" (instance $i (type $f (func {ty})) (export "f" (func (type $f)))))

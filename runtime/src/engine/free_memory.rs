@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_system_says_is_read() {
+    fn the_free_memory_of_the_system_is_parsed() {
         let text = "MemTotal:        1014508 kB\nMemFree:   1 kB\nMemAvailable:     612344 kB\n";
         assert_eq!(available(text), Some(612_344 << 10));
         assert_eq!(available(&format!("{text}SwapFree: 4 kB\n")), Some(612_348 << 10));

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_used_stays_and_all_together_is_bounded() {
+    fn recently_used_entries_stay_and_the_total_is_bounded() {
         let mut kept = Kept::default();
         let key = |number: u8| -> Arc<[u8]> { [number].into() };
         for number in 0..100 {

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_a_component_alone_is_written_as_it_is() {
+    fn parts_round_trip_and_a_lone_component_is_written_unchanged() {
         let written = |parts: &Parts<'_>| {
             let mut bytes = Vec::new();
             parts.write(&mut bytes).unwrap();

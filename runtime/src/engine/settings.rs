@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_machine_keeps_little_of_what_instances_have_used() {
+    fn a_small_machine_retains_little_instance_memory() {
         let kept = |free| EngineConfig::default().keep_resident(free) >> 10;
         assert_eq!(
             [None, Some(512 << 20), Some(3 << 30), Some(4 << 30)].map(kept),

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_rests_when_nothing_runs_and_goes_on_with_the_next_call() {
+    fn the_ticker_pauses_when_idle_and_resumes_with_the_next_call() {
         let (ticker, ticks) = counting();
         for _ in 0..3 {
             wait_until(|| ticker.shared.is_parked.load(Ordering::SeqCst));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_ends_while_it_rests_and_while_it_ticks() {
+    fn the_ticker_stops_whether_paused_or_running() {
         for rests in [true, false] {
             let (ticker, _) = counting();
             let shared = Arc::downgrade(&ticker.shared);

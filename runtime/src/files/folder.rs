@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_packed_with_what_its_links_lead_to_and_without_what_is_hidden() {
+    fn packing_follows_symlinks_and_skips_hidden_files() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         for name in ["index.html", "a/b é.css", ".env", ".git/config", ".well-known/x"] {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_backups_nor_what_a_link_finds_elsewhere_is_packed() {
+    fn editor_backups_are_skipped_and_symlinks_out_of_the_folder_are_refused() {
         let project = tempfile::tempdir().unwrap();
         let public = project.path().join("public");
         fs::create_dir(&public).unwrap();

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_for_other_keys_is_none() {
+    fn a_reply_for_other_keys_is_invalid() {
         let keys = ["a".to_owned(), "b".to_owned()];
         let value = |key: &str| Some((key.to_owned(), vec![1]));
         assert!(answers(&keys, &[value("a"), value("b")]));

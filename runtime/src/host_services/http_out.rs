@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_survives_the_way_as_a_code_and_as_the_text_of_version_0_1() {
+    fn a_failure_round_trips_as_a_code_and_as_the_text_of_version_0_1() {
         let known = [HttpOutError::Dns("no".into()), HttpOutError::Internal("odd".into())];
         for error in PLAIN.into_iter().chain(known) {
             let text = http_failure_text(error.clone().into());

@@ -136,7 +136,7 @@ fn same(left: &[Val], right: &[Val]) -> bool {
 
 proptest! {
     #[test]
-    fn every_value_survives((shapes, values) in shapes_and_values()) {
+    fn every_value_round_trips((shapes, values) in shapes_and_values()) {
         let signature = FunctionSignature::new(shapes.clone(), shapes);
         let bytes = signature.encode_arguments(&values).unwrap();
         prop_assert!(same(&signature.decode_arguments(&bytes).unwrap(), &values));
@@ -161,7 +161,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_cut_short_or_continued_is_refused((shapes, values) in shapes_and_values(), cut in any::<prop::sample::Index>()) {
+    fn truncated_input_and_trailing_bytes_are_refused((shapes, values) in shapes_and_values(), cut in any::<prop::sample::Index>()) {
         let signature = FunctionSignature::new(shapes, []);
         let mut bytes = signature.encode_arguments(&values).unwrap();
         prop_assert!(signature.decode_arguments(&bytes[..cut.index(bytes.len())]).is_err());
@@ -182,7 +182,7 @@ fn encoded<L: PlainList>(values: &L) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn types_that_are_known_are_written_as_all_others(
+    fn known_types_are_encoded_like_all_others(
         text in any::<String>(),
         bytes in vec(any::<u8>(), 0..300),
         outcome in any::<Result<Option<Vec<u8>>, String>>(),
@@ -242,7 +242,7 @@ fn values_that_would_fill_the_memory_are_refused() {
 }
 
 #[test]
-fn another_definition_is_noticed() {
+fn a_different_type_definition_is_detected() {
     let field = |name: &str| Shape::Record([(name.into(), Shape::U32)].into());
     let old = FunctionSignature::new([field("price")], []);
     let new = FunctionSignature::new([field("amount")], []);
@@ -253,7 +253,7 @@ fn another_definition_is_noticed() {
 }
 
 #[test]
-fn the_bytes_of_a_call_stay_as_they_are() {
+fn the_encoding_of_a_call_is_stable() {
     // Nodes of different versions interoperate, so changing these bytes changes the wire format.
     let signature = FunctionSignature::new([Shape::String, Shape::S32, Shape::Bytes], [Shape::U64]);
     let arguments =

@@ -131,7 +131,7 @@ async fn a_variable_of_spin_is_a_configuration_value_or_a_secret() {
 }
 
 #[tokio::test]
-async fn the_second_draft_of_key_value_stores_is_served_but_for_compare_and_swap() {
+async fn the_second_key_value_draft_is_served_except_for_compare_and_swap() {
     let (_, probe) = probe();
     let said = lines(ask(&probe, "draft-store", &["default"]).await);
     let expected = [
@@ -196,7 +196,7 @@ fn a_component_imports_what_its_adapters_do_and_no_more() {
 }
 
 #[tokio::test]
-async fn all_that_spin_has_of_servers_fits_into_one_adapter() {
+async fn all_server_interfaces_of_spin_fit_into_one_adapter() {
     let others = [
         "fermyon:spin/llm@2.0.0",
         "fermyon:spin/mqtt@2.0.0",
@@ -212,7 +212,7 @@ async fn all_that_spin_has_of_servers_fits_into_one_adapter() {
 }
 
 #[test]
-fn an_adapter_that_does_not_fit_is_refused_with_what_is_wrong() {
+fn a_mismatched_adapter_is_refused_with_the_cause() {
     let engine = engine();
     let importing = |ty: &str| {
         let text = format!(r#"(component (import "a:b/c@1.0.0" (instance (export "f" {ty}))))"#);
@@ -246,7 +246,7 @@ fn an_adapter_that_does_not_fit_is_refused_with_what_is_wrong() {
 }
 
 #[test]
-fn what_nodes_have_nothing_like_is_refused_with_what_to_use() {
+fn an_unsupported_import_is_refused_with_an_alternative() {
     let (engine, node) = (engine(), Node::new());
     let text = r#"(component (import "fermyon:spin/mysql@2.0.0" (instance
         (export "connection" (type (sub resource))))))"#;
@@ -260,7 +260,7 @@ fn what_nodes_have_nothing_like_is_refused_with_what_to_use() {
 
 #[cfg(not(feature = "wasi-0-3"))]
 #[test]
-fn a_component_for_wasi_0_3_is_refused_with_what_to_do() {
+fn a_component_for_wasi_0_3_is_refused_with_a_remedy() {
     let engine = engine();
     let plain = r#"(component (import "wasi:clocks/types@0.3.0" (instance)))"#;
     let asynchronous = r#"(component (import "wasi:http/types@0.3.0" (instance

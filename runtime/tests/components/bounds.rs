@@ -35,7 +35,7 @@ async fn f(
 
 /// Refused at load time with a pool, and at call time without one.
 #[tokio::test]
-async fn more_tables_memories_or_core_instances_than_there_may_be_are_refused_and_named() {
+async fn too_many_tables_memories_or_core_instances_are_refused_and_named() {
     let engine = engine();
     let config = EngineConfig { deterministic: true, ..EngineConfig::default() };
     let (without_pool, node) = (Engine::new(config).unwrap(), Node::new());
@@ -70,7 +70,7 @@ async fn more_tables_memories_or_core_instances_than_there_may_be_are_refused_an
 }
 
 #[tokio::test]
-async fn tables_grow_to_their_limit_all_together() {
+async fn tables_share_one_growth_limit() {
     let (engine, node) = (engine(), Node::new());
     let table = bytes(
         r#"(component
@@ -127,7 +127,7 @@ fn pollables() -> Vec<u8> {
 
 /// Resources are held in host memory. Each pollable here takes two: the sleep, and the pollable itself.
 #[tokio::test]
-async fn resources_of_the_host_end_where_they_are_to_end() {
+async fn host_resources_are_limited() {
     let (engine, node) = (engine(), Node::new());
     let holder = actor(&component(&engine, &pollables()), "t/holder", &node);
     let hold = |count| holder.call_wave(context(), None, "hold", count);
@@ -143,7 +143,7 @@ async fn resources_of_the_host_end_where_they_are_to_end() {
 
 /// Random bytes are generated in host memory.
 #[tokio::test]
-async fn of_random_bytes_there_are_only_so_many_at_once() {
+async fn random_bytes_per_request_are_limited() {
     let (engine, node) = (engine(), Node::new());
     let dice = bytes(
         r#"(component
@@ -177,7 +177,7 @@ async fn of_random_bytes_there_are_only_so_many_at_once() {
 
 /// Otherwise each request could hold a method as large as the component's memory, in host memory.
 #[tokio::test]
-async fn the_method_of_a_request_has_a_longest() {
+async fn a_request_method_has_a_maximum_length() {
     let (engine, node) = (engine(), Node::new());
     let methods = bytes(
         r#"(component
@@ -228,7 +228,7 @@ async fn the_method_of_a_request_has_a_longest() {
 
 /// Each open bucket keeps its name outside the component's memory.
 #[tokio::test]
-async fn the_name_of_a_bucket_has_a_longest() {
+async fn a_bucket_name_has_a_maximum_length() {
     let (engine, node) = (engine(), Node::new());
     let buckets = bytes(
         r#"(component

@@ -70,7 +70,7 @@ async fn a_damaged_file_is_thrown_away_and_compiled_again() {
 }
 
 #[tokio::test]
-async fn what_a_crash_left_half_written_is_removed() {
+async fn partial_files_from_a_crash_are_removed() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("00-00.new-1-1"), "half").unwrap();
     fs::write(directory.path().join("of somebody else"), "whole").unwrap();
@@ -89,7 +89,7 @@ async fn code_that_somebody_else_signed_is_not_run() {
 }
 
 #[tokio::test]
-async fn the_longest_unused_leaves_when_there_is_no_room() {
+async fn the_least_recently_used_entry_is_evicted_when_the_cache_is_full() {
     let directory = tempfile::tempdir().unwrap();
     let load = |engine: &Engine, name: &str| {
         let bytes = wat::last(name);

@@ -77,7 +77,7 @@ async fn components_that_call_each_other_in_circles_are_stopped() {
 }
 
 #[tokio::test]
-async fn a_call_may_make_only_so_many_calls() {
+async fn the_number_of_nested_calls_is_limited() {
     let (engine, node) = (engine(), Node::new());
     let limits = Limits { outbound: 5, ..Limits::default() };
     let greedy = component(&engine, &wat::step("t:b/b", "t:a/a", 6));
@@ -172,7 +172,7 @@ async fn waiting_for_an_answer_ends_with_the_deadline() {
 }
 
 #[tokio::test]
-async fn an_unknown_function_is_answered_with_what_there_is() {
+async fn an_unknown_function_is_reported_with_the_available_ones() {
     let (engine, node) = (engine(), Node::new());
     let last = actor(&component(&engine, &wat::last("t:b/b@1.0.0")), "t/last", &node);
     for (wanted, function) in [("t:b/b@2.0.0", "next"), ("t:b/b@1.0.0", "previous")] {
@@ -184,7 +184,7 @@ async fn an_unknown_function_is_answered_with_what_there_is() {
 }
 
 #[tokio::test]
-async fn text_that_is_no_argument_is_explained() {
+async fn invalid_argument_text_is_explained() {
     let (engine, node) = (engine(), Node::new());
     let last = actor(&component(&engine, &wat::last("t:b/b")), "t/last", &node);
     let call_contract = contract("t:b/b");
@@ -198,7 +198,7 @@ async fn text_that_is_no_argument_is_explained() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_arguments_never_reach_the_component() {
+async fn invalid_argument_bytes_never_reach_the_component() {
     let (engine, node) = (engine(), Node::new());
     let last = actor(&component(&engine, &wat::last("t:b/b")), "t/last", &node);
     let error = last.call(context(), &contract("t:b/b"), "next", &[1, 2, 3]).await.unwrap_err();

@@ -110,7 +110,7 @@ fn call(actor: &Actor, of: &str, function: &str, arguments: &str) -> (String, u6
 }
 
 #[test]
-fn what_a_call_computes_is_counted_and_it_gives_way_after_so_much() {
+fn computation_is_metered_and_a_call_yields_after_its_quota() {
     let run = || {
         let host_services = Arc::new(Still::default());
         let misbehave = actor(&engine(), "misbehave", &host_services);
@@ -165,7 +165,7 @@ fn request(
 }
 
 #[test]
-fn a_response_is_gathered_without_a_runtime_and_has_an_end() {
+fn a_response_is_collected_without_a_runtime_and_is_bounded() {
     let run = || {
         let host_services = Arc::new(Still::default());
         let streamer = actor(&engine(), "streamer", &host_services);

@@ -47,7 +47,7 @@ async fn a_request_gets_its_response() {
 }
 
 #[tokio::test]
-async fn who_takes_no_requests_says_so() {
+async fn a_component_without_an_http_handler_reports_that() {
     let (engine, node) = (engine(), Node::new());
     let echo = actor(&guest(&engine, "echo"), "shop/echo", &node);
     let error = echo.http(context(), get("/")).await.unwrap_err();
@@ -108,7 +108,7 @@ async fn a_body_that_the_deadline_cuts_off_does_not_look_complete() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_given_up_frees_the_component() {
+async fn a_cancelled_request_frees_the_component() {
     let (engine, node) = (engine(), Node::new());
     let streamer = actor(&guest(&engine, "streamer"), "shop/streamer", &node);
     let (send, receive) = mpsc::channel::<Bytes>(1);

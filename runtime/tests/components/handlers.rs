@@ -49,7 +49,7 @@ async fn a_component_that_takes_no_more_calls_has_not_begun() {
 }
 
 #[tokio::test]
-async fn a_timer_is_told_why_its_component_has_failed_and_that_it_has_not() {
+async fn a_timer_gets_the_success_or_the_cause_of_failure_of_its_component() {
     let (engine, node) = (engine(), Node::new());
     let timed = actor(&component(&engine, &wat::timed()), "t/timed", &node);
     let firing = |attempt| TimerFiring { timer: "night".into(), planned: 1_000, attempt };

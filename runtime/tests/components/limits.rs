@@ -62,7 +62,7 @@ async fn an_endless_loop_ends_with_its_deadline_and_others_go_on_meanwhile() {
 }
 
 #[tokio::test]
-async fn the_time_limit_holds_even_for_who_has_all_day() {
+async fn the_time_limit_applies_even_with_a_distant_deadline() {
     let (engine, node) = (engine(), Node::new());
     let limits = Limits { time: Duration::from_millis(50), ..Limits::default() };
     let bad = actor_with(&component(&engine, &wat::bad()), "t/bad", &node, limits).unwrap();

@@ -73,7 +73,7 @@ async fn calls_at_the_same_time_have_an_instance_each() {
 }
 
 #[tokio::test]
-async fn an_instance_that_nobody_needs_goes() {
+async fn an_idle_instance_is_dropped() {
     let engine = engine();
     let actor = counting(&engine, 100);
     // Twice, to check that instances that become idle later also expire.

@@ -28,7 +28,7 @@ fn logs(node: &Node) -> Vec<String> {
 /// Compiled as on a node, by a process whose response is prepared here, and loaded from the cache
 /// the next time.
 #[tokio::test]
-async fn a_component_for_wasi_0_3_is_compiled_for_its_engine_asks_outside_and_has_stores() {
+async fn a_component_for_wasi_0_3_compiles_for_its_engine_and_uses_outgoing_http_and_stores() {
     let directory = tempfile::tempdir().unwrap();
     let (code, bytes) = (directory.path().join("code"), guest_bytes("forwarder"));
     let mut answer = Vec::new();

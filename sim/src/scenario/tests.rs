@@ -28,7 +28,7 @@ fn a_scenario_is_read() {
 }
 
 #[test]
-fn what_a_component_reads_of_its_node_is_said_by_the_scenario_or_is_its_name() {
+fn a_node_value_comes_from_the_scenario_or_defaults_to_its_name() {
     let app = "app = \"shop\"\n[component.web]\nwasm = \"web.wasm\"\n[component.web.config]\n\
         host = { from_node = \"db-host\" }\nport = { from_node = \"db-port\" }\n";
     let read = |values: &str| {
@@ -72,7 +72,7 @@ fn a_request_with_a_time_is_made_once_and_before_the_load_ends() {
 }
 
 #[test]
-fn an_error_says_where_it_is_and_what_was_expected() {
+fn an_error_gives_its_position_and_the_expected_value() {
     for (more, place, part) in [
         ("colour = 1\n", "11:1", "unknown field `colour`"),
         ("[[fault]]\nat = \"soon\"\ncut = \"dc\"\n", "12:6", "expected a time such as"),
@@ -108,20 +108,20 @@ fn an_error_says_where_it_is_and_what_was_expected() {
 }
 
 #[test]
-fn a_mistake_in_a_manifest_is_one_of_the_manifest() {
+fn a_mistake_in_a_manifest_is_reported_against_the_manifest() {
     let bad = |_: &str| Ok(("apps/shop.toml".into(), "app = \"Shop!\"\n".into()));
     let error = scenario("s.toml", GOOD, &bad).unwrap_err();
     assert!(error.to_string().starts_with("apps/shop.toml:1:7:"), "{error}");
 }
 
 #[test]
-fn a_run_without_time_for_what_must_hold_is_refused() {
+fn a_run_too_short_for_its_invariants_is_refused() {
     let error = read(&GOOD.replace("10min", "30s")).unwrap_err();
     assert!(error.to_string().contains("expected a run longer than"), "{error}");
 }
 
 #[test]
-fn a_ring_is_one_whole_and_everybody_knows_few() {
+fn a_ring_is_connected_and_each_node_knows_few_peers() {
     let text = GOOD.replace("count = 3", "count = 300") + "[mesh]\nknown-peers = 10\n";
     let scenario = read(&text).unwrap();
     let known: Vec<&Vec<usize>> =

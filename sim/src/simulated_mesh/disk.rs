@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_keeps_what_was_done_and_never_a_later_write_without_an_earlier_one() {
+    fn a_crash_keeps_completed_writes_and_never_a_later_write_without_an_earlier_one() {
         for seed in 0..50 {
             let mut disk = Disk::default();
             let first = disk.write(keep(1)).unwrap();
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_nothing_new_and_lets_go_of_what_is_settled() {
+    fn a_full_disk_refuses_new_data_and_frees_settled_messages() {
         let (mut disk, group) = (Disk::default(), "shop/g".parse::<Group>().unwrap());
         let first = disk.write(keep(1)).unwrap();
         disk.done(first);

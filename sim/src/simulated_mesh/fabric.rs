@@ -271,7 +271,7 @@ mod tests {
     use crate::rng::Seeded;
 
     #[test]
-    fn a_cut_is_undone_and_a_direction_is_one() {
+    fn a_partition_is_directional_and_can_be_undone() {
         let mut fabric = Fabric::new(Quality::default());
         let cut = fabric.block(NodeSet::of([0, 1]), NodeSet::of([2]));
         assert!(!fabric.passes(1, 2) && fabric.passes(2, 1) && fabric.passes(0, 1));
@@ -280,14 +280,14 @@ mod tests {
     }
 
     #[test]
-    fn nodes_behind_a_translator_are_reached_from_inside_only() {
+    fn nodes_behind_a_nat_are_reached_only_from_inside() {
         let mut fabric = Fabric::new(Quality::default());
         fabric.hide(NodeSet::of([2, 3]));
         assert!(fabric.may_dial(2, 0) && fabric.may_dial(3, 2) && !fabric.may_dial(0, 2));
     }
 
     #[test]
-    fn messages_share_the_width_of_a_link() {
+    fn messages_share_the_bandwidth_of_a_link() {
         let mut fabric = Fabric::new(Quality::default());
         let quality = Quality {
             latency: Duration::from_millis(10),
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_shows_as_time() {
+    fn packet_loss_appears_as_latency() {
         let quality = Quality { loss_ppm: 500_000, ..Quality::default() };
         let mut fabric = Fabric::new(quality);
         let mut rng = Seeded::new(7);

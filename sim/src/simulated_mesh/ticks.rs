@@ -65,7 +65,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn looks_are_whole_intervals_apart_and_none_is_too_early(
+        fn ticks_are_whole_intervals_apart_and_never_early(
             first in 0u64..300_000, now in 0u64..10_000_000, due in 0u64..10_000_000,
         ) {
             let at = |micros| Time::since_start(Duration::from_micros(micros));

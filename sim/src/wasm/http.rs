@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_survives_the_way_and_what_is_cut_short_is_none() {
+    fn a_message_round_trips_and_a_truncated_one_is_refused() {
         let request = Request::builder().method("POST").uri("http://h.example/a?b=c");
         let request = request.header("x", "1").header("x", "2").body(b"body".to_vec()).unwrap();
         let bytes = pack_request(&request).unwrap();

@@ -74,7 +74,7 @@ fn formed(seed: u64, cells: usize, size: usize) -> SimulatedMesh {
 }
 
 #[test]
-fn two_and_twenty_cells_hear_of_each_other_and_share_what_is_declared() {
+fn two_and_twenty_cells_discover_each_other_and_share_declarations() {
     for (cells, size) in [(2, 3), (2, 20), (20, 4)] {
         let (mut mesh, all) = (formed(7, cells, size), cells * size);
         mesh.run_for(10 * SECOND);
@@ -116,7 +116,7 @@ fn every_bridge_dies_and_nobody_notices() {
 }
 
 #[test]
-fn a_cell_that_was_cut_off_and_changed_is_equal_again_soon_after() {
+fn a_partitioned_cell_with_changes_converges_soon_after_the_heal() {
     let mut mesh = formed(11, 5, 4);
     let (cell, rest) = (NodeSet::of(8..12), NodeSet::of((0..8).chain(12..20)));
     let blocks = [mesh.block(cell.clone(), rest.clone()), mesh.block(rest, cell)];

@@ -34,7 +34,7 @@ fn rumours_do_not_keep_nodes_from_comparing() {
 /// A simulated node wrote each message's records separately, while a real one batches them. With writes that
 /// take over a second, the queue overflowed and a change was refused.
 #[test]
-fn what_comes_while_a_slow_disk_writes_goes_with_the_next_write() {
+fn records_that_arrive_during_a_slow_write_go_with_the_next_write() {
     holds("slow-disk.toml", 25025, &[2]);
 }
 
@@ -46,7 +46,7 @@ fn a_node_with_its_clock_set_back_takes_changes_after_a_restart_too() {
 
 /// The node that can't start a version is down until the others have adopted it. They don't roll back.
 #[test]
-fn a_node_that_has_missed_an_update_does_not_take_it_back() {
+fn a_node_that_missed_an_update_does_not_roll_it_back() {
     holds("updates.toml", 20, &[4]);
 }
 
@@ -54,7 +54,7 @@ fn a_node_that_has_missed_an_update_does_not_take_it_back() {
 /// numbers and were ignored, so its peers believed that it ran nothing until its clock caught up. Found
 /// through a run of `clock-off` in which a component ran twice.
 #[test]
-fn a_node_that_starts_again_with_its_clock_set_back_is_believed_about_itself() {
+fn the_statements_of_a_node_restarted_with_its_clock_set_back_are_accepted() {
     let app = "app = \"shop\"\n[component.till]\nwasm = \"till.wasm\"\non = { role = \"till\" }\n";
     let text = "name = \"battery\"\nrun = \"1h\"\n[[nodes]]\ngroup = \"office\"\ncount = 2\n[[nodes]]\n\
                 group = \"till\"\nlabels = { role = \"till\" }\n[[app]]\nmanifest = \"app.toml\"\n";

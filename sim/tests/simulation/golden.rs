@@ -70,7 +70,7 @@ subjects = ["orders.>"]
 const HASH: &str = "sha256:e2cf0e322b47588378844d2a8c48ee17cc481fd2c89faeb20541945c71662e23";
 
 #[test]
-fn the_golden_run_is_what_it_was() {
+fn the_golden_run_is_unchanged() {
     let read = |_: &str| Ok(("app.toml".to_string(), APP.to_string()));
     let scenario = Scenario::parse("golden.toml", SCENARIO, &read).unwrap();
     let outcome = run(&scenario, &Options::default(), |_| {});

@@ -61,7 +61,7 @@ fn the_same_seed_is_the_same_run_where_not_everything_fits_into_a_message() {
 }
 
 #[test]
-fn everybody_hears_what_the_others_say_and_who_falls_silent() {
+fn every_node_receives_all_statements_and_detects_silent_nodes() {
     for gossip_by in [GossipBy::Chitchat, GossipBy::StandIn] {
         let mut mesh = mesh(1, 20, gossip_by);
         run(&mut mesh, 20);
@@ -79,7 +79,7 @@ fn everybody_hears_what_the_others_say_and_who_falls_silent() {
 /// to send everything it knew about the dead in each exchange with peers that omitted them. With five of nine
 /// nodes restarted, one node sent 105 kB/s. (`rolling-restart.toml --seed 100011 --swarm --keep 4,5,6`.)
 #[test]
-fn a_node_that_has_just_started_tells_of_the_dead_only_who_asks() {
+fn a_restarted_node_sends_dead_nodes_only_to_peers_that_list_them() {
     let mut mesh = mesh(1, 12, GossipBy::Chitchat);
     let sends = |mesh: &mut SimulatedMesh| {
         let before = mesh.bytes_of(11);
@@ -102,7 +102,7 @@ fn a_node_that_has_just_started_tells_of_the_dead_only_who_asks() {
 }
 
 #[test]
-fn a_scenario_says_by_what_nodes_gossip() {
+fn a_scenario_selects_the_gossip_implementation() {
     let by = |nodes: usize, key: &str| {
         let text = format!(
             "name = \"x\"\nrun = \"1h\"\n[mesh]\n{key}\n[[nodes]]\ngroup = \"n\"\ncount = {nodes}\n"

@@ -159,7 +159,7 @@ fn caught(mutant: Mutant, oracle: &str, seeds: impl Iterator<Item = u64>) -> Opt
 }
 
 #[test]
-fn nothing_is_found_where_nothing_is_broken_and_every_rule_was_put_to_the_test() {
+fn correct_code_has_no_violations_and_every_invariant_is_exercised() {
     let outcome = run(&rough(), &Options::default(), |_| {});
     let breaches: Vec<_> = outcome.verdicts.iter().flat_map(|v| &v.breaches).collect();
     assert!(breaches.is_empty(), "{breaches:#?}");
@@ -194,17 +194,17 @@ macro_rules! mutants {
 mutants! {
     records_that_are_never_compared_do_not_converge: NoReconciliation, "converge", 1;
     a_mesh_that_does_not_dial_again_does_not_converge: NoRedial, "converge", 1;
-    what_is_acknowledged_before_it_is_on_disk_is_lost: SkipSync, "records-kept", 1;
-    an_older_change_that_wins_was_written_by_nobody: OlderWins, "records-kept", 1;
-    a_node_that_forgets_tombstones_raises_the_dead: ForgetTombstones, "deletes-stay", 1;
-    a_message_that_is_taken_for_handled_is_lost: LoseMessages, "messages-kept", 1;
+    a_record_acknowledged_before_it_is_on_disk_is_lost: SkipSync, "records-kept", 1;
+    an_older_change_that_overrides_a_newer_one_is_detected: OlderWins, "records-kept", 1;
+    a_node_that_forgets_tombstones_resurrects_deleted_records: ForgetTombstones, "deletes-stay", 1;
+    a_message_wrongly_marked_as_handled_is_lost: LoseMessages, "messages-kept", 1;
     a_message_that_is_handled_again_is_seen: HandleAgain, "messages-once", 1;
-    a_call_that_is_made_again_against_its_link_is_seen: RepeatEverything, "calls-once", 1;
+    a_retry_that_the_link_forbids_is_detected: RepeatEverything, "calls-once", 1;
     a_call_without_a_deadline_does_not_end: NoDeadline, "deadlines", 1;
     a_side_that_waits_for_a_majority_is_seen: NeedMajority, "both-sides", 1;
-    what_is_never_stopped_runs_too_often: NeverStop, "placement", 1;
-    a_lost_ping_that_is_taken_for_death_is_seen: SilenceIsDeath, "no-false-death", 1;
-    a_chatterbox_is_seen: Chatter, "bounds", 1;
-    nodes_that_run_timers_by_themselves_are_seen: RunAlone, "timers-once", 1;
-    a_node_that_does_not_go_back_with_the_others_is_seen: NeverGoBack, "one-version", 1;
+    replicas_that_are_never_stopped_violate_placement: NeverStop, "placement", 1;
+    treating_a_lost_ping_as_a_dead_node_is_detected: SilenceIsDeath, "no-false-death", 1;
+    excessive_traffic_is_detected: Chatter, "bounds", 1;
+    uncoordinated_timer_runs_are_detected: RunAlone, "timers-once", 1;
+    a_node_that_does_not_roll_back_with_the_others_is_detected: NeverGoBack, "one-version", 1;
 }

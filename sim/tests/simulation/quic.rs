@@ -49,7 +49,7 @@ fn the_same_seed_is_the_same_run_though_the_keys_of_connections_are_others() {
 }
 
 #[test]
-fn a_cut_in_one_direction_ends_connections_on_both_sides_by_their_idle_time_out() {
+fn a_one_way_partition_ends_connections_on_both_sides_by_idle_timeout() {
     let mut mesh = mesh(1, 3, 0);
     pass(&mut mesh, 15);
     mesh.take_seen();
@@ -129,7 +129,7 @@ crash = "west/0"
 "#;
 
 #[test]
-fn what_becomes_of_a_scenario_is_the_same_with_both() {
+fn a_scenario_has_the_same_outcome_over_pipes_and_quic() {
     let app = include_str!("../../scenarios/apps/shop.toml");
     let read = |_: &str| Ok(("shop.toml".into(), app.to_owned()));
     let scenario = Scenario::parse("both.toml", SCENARIO, &read).unwrap();

@@ -222,7 +222,7 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 #[test]
-fn a_record_is_on_fifty_nodes_within_three_rounds_and_with_heavy_loss_mostly_within_eight() {
+fn a_record_reaches_fifty_nodes_in_three_rounds_and_mostly_in_eight_under_heavy_loss() {
     let (clean, lossy) = (times_to_fifty_nodes(0, 40), times_to_fifty_nodes(300_000, 40));
     let (half, most) = (20, 38);
     println!("on 50 nodes, 40 records: half {:?}, 95 % {:?}", clean[half], clean[most]);
@@ -232,7 +232,7 @@ fn a_record_is_on_fifty_nodes_within_three_rounds_and_with_heavy_loss_mostly_wit
 }
 
 #[test]
-fn both_sides_of_a_cut_take_changes_and_agree_soon_after_it() {
+fn both_sides_of_a_partition_accept_changes_and_converge_soon_after_it() {
     let mut mesh = mesh_without_gossip(11, 10, Quality::default());
     mesh.run_for(3 * SECOND);
     let before = put(&mut mesh, 0, "before");
@@ -274,7 +274,7 @@ fn a_node_whose_clock_is_years_ahead_spoils_nothing() {
 }
 
 #[test]
-fn an_idle_mesh_says_almost_nothing() {
+fn an_idle_mesh_sends_almost_nothing() {
     let mut mesh = mesh_without_gossip(8, 50, Quality::default());
     mesh.run_for(5 * SECOND);
     (0..50).for_each(|nth| _ = put(&mut mesh, nth, &format!("k{nth}")));

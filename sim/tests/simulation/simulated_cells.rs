@@ -57,7 +57,7 @@ fn gossip_stays_in_its_cell_and_records_do_not() {
 }
 
 #[test]
-fn bridges_die_a_cell_is_cut_off_and_all_is_equal_again() {
+fn the_mesh_converges_after_bridges_die_and_a_cell_is_partitioned() {
     let (mut mesh, _) = cells(2, 4, 5, APP);
     run_to(&mut mesh, 60);
     // All nodes in turn, with at most three of each cell's five at once.

@@ -44,7 +44,7 @@ fn holders(mesh: &SimulatedMesh, name: &str) -> Vec<usize> {
 }
 
 #[test]
-fn nodes_find_each_other_and_what_one_is_told_all_hold() {
+fn nodes_find_each_other_and_a_record_put_on_one_reaches_all() {
     let mut mesh = mesh(1, 12);
     assert!((0..12).all(|n| mesh.membership_view(n) == (12, 12)));
     assert!(set(&mut mesh, 5, "k"));
@@ -53,7 +53,7 @@ fn nodes_find_each_other_and_what_one_is_told_all_hold() {
 }
 
 #[test]
-fn a_cut_is_noticed_on_both_sides_and_forgotten_when_it_heals() {
+fn a_partition_is_detected_on_both_sides_and_forgotten_when_it_heals() {
     let mut mesh = mesh(2, 6);
     let sides = (NodeSet::of([0, 1]), NodeSet::of([2, 3, 4, 5]));
     let cuts = [mesh.block(sides.0.clone(), sides.1.clone()), mesh.block(sides.1, sides.0)];
@@ -71,7 +71,7 @@ fn a_cut_is_noticed_on_both_sides_and_forgotten_when_it_heals() {
 }
 
 #[test]
-fn a_one_way_cut_is_told_from_a_dead_node() {
+fn a_one_way_partition_is_distinguished_from_a_dead_node() {
     let mut mesh = mesh(3, 4);
     mesh.block(NodeSet::of([0]), NodeSet::of([1]));
     run(&mut mesh, 60);
@@ -84,7 +84,7 @@ fn a_one_way_cut_is_told_from_a_dead_node() {
 }
 
 #[test]
-fn what_a_node_has_acknowledged_it_holds_after_a_crash() {
+fn acknowledged_records_survive_a_crash() {
     let mut mesh = mesh(4, 3);
     (0..3).for_each(|n| mesh.set_disk_time(n, Duration::from_millis(300)));
     for round in 0..30 {
@@ -123,7 +123,7 @@ fn a_node_takes_changes_at_once_after_its_clock_was_set_back() {
 }
 
 #[test]
-fn a_node_whose_clock_was_set_back_goes_on_after_what_it_has_seen() {
+fn a_node_whose_clock_was_set_back_continues_after_the_latest_timestamp_seen() {
     let mut mesh = mesh(5, 3);
     assert!(set(&mut mesh, 0, "before"));
     run(&mut mesh, 2);

@@ -120,7 +120,7 @@ fn a_component_calls_another_one_through_the_mesh_and_its_answer_is_the_real_one
 }
 
 #[test]
-fn what_is_computed_takes_virtual_time_and_whoever_never_ends_is_given_up() {
+fn computation_takes_virtual_time_and_an_endless_call_is_aborted() {
     let mut mesh = mesh(&scenario(&["misbehave"], "", ""));
     let short = call(&mut mesh, "a/misbehave", "recurse", "10");
     let long = call(&mut mesh, "a/misbehave", "recurse", "2000");
@@ -152,7 +152,7 @@ fn a_component_sees_the_clocks_of_its_node_and_nothing_else() {
 }
 
 #[test]
-fn a_store_is_asked_where_it_is() {
+fn a_store_is_called_on_its_home_node() {
     let app = "[provider.book]\ncontract = \"wasi:keyvalue\"\non = { at = \"echo\" }\n\
                [[link]]\nfrom = \"ledger\"\ncontract = \"wasi:keyvalue\"\nto = \"book\"\n";
     let mut mesh = mesh(&scenario(&["ledger", "echo"], app, ""));
@@ -163,7 +163,7 @@ fn a_store_is_asked_where_it_is() {
 }
 
 #[test]
-fn a_message_that_a_component_publishes_is_handled_by_another_and_what_that_keeps_survives() {
+fn a_published_message_is_handled_by_another_component_whose_data_survives() {
     let app = "[provider.book]\ncontract = \"wasi:keyvalue\"\non = { at = \"ledger\" }\n\
                [provider.news]\ncontract = \"wattle:messaging\"\nsubjects = [\"notes.>\"]\n\
                [[link]]\nfrom = \"ledger\"\ncontract = \"wasi:keyvalue\"\nto = \"book\"\n\
@@ -260,7 +260,7 @@ fn the_same_seed_is_the_same_run_with_real_components_too() {
 }
 
 #[test]
-fn what_does_not_fit_is_told_before_anything_runs() {
+fn a_mismatch_is_reported_before_anything_runs() {
     let call = "[[call]]\nto = \"a/pricing\"\nevery = \"1s\"\n";
     let load = |more: &str| {
         let scenario = scenario(&["basket", "pricing"], SHOP, &format!("{call}{more}"));

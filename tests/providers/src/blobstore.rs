@@ -245,7 +245,7 @@ async fn copies(containers: &(impl BlobStore + ?Sized), name: &str) {
 }
 
 #[tokio::test]
-async fn files_answer_as_every_blob_store_does() {
+async fn files_pass_the_blob_store_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("shop/photos");
     conforms(&*containers(&FILES, &root, &Settings::new()), "`files`").await;

@@ -145,7 +145,7 @@ impl Store for ComponentStore {
 }
 
 #[tokio::test]
-async fn a_component_answers_as_every_store_does() {
+async fn a_component_passes_the_key_value_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let behind = Arc::new(Behind::new(folder.path()));
     for actor in actors("cache", &behind) {

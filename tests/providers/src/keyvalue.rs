@@ -272,7 +272,7 @@ pub(super) async fn comes_to(store: &dyn Store, operation: Op, expected: &KeyVal
 }
 
 #[tokio::test]
-async fn the_embedded_store_answers_as_every_store_does() {
+async fn the_embedded_store_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let tables = KeyValueTables::new(Database::open(&folder.path().join("db")).unwrap());
     let provider = "shop/carts".parse().unwrap();

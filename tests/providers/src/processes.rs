@@ -60,7 +60,7 @@ pub(crate) fn has_python() -> bool {
 }
 
 #[tokio::test]
-async fn processes_answer_as_all_databases_containers_and_models_do() {
+async fn processes_pass_the_sql_blob_store_and_inference_conformance_suites() {
     if !has_python() {
         return;
     }
@@ -115,7 +115,7 @@ async fn objects_go_in_parts(containers: &dyn Containers) {
 }
 
 #[tokio::test]
-async fn a_process_answers_as_every_store_does_and_keeps_its_files() {
+async fn a_process_passes_the_key_value_conformance_suite_and_keeps_its_files() {
     if !has_python() {
         return;
     }
@@ -145,7 +145,7 @@ async fn a_process_answers_as_every_store_does_and_keeps_its_files() {
 }
 
 #[tokio::test]
-async fn a_program_that_ends_at_once_is_told_of_with_how_it_did() {
+async fn a_program_that_exits_immediately_is_reported_with_its_exit_status() {
     let folder = folder();
     let logged = Arc::<Mutex<Vec<String>>>::default();
     let processes = Processes::new(Vec::new(), folder.path().join("processes"));

@@ -225,7 +225,7 @@ async fn transactions(databases: &dyn Databases, name: &str) {
 }
 
 #[tokio::test]
-async fn sqlite_answers_as_every_sql_database_does() {
+async fn sqlite_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let databases = databases(&SQLITE, folder.path(), &Settings::new());
     conforms(&*databases, "`sqlite`").await;

@@ -70,7 +70,7 @@ fn with_api(up: Up, at: SocketAddr) -> Up {
 }
 
 #[tokio::test]
-async fn a_viewer_looks_over_the_network_and_changes_nothing_anywhere() {
+async fn a_viewer_reads_over_the_network_and_changes_nothing_anywhere() {
     let site = Site::new().await;
     let echo = ManifestText::new(ECHO).write(&site.mesh, "echo.toml").await;
     let with = ["--operator-key".as_ref(), site.admin.as_os_str()];
@@ -123,7 +123,7 @@ async fn a_viewer_looks_over_the_network_and_changes_nothing_anywhere() {
 }
 
 #[tokio::test]
-async fn a_deployer_declares_with_its_own_signature_and_all_of_it_is_written_down() {
+async fn a_deployer_declares_with_its_own_signature_and_everything_is_audited() {
     let site = Site::new().await;
     let ann = site.operator("ann", &["--app", "echo"]).await;
     let token = ann.token(&site.node, &["--for", "10m"]).await;
@@ -176,7 +176,7 @@ async fn a_deployer_declares_with_its_own_signature_and_all_of_it_is_written_dow
 }
 
 #[tokio::test]
-async fn only_the_node_that_was_asked_for_is_believed() {
+async fn only_the_requested_node_is_trusted() {
     let site = Site::new().await;
     let viewer = site.operator("vera", &["--role", "viewer"]).await;
     let token = viewer.token(&site.node, &[]).await;
@@ -197,7 +197,7 @@ async fn only_the_node_that_was_asked_for_is_believed() {
 }
 
 #[tokio::test]
-async fn without_a_good_token_nobody_is_told_anything() {
+async fn nothing_is_revealed_without_a_valid_token() {
     let site = Site::new().await;
     let ann = site.operator("ann", &["--app", "echo"]).await;
     let key = ann.key();
@@ -262,7 +262,7 @@ async fn without_a_good_token_nobody_is_told_anything() {
 }
 
 #[tokio::test]
-async fn what_is_streamed_goes_on_as_long_as_the_right_to_it_and_ends_with_that() {
+async fn a_stream_lasts_exactly_as_long_as_its_authorisation() {
     let site = Site::new().await;
     let ann = site.operator("ann", &["--app", "echo"]).await;
     let token = site.token(&ann.key(), |_| {});
@@ -285,7 +285,7 @@ async fn what_is_streamed_goes_on_as_long_as_the_right_to_it_and_ends_with_that(
 }
 
 #[tokio::test]
-async fn in_a_mesh_without_an_admin_only_its_own_key_opens_the_door() {
+async fn a_mesh_without_an_admin_accepts_only_its_own_key() {
     let (mesh, at) = (TestMesh::new().await, ports::tcp());
     let node = with_api(mesh.node("a"), at).start().await;
     let ann = Operator::added(&mesh, (&node, mesh.key()), "ann", &["--app", "echo"]).await;
@@ -299,7 +299,7 @@ async fn in_a_mesh_without_an_admin_only_its_own_key_opens_the_door() {
 }
 
 #[tokio::test]
-async fn what_speaks_no_tls_or_says_nothing_gets_no_answer() {
+async fn a_plaintext_or_silent_client_gets_no_response() {
     let site = Site::new().await;
     let mut plain = TcpStream::connect(site.at).await.unwrap();
     let text = format!("GET /v1/nodes HTTP/1.1\r\nhost: {}\r\n\r\n", site.at);
@@ -320,7 +320,7 @@ async fn what_speaks_no_tls_or_says_nothing_gets_no_answer() {
 }
 
 #[tokio::test]
-async fn a_page_of_somebody_else_gets_nothing_out_of_a_browser() {
+async fn a_foreign_web_page_gets_nothing_through_a_browser() {
     let (mesh, at) = (TestMesh::new().await, ports::tcp());
     let node = with_api(mesh.node("a"), at).args(["--api-host", "node.example"]).start().await;
     let own = ["token".as_ref(), "--operator-key".as_ref(), mesh.key().as_os_str()];
@@ -367,7 +367,7 @@ async fn a_page_of_somebody_else_gets_nothing_out_of_a_browser() {
 }
 
 #[tokio::test]
-async fn a_head_that_does_not_end_is_not_read_to_its_end() {
+async fn an_endless_request_head_is_not_read_to_its_end() {
     let site = Site::new().await;
     let mut stream = tls(site.at).await;
     let head = format!("GET /v1/nodes HTTP/1.1\r\nhost: {}\r\n", site.at);
@@ -388,7 +388,7 @@ async fn a_head_that_does_not_end_is_not_read_to_its_end() {
 }
 
 #[tokio::test]
-async fn a_call_over_the_network_to_another_node_is_signed_by_the_person_to_the_end() {
+async fn a_remote_call_to_another_node_is_signed_end_to_end_by_the_operator() {
     let (mesh, at) = (TestMesh::new().await, ports::tcp());
     let [a, b] = Up::start_all([with_api(mesh.node("a"), at), mesh.node("b")]).await;
     meet(&[&a, &b], PATIENCE).await;

@@ -7,7 +7,7 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, Up};
 
 #[tokio::test]
-async fn what_is_declared_is_listed_on_every_node_until_it_is_taken_back() {
+async fn a_declared_app_is_listed_on_every_node_until_it_is_removed() {
     let mesh = TestMesh::new().await;
     let [a, b] = Up::start_all([mesh.node("a"), mesh.node("b")]).await;
     meet(&[&a, &b], PATIENCE).await;
@@ -71,7 +71,7 @@ async fn what_is_declared_is_listed_on_every_node_until_it_is_taken_back() {
 }
 
 #[tokio::test]
-async fn a_node_knows_at_once_what_it_was_told() {
+async fn a_node_reads_its_own_writes_immediately() {
     let mesh = TestMesh::new().await;
     let [a, b] = Up::start_all([mesh.node("a"), mesh.node("b")]).await;
     meet(&[&a, &b], PATIENCE).await;
@@ -89,7 +89,7 @@ async fn a_node_knows_at_once_what_it_was_told() {
 }
 
 #[tokio::test]
-async fn apply_returns_when_what_was_declared_runs_and_not_what_ran_before() {
+async fn apply_returns_when_the_new_version_runs_and_not_the_previous_one() {
     let mesh = TestMesh::new().await;
     let [a, b] = Up::start_all([mesh.node("a").http(), mesh.node("b")]).await;
     meet(&[&a, &b], PATIENCE).await;
@@ -110,7 +110,7 @@ async fn apply_returns_when_what_was_declared_runs_and_not_what_ran_before() {
 }
 
 #[tokio::test]
-async fn a_component_whose_import_leads_nowhere_is_refused_with_what_there_is() {
+async fn an_unlinked_import_is_refused_with_the_available_targets() {
     let mesh = TestMesh::new().await;
     let a = mesh.node("a").start().await;
     let link = "[[link]]\nfrom = \"basket\"\ncontract = \"example:shop/pricing\"\nto = \"pricing\"";
@@ -166,7 +166,7 @@ async fn a_component_whose_import_leads_nowhere_is_refused_with_what_there_is() 
 }
 
 #[tokio::test]
-async fn an_app_that_was_taken_back_finds_its_data_again() {
+async fn a_removed_app_finds_its_data_when_it_is_applied_again() {
     let mesh = TestMesh::new().await;
     let a = mesh.node("a").http().start().await;
     let manifest = |name: &str| {
@@ -190,7 +190,7 @@ async fn an_app_that_was_taken_back_finds_its_data_again() {
 }
 
 #[tokio::test]
-async fn an_app_is_planned_and_goes_back_to_an_earlier_version_also_on_a_node_that_joined_later() {
+async fn an_app_is_planned_and_reverted_also_on_a_node_that_joined_later() {
     let mesh = TestMesh::new().await;
     let a = mesh.node("a").args(["--name", "a"]).http().start().await;
     let manifest = async |bucket: &str| {

@@ -37,7 +37,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test]
-async fn what_is_let_in_declared_run_and_refused_is_written_down_and_a_change_of_it_shows() {
+async fn admissions_declarations_runs_and_refusals_are_audited_and_tampering_is_detected() {
     let (mesh, theirs) = (TestMesh::new().await, TestMesh::new().await);
     let address = ports::udp();
     let mut node = mesh.node("a").listen(address).start().await;
@@ -92,7 +92,7 @@ async fn entries_of_damaged(node: &TestNode) -> String {
 }
 
 #[tokio::test]
-async fn a_log_that_was_cut_short_with_its_signature_is_noticed_by_the_others() {
+async fn peers_detect_a_log_that_was_truncated_together_with_its_signature() {
     let mesh = TestMesh::new().await;
     let [mut a, b] = Up::start_all([mesh.node("a"), mesh.node("b")]).await;
     meet(&[&a, &b], PATIENCE).await;

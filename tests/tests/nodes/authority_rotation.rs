@@ -49,7 +49,7 @@ async fn is_back(by: &TestNode, node: &TestNode) {
 }
 
 #[tokio::test]
-async fn a_mesh_goes_on_under_another_key_and_the_old_one_opens_nothing_any_more() {
+async fn a_mesh_continues_under_a_new_key_and_the_old_key_is_refused() {
     let mesh = TestMesh::new().await;
     let invite = mesh.invite(["--uses", "2"]).await;
     let b = mesh.node("b").invited(&invite.token);
@@ -101,8 +101,7 @@ async fn a_mesh_goes_on_under_another_key_and_the_old_one_opens_nothing_any_more
 
 /// Renewers keep renewing certificates, and the old key's invitations work during the grace period.
 #[tokio::test]
-async fn within_the_time_that_is_given_the_old_key_s_invitations_count_and_certificates_are_renewed()
- {
+async fn during_the_grace_period_old_invitations_work_and_certificates_are_renewed() {
     const CERTIFICATE_LIFETIME: &str = "24s";
     let mesh = TestMesh::new().await;
     let invite = mesh.invite(["--papers", CERTIFICATE_LIFETIME, "--uses", "2"]).await;

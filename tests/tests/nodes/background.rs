@@ -81,7 +81,7 @@ fn token(said: &str) -> &str {
 }
 
 #[tokio::test]
-async fn two_commands_make_a_mesh_of_two_machines_that_outlasts_restarts_and_is_its_owners_alone() {
+async fn two_commands_create_a_private_mesh_of_two_machines_that_survives_restarts() {
     let folder: TempDir = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
     let [a, b] = ["a", "b"].map(|name| Machine::new(folder.path(), name));
     let said = a.up(&["--name", "kitchen", "--label", "role=till"]).await.ok();
@@ -137,7 +137,7 @@ async fn two_commands_make_a_mesh_of_two_machines_that_outlasts_restarts_and_is_
 }
 
 #[tokio::test]
-async fn a_linked_settings_file_stays_a_link_and_an_edit_is_said_to_need_a_restart() {
+async fn a_linked_settings_file_stays_a_link_and_an_edit_is_reported_to_need_a_restart() {
     let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
     let machine = Machine::new(folder.path(), "a");
     let (link, file) = (machine.data().join("wattle.toml"), machine.home.join("site.toml"));
@@ -161,7 +161,7 @@ async fn a_linked_settings_file_stays_a_link_and_an_edit_is_said_to_need_a_resta
 }
 
 #[tokio::test]
-async fn a_node_that_can_not_start_in_the_background_says_why_and_remembers_nothing_of_it() {
+async fn a_failed_background_start_reports_the_cause_and_saves_nothing() {
     let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
     let machine = Machine::new(folder.path(), "a");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -172,7 +172,7 @@ async fn a_node_that_can_not_start_in_the_background_says_why_and_remembers_noth
 }
 
 #[tokio::test]
-async fn who_is_not_let_in_is_told_why_and_can_come_by_another_invitation() {
+async fn a_refused_node_gets_the_reason_and_can_join_with_another_invitation() {
     let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
     let [a, b, c] = ["a", "b", "c"].map(|name| Machine::new(folder.path(), name));
     let made = a.up(&[]).await.ok();

@@ -29,7 +29,7 @@ async fn handles(node: &TestNode, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_goes_on_from_a_backup_that_was_made_while_it_worked() {
+async fn a_node_is_restored_from_a_backup_taken_while_it_was_running() {
     let mesh = TestMesh::new().await;
     let [mut a, b] = Up::start_all([mesh.node("a").http(), mesh.node("b")]).await;
     meet(&[&a, &b], PATIENCE).await;
@@ -120,7 +120,7 @@ async fn a_backup_that_fills_its_disk_leaves_the_previous_one_and_the_space() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_heard_after_each_restore_of_one_backup_whatever_the_clock_said() {
+async fn peers_accept_a_node_after_each_restore_of_one_backup_whatever_its_clock() {
     if !Clock::is_available("restores with a wrong clock") {
         return;
     }

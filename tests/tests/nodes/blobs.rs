@@ -77,7 +77,7 @@ fn peak_kib(node: &TestNode) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_object_goes_to_another_node_and_back_and_nobody_holds_it() {
+async fn a_long_object_streams_to_another_node_and_back_without_being_buffered() {
     let mesh = TestMesh::new().await;
     let nodes = [mesh.node("compute").http(), mesh.node("store")];
     let [compute, mut store] = Up::start_all(nodes).await;

@@ -8,7 +8,7 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, Up};
 
 #[tokio::test]
-async fn a_running_mesh_is_written_down_and_what_was_written_runs() {
+async fn a_running_mesh_is_captured_as_a_scenario_that_runs() {
     let mesh = TestMesh::new().await;
     let nodes = [
         mesh.node("a").label("site", "shop").http(),
@@ -85,7 +85,7 @@ async fn a_running_mesh_is_written_down_and_what_was_written_runs() {
 }
 
 #[tokio::test]
-async fn without_a_node_there_is_nothing_to_write_down() {
+async fn capturing_fails_without_a_node() {
     let mesh = TestMesh::new().await;
     let nowhere = mesh.folder().join("nowhere");
     let args = ["sim", "from-mesh", "--data", nowhere.to_str().unwrap()];

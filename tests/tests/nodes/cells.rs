@@ -118,9 +118,8 @@ fn written(links: Vec<Link>) -> Vec<Link> {
 }
 
 #[tokio::test]
-async fn two_cells_share_what_is_declared_and_call_each_other_over_a_link_that_is_idle_otherwise() {
-    let test =
-        "two_cells_share_what_is_declared_and_call_each_other_over_a_link_that_is_idle_otherwise";
+async fn two_cells_share_declarations_and_call_each_other_over_an_otherwise_idle_link() {
+    let test = "two_cells_share_declarations_and_call_each_other_over_an_otherwise_idle_link";
     if !networks(test) {
         return;
     }

@@ -98,7 +98,7 @@ async fn timers_run_and_an_admin_changes_apps_once_a_clock_that_was_ahead_is_rig
 }
 
 #[tokio::test]
-async fn a_wrong_clock_is_named_and_other_cells_learn_what_was_written_by_it() {
+async fn a_wrong_clock_is_reported_and_its_records_reach_other_cells() {
     if !Clock::is_available("a cell whose clock was ahead") {
         return;
     }
@@ -167,7 +167,7 @@ async fn a_node_that_boots_in_1970_serves_its_apps_names_its_clock_and_is_renewe
 }
 
 #[tokio::test]
-async fn a_cut_off_site_stays_together_with_expired_certificates_until_it_is_renewed() {
+async fn a_partitioned_site_stays_connected_with_expired_certificates_until_renewal() {
     if !Clock::is_available("a site with expired certificates") {
         return;
     }

@@ -35,7 +35,7 @@ fn text(bytes: &[u8]) -> &str {
 }
 
 #[tokio::test]
-async fn a_command_is_run_from_every_node_with_all_that_it_is_given() {
+async fn a_command_runs_from_every_node_with_all_of_its_input() {
     let mesh = TestMesh::new().await;
     let tools = mesh.node("tools").label("role", "tools");
     let [tools, other] = Up::start_all([tools, mesh.node("other")]).await;
@@ -83,7 +83,7 @@ async fn a_command_is_run_from_every_node_with_all_that_it_is_given() {
 }
 
 #[tokio::test]
-async fn what_is_no_command_says_so() {
+async fn a_component_that_is_not_a_command_is_reported() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let app = "app = \"shop\"\n\n[component.pricing]\nwasm = \"pricing.wasm\"\n";

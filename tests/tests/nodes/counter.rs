@@ -80,7 +80,7 @@ fn assert_counted(mut numbers: Vec<u64>, to: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_requests_count_to_a_hundred_and_a_killed_store_goes_on_where_it_was() {
+async fn a_hundred_requests_count_to_a_hundred_and_a_killed_store_resumes() {
     let mut site = Site::new().await;
     site.apply("counter", "rust.example").await;
     let http = site.edge.http().await;
@@ -144,7 +144,7 @@ async fn a_mesh_that_was_killed_as_a_whole_comes_back_with_its_apps_and_what_the
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_is_told_in_time_and_after_it_the_count_goes_on() {
+async fn a_partition_is_reported_in_time_and_counting_resumes_after_it() {
     let site = Site::new().await;
     site.apply("counter", "rust.example").await;
     let http = site.edge.http().await;

@@ -45,8 +45,8 @@ async fn goes_through(node: &TestNode, other: &TestNode, via: Option<&TestNode>)
 }
 
 #[tokio::test]
-async fn calls_go_around_a_cut_between_two_of_three_and_straight_again_after() {
-    let test = "calls_go_around_a_cut_between_two_of_three_and_straight_again_after";
+async fn calls_detour_around_a_partition_of_two_of_three_nodes_and_go_direct_after_it() {
+    let test = "calls_detour_around_a_partition_of_two_of_three_nodes_and_go_direct_after_it";
     if !networks(test) {
         return;
     }
@@ -104,8 +104,8 @@ async fn calls_go_around_a_cut_between_two_of_three_and_straight_again_after() {
 }
 
 #[tokio::test]
-async fn a_one_way_cut_is_told_for_what_it_is_and_gone_around() {
-    let test = "a_one_way_cut_is_told_for_what_it_is_and_gone_around";
+async fn a_one_way_partition_is_reported_as_such_and_routed_around() {
+    let test = "a_one_way_partition_is_reported_as_such_and_routed_around";
     if !networks(test) {
         return;
     }
@@ -278,7 +278,7 @@ async fn caller_and_two_desks(mesh: &TestMesh, network: &Wires) -> ([Wire; 3], [
 }
 
 #[tokio::test]
-async fn what_a_link_marks_idempotent_is_asked_elsewhere_when_no_answer_comes() {
+async fn an_idempotent_call_is_retried_elsewhere_when_no_response_comes() {
     let (mesh, network) = (TestMesh::new().await, Wires::default());
     let (wires, [a, b, c]) = caller_and_two_desks(&mesh, &network).await;
     let shop = |text: ManifestText| {

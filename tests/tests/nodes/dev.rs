@@ -69,7 +69,7 @@ async fn the_node_of_a_dev_that_was_killed_ends_too() {
 }
 
 #[tokio::test]
-async fn deploying_says_what_it_changes_and_where_the_app_answers() {
+async fn deploy_reports_its_changes_and_the_url_of_the_app() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").http().label("role", "compute").start().await;
     let project = TestProject::new("first");
@@ -101,7 +101,7 @@ async fn deploying_says_what_it_changes_and_where_the_app_answers() {
 }
 
 #[tokio::test]
-async fn outside_of_a_project_both_say_so_in_one_line() {
+async fn dev_and_deploy_outside_a_project_fail_with_one_line() {
     let folder = tempfile::tempdir().unwrap();
     for verb in ["dev", "deploy"] {
         let args = [OsStr::new(verb), folder.path().as_os_str()];

@@ -19,8 +19,8 @@ async fn shown(node: &TestNode) -> BTreeMap<String, String> {
 }
 
 #[tokio::test]
-async fn a_declaration_that_does_not_fit_is_refused_and_none_that_was_acknowledged_is_lost() {
-    let test = "a_declaration_that_does_not_fit_is_refused_and_none_that_was_acknowledged_is_lost";
+async fn a_declaration_that_does_not_fit_is_refused_and_no_acknowledged_one_is_lost() {
+    let test = "a_declaration_that_does_not_fit_is_refused_and_no_acknowledged_one_is_lost";
     if !mounts(test) {
         return;
     }
@@ -81,8 +81,8 @@ async fn a_declaration_that_does_not_fit_is_refused_and_none_that_was_acknowledg
 
 /// Stores leave a reserve of a twentieth of a small disk: 1.6 MiB of this one.
 #[tokio::test]
-async fn what_components_store_leaves_room_for_what_a_node_must_write() {
-    let test = "what_components_store_leaves_room_for_what_a_node_must_write";
+async fn component_data_leaves_room_for_the_writes_of_the_node() {
+    let test = "component_data_leaves_room_for_the_writes_of_the_node";
     if !mounts(test) {
         return;
     }

@@ -25,7 +25,7 @@ async fn site(flags: [&str; 2], runs_there: bool) -> (TestMesh, [TestNode; 2]) {
 }
 
 #[tokio::test]
-async fn what_moves_goes_on_beyond_the_time_of_a_request_and_what_stands_still_does_not() {
+async fn an_active_stream_outlasts_the_request_timeout_and_a_stalled_one_does_not() {
     for runs_there in [false, true] {
         let (_mesh, [edge, _other]) = site(["--http-timeout", "3"], runs_there).await;
         let mut connection = HttpConnection::open(edge.http().await).await;
@@ -45,7 +45,7 @@ async fn what_moves_goes_on_beyond_the_time_of_a_request_and_what_stands_still_d
 }
 
 #[tokio::test]
-async fn nobody_works_for_a_client_that_has_gone() {
+async fn a_client_disconnect_cancels_its_request() {
     for runs_there in [false, true] {
         let (_mesh, [edge, other]) = site(["--http-timeout", "3600"], runs_there).await;
         let node = if runs_there { &other } else { &edge };
@@ -63,7 +63,7 @@ async fn nobody_works_for_a_client_that_has_gone() {
 }
 
 #[tokio::test]
-async fn who_only_has_no_more_to_say_is_answered() {
+async fn a_half_closed_client_gets_its_response() {
     let (_mesh, [edge, _other]) = site(["--http-timeout", "30"], false).await;
     let mut client = TcpStream::connect(edge.http().await).await.unwrap();
     let request = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 5\r\n\r\nhello";

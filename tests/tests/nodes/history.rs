@@ -36,8 +36,8 @@ async fn history(node: &TestNode, key: &str) -> History {
 }
 
 #[tokio::test]
-async fn of_two_changes_on_both_sides_of_a_cut_the_one_that_lost_is_in_the_history_of_both() {
-    let test = "of_two_changes_on_both_sides_of_a_cut_the_one_that_lost_is_in_the_history_of_both";
+async fn the_losing_change_of_a_partition_is_in_the_history_on_both_sides() {
+    let test = "the_losing_change_of_a_partition_is_in_the_history_on_both_sides";
     if !networks(test) {
         return;
     }

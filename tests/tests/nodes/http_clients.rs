@@ -121,8 +121,8 @@ const CURL: &[(&[&str], &[&str])] = &[
 ];
 
 #[tokio::test]
-async fn curl_is_understood_whatever_it_is_told() {
-    if !requirement::programs("curl_is_understood_whatever_it_is_told", &["curl"]) {
+async fn curl_works_with_any_options() {
+    if !requirement::programs("curl_works_with_any_options", &["curl"]) {
         return;
     }
     let site = Site::new().await;
@@ -146,8 +146,8 @@ async fn curl_is_understood_whatever_it_is_told() {
 }
 
 #[tokio::test]
-async fn heads_are_taken_up_to_a_length_that_nobody_needs() {
-    if !requirement::programs("heads_are_taken_up_to_a_length_that_nobody_needs", &["curl"]) {
+async fn request_heads_are_accepted_up_to_a_generous_limit() {
+    if !requirement::programs("request_heads_are_accepted_up_to_a_generous_limit", &["curl"]) {
         return;
     }
     let site = Site::new().await;
@@ -188,8 +188,9 @@ async fn requests_written_by_hand_are_answered() {
 }
 
 #[tokio::test]
-async fn many_requests_at_once_all_succeed_by_each_http() {
-    if !requirement::programs("many_requests_at_once_all_succeed_by_each_http", &["h2load"]) {
+async fn many_concurrent_requests_succeed_in_each_http_version() {
+    if !requirement::programs("many_concurrent_requests_succeed_in_each_http_version", &["h2load"])
+    {
         return;
     }
     let site = Site::new().await;

@@ -72,7 +72,7 @@ async fn a_new_certificate_is_served_without_a_restart() {
 }
 
 #[tokio::test]
-async fn nobody_works_for_a_client_that_has_gone_and_one_that_is_there_is_served_to_the_end() {
+async fn a_disconnect_cancels_the_request_and_a_connected_client_is_served_to_the_end() {
     let mesh = TestMesh::new().await;
     let certificate = Certificate::write(&mesh.folder().join("tls"), "shop.example");
     let (mut node, https) = gateway(&mesh, &certificate).await;

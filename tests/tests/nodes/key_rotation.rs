@@ -52,7 +52,7 @@ async fn has_written(node: &TestNode, last: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_its_counts_and_the_messages_under_way_go_on_under_the_next_key() {
+async fn a_store_its_counts_and_pending_messages_continue_under_the_next_key() {
     let mesh = TestMesh::new().await;
     let invite = mesh.invite(["--uses", "1"]).await;
     let nodes = [mesh.node("north"), mesh.node("south").invited(&invite.token)];
@@ -112,7 +112,7 @@ async fn a_store_its_counts_and_the_messages_under_way_go_on_under_the_next_key(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_old_key_is_refused_and_revoked_takes_nothing_with_it() {
+async fn the_old_key_is_refused_and_revoking_it_does_not_affect_the_new_one() {
     let mesh = TestMesh::new().await;
     let nodes = ["a", "b"].map(|name| mesh.node(name));
     let [a, mut b] = Up::start_all(nodes).await;
@@ -145,7 +145,7 @@ async fn the_old_key_is_refused_and_revoked_takes_nothing_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_revokes_a_node_revokes_the_keys_that_it_had_before() {
+async fn revoking_a_node_revokes_its_earlier_keys() {
     let mesh = TestMesh::new().await;
     let [a, mut b] = Up::start_all(["a", "b"].map(|name| mesh.node(name))).await;
     meet(&[&a, &b], PATIENCE).await;

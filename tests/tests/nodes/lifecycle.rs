@@ -40,7 +40,7 @@ async fn up(mesh: &TestMesh, data: &Path, more: &[&str]) -> Answer {
 }
 
 #[tokio::test]
-async fn a_node_makes_its_identity_once_and_keeps_it_to_itself() {
+async fn a_node_generates_its_identity_once_and_keeps_it_private() {
     let mesh = TestMesh::new().await;
     let data = mesh.folder().join("a");
     let made = id(&data).await;
@@ -58,7 +58,7 @@ async fn a_node_makes_its_identity_once_and_keeps_it_to_itself() {
 }
 
 #[tokio::test]
-async fn without_a_certificate_a_node_says_how_to_come_by_one() {
+async fn a_node_without_a_certificate_explains_how_to_get_one() {
     let mesh = TestMesh::new().await;
     let data = mesh.folder().join("a");
     let said = failing_up(["--data".as_ref(), data.as_os_str()]).await.refused();
@@ -146,7 +146,7 @@ async fn a_request_that_does_not_end_is_cut_off_after_the_drain() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_interrupted_stops_as_one_that_is_asked_to() {
+async fn an_interrupted_node_stops_gracefully() {
     let mesh = TestMesh::new().await;
     let mut node = mesh.node("a").start().await;
     node.process().interrupt();
@@ -155,7 +155,7 @@ async fn a_node_that_is_interrupted_stops_as_one_that_is_asked_to() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_told_in_one_line() {
+async fn a_port_in_use_is_reported_in_one_line() {
     let mesh = TestMesh::new().await;
     let data = mesh.folder().join("a");
     let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -172,7 +172,7 @@ async fn a_port_in_use_is_told_in_one_line() {
 }
 
 #[tokio::test]
-async fn an_unreadable_key_is_told_in_one_line() {
+async fn an_unreadable_key_is_reported_in_one_line() {
     let mesh = TestMesh::new().await;
     let data = mesh.folder().join("a");
     id(&data).await;
@@ -210,7 +210,7 @@ async fn two_nodes_do_not_share_a_data_folder() {
 }
 
 #[tokio::test]
-async fn a_verb_without_a_node_says_that_none_answers() {
+async fn a_command_without_a_node_reports_that_none_responds() {
     let mesh = TestMesh::new().await;
     let data = mesh.folder().join("a");
     for verb in [["nodes"].as_slice(), &["apps"], &["link", "ls"], &["metrics"], &["logs"]] {
@@ -221,8 +221,8 @@ async fn a_verb_without_a_node_says_that_none_answers() {
 }
 
 #[tokio::test]
-async fn a_disk_that_can_not_be_written_to_is_told_in_one_line() {
-    let test = "a_disk_that_can_not_be_written_to_is_told_in_one_line";
+async fn an_unwritable_disk_is_reported_in_one_line() {
+    let test = "an_unwritable_disk_is_reported_in_one_line";
     if !mounts(test) {
         return;
     }
@@ -235,8 +235,8 @@ async fn a_disk_that_can_not_be_written_to_is_told_in_one_line() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_told_in_one_line_and_a_start_after_it_finds_nothing_half_done() {
-    let test = "a_full_disk_is_told_in_one_line_and_a_start_after_it_finds_nothing_half_done";
+async fn a_full_disk_is_reported_in_one_line_and_the_next_start_finds_no_partial_state() {
+    let test = "a_full_disk_is_reported_in_one_line_and_the_next_start_finds_no_partial_state";
     if !mounts(test) {
         return;
     }

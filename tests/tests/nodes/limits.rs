@@ -80,7 +80,7 @@ async fn more_calls_than_a_component_may_have_are_refused_as_overloaded() {
 }
 
 #[tokio::test]
-async fn memory_and_stack_end_where_they_are_to_end() {
+async fn memory_and_stack_limits_are_enforced() {
     let (_mesh, [near, far]) = site().await;
     let process = far.process().id();
     for asked in [&near, &far] {

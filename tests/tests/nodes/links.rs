@@ -53,8 +53,8 @@ fn written(links: &[Link]) -> Vec<Link> {
 }
 
 #[tokio::test]
-async fn links_that_were_put_on_both_sides_of_a_cut_are_on_all_nodes_after_it() {
-    let test = "links_that_were_put_on_both_sides_of_a_cut_are_on_all_nodes_after_it";
+async fn links_put_on_both_sides_of_a_partition_reach_all_nodes_after_it() {
+    let test = "links_put_on_both_sides_of_a_partition_reach_all_nodes_after_it";
     if !networks(test) {
         return;
     }
@@ -142,7 +142,7 @@ async fn links_that_were_put_on_both_sides_of_a_cut_are_on_all_nodes_after_it() 
 }
 
 #[tokio::test]
-async fn the_next_call_goes_along_the_new_link_and_the_apps_own_comes_back() {
+async fn the_next_call_follows_a_link_override_and_removing_it_restores_the_original() {
     let mesh = TestMesh::new().await;
     let [a, b] = Up::start_all([mesh.node("a"), mesh.node("b")]).await;
     meet(&[&a, &b], PATIENCE).await;
@@ -211,7 +211,7 @@ async fn several_links_share_the_calls_of_an_import_and_a_spare_waits() {
 }
 
 #[tokio::test]
-async fn a_link_says_which_nodes_it_wants_called() {
+async fn a_link_selects_the_nodes_to_call() {
     let mesh = TestMesh::new().await;
     let [a, mut b] = Up::start_all([mesh.node("a"), mesh.node("b")]).await;
     meet(&[&a, &b], PATIENCE).await;
@@ -261,7 +261,7 @@ async fn a_link_says_which_nodes_it_wants_called() {
 }
 
 #[tokio::test]
-async fn of_several_stores_the_name_of_the_bucket_says_which() {
+async fn the_bucket_name_selects_one_of_several_stores() {
     let mesh = TestMesh::new().await;
     let a = mesh.node("a").http().start().await;
     a.apply(&counter("a", "a").write(&mesh, "counter.toml").await).await.ok();
@@ -360,7 +360,7 @@ async fn configuration_changes_while_a_component_runs_and_no_call_is_lost() {
 }
 
 #[tokio::test]
-async fn what_can_not_be_linked_or_configured_is_refused_with_what_there_is() {
+async fn an_invalid_link_or_config_is_refused_with_the_available_choices() {
     let mesh = TestMesh::new().await;
     let a = mesh.node("a").start().await;
     a.apply(&shop("a", "a", "a").write(&mesh, "shop.toml").await).await.ok();

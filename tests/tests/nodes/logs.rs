@@ -111,7 +111,7 @@ async fn the_lines_of_all_nodes_are_shown_in_order() {
 }
 
 #[tokio::test]
-async fn a_follower_of_an_app_sees_each_line_once_also_of_a_node_that_was_away() {
+async fn a_follower_of_an_app_sees_each_line_once_even_from_a_node_that_was_unreachable() {
     let (_mesh, [near, mut far]) = site().await;
     visit(&[&near, &far], &["one", "two"]).await;
     let mut follower = Follower::start(&near, &["logs", "counter", "-f", "--json"]);

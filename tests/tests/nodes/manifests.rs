@@ -19,7 +19,7 @@ async fn said_of(node: &TestNode, manifest: &Path) -> String {
 }
 
 #[tokio::test]
-async fn an_error_in_a_manifest_is_told_with_its_place_and_nothing_is_applied() {
+async fn a_manifest_error_is_reported_with_its_position_and_nothing_is_applied() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let cases = [
@@ -56,7 +56,7 @@ async fn an_error_in_a_manifest_is_told_with_its_place_and_nothing_is_applied() 
 }
 
 #[tokio::test]
-async fn what_a_manifest_names_must_be_a_component() {
+async fn a_file_named_in_a_manifest_must_be_a_component() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let text = "app = \"x\"\n\n[component.x]\nwasm = \"x.wasm\"\n";
@@ -98,7 +98,7 @@ async fn what_a_manifest_names_must_be_a_component() {
 }
 
 #[tokio::test]
-async fn an_error_in_a_scenario_is_told_once() {
+async fn a_scenario_error_is_reported_once() {
     let mesh = TestMesh::new().await;
     let text = "name = \"short\"\nrun = \"1s\"\n[[nodes]]\ngroup = \"shop\"\ncount = 3\n";
     let scenario = mesh.write("short.toml", text);

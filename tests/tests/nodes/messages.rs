@@ -119,7 +119,7 @@ async fn publish_lines(node: &mut TestNode, first: u32, last: u32, stop: u32) ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_messages_of_a_cut_and_a_killed_publisher_arrive_once_and_in_order() {
+async fn a_thousand_messages_of_a_partitioned_and_killed_publisher_arrive_once_and_in_order() {
     let mut site = Site::new(&[]).await;
     site.network.cut_off(&site.south_wire);
 
@@ -160,7 +160,7 @@ async fn a_thousand_messages_of_a_cut_and_a_killed_publisher_arrive_once_and_in_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_subscriber_gets_what_it_missed_and_knows_what_it_had() {
+async fn a_killed_subscriber_gets_the_missed_messages_and_remembers_the_handled_ones() {
     let mut site = Site::new(&[]).await;
     let texts: Vec<String> = (1..=300).map(|line| format!("line {line}")).collect();
     let acknowledged = publish_lines(&mut site.north, 1, 150, u32::MAX).await;
@@ -193,7 +193,7 @@ async fn a_killed_subscriber_gets_what_it_missed_and_knows_what_it_had() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_ends_what_it_handles_and_begins_nothing_more() {
+async fn a_stopping_node_finishes_its_current_messages_and_starts_no_more() {
     let mut site = Site::new(&[]).await;
     let rest: Vec<String> = (2..=20).map(|line| format!("line {line}")).collect();
     // Nothing arrives before all is published, or the first would have ended by then.
@@ -296,7 +296,7 @@ async fn a_value_may_be_as_large_in_a_store_on_another_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_is_refused_comes_again_and_is_parked_in_the_end() {
+async fn a_refused_message_is_redelivered_and_finally_parked() {
     let site = Site::new(&["--outbox-tries", "4"]).await;
     for text in ["refuse-twice first", "second", "refuse always", "third"] {
         site.publish(text).await;
@@ -329,7 +329,7 @@ async fn a_message_that_is_refused_comes_again_and_is_parked_in_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_live_message_reaches_who_is_there_and_nobody_later() {
+async fn a_live_message_reaches_only_current_subscribers() {
     let site = Site::new(&[]).await;
     let announce = async |text: &str| {
         let arguments = format!("\"notes.live\", \"{text}\"");
@@ -354,7 +354,7 @@ async fn a_live_message_reaches_who_is_there_and_nobody_later() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_can_not_handle_messages_can_not_be_subscribed() {
+async fn a_component_without_a_message_handler_cannot_subscribe() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let manifest = ManifestText::of_example("messages")

@@ -140,8 +140,8 @@ impl Site {
 }
 
 #[tokio::test]
-async fn behind_nats_that_know_no_friends_everything_goes_through_the_node_that_both_reach() {
-    let test = "behind_nats_that_know_no_friends_everything_goes_through_the_node_that_both_reach";
+async fn behind_symmetric_nats_all_traffic_goes_through_a_relay() {
+    let test = "behind_symmetric_nats_all_traffic_goes_through_a_relay";
     if !networks(test) {
         return;
     }
@@ -174,8 +174,8 @@ async fn behind_nats_that_know_no_friends_everything_goes_through_the_node_that_
 }
 
 #[tokio::test]
-async fn when_the_node_in_between_dies_another_that_both_reach_takes_its_place() {
-    let test = "when_the_node_in_between_dies_another_that_both_reach_takes_its_place";
+async fn another_relay_takes_over_when_the_relay_dies() {
+    let test = "another_relay_takes_over_when_the_relay_dies";
     if !networks(test) {
         return;
     }
@@ -205,8 +205,8 @@ async fn when_the_node_in_between_dies_another_that_both_reach_takes_its_place()
 }
 
 #[tokio::test]
-async fn behind_nats_that_keep_their_ports_two_nodes_soon_need_nobody_in_between() {
-    let test = "behind_nats_that_keep_their_ports_two_nodes_soon_need_nobody_in_between";
+async fn behind_cone_nats_two_nodes_soon_connect_directly() {
+    let test = "behind_cone_nats_two_nodes_soon_connect_directly";
     if !networks(test) {
         return;
     }
@@ -236,8 +236,8 @@ async fn behind_nats_that_keep_their_ports_two_nodes_soon_need_nobody_in_between
 }
 
 #[tokio::test]
-async fn behind_firewalls_that_let_out_and_not_in_two_nodes_soon_need_nobody_in_between() {
-    let test = "behind_firewalls_that_let_out_and_not_in_two_nodes_soon_need_nobody_in_between";
+async fn behind_outbound_only_firewalls_two_nodes_soon_connect_directly() {
+    let test = "behind_outbound_only_firewalls_two_nodes_soon_connect_directly";
     if !networks(test) {
         return;
     }
@@ -255,8 +255,8 @@ async fn behind_firewalls_that_let_out_and_not_in_two_nodes_soon_need_nobody_in_
 }
 
 #[tokio::test]
-async fn where_only_one_router_keeps_its_ports_the_other_side_decides() {
-    let test = "where_only_one_router_keeps_its_ports_the_other_side_decides";
+async fn with_one_cone_nat_the_other_side_decides_whether_hole_punching_works() {
+    let test = "with_one_cone_nat_the_other_side_decides_whether_hole_punching_works";
     if !networks(test) {
         return;
     }

@@ -112,8 +112,8 @@ async fn two_machines_with_a_point_to_point_link_meet_and_know_whose_address_is_
 }
 
 #[tokio::test]
-async fn calls_survive_a_pulled_cable_and_a_machine_that_is_heard_by_nobody() {
-    let test = "calls_survive_a_pulled_cable_and_a_machine_that_is_heard_by_nobody";
+async fn calls_survive_a_pulled_cable_and_a_machine_whose_packets_are_all_lost() {
+    let test = "calls_survive_a_pulled_cable_and_a_machine_whose_packets_are_all_lost";
     if !networks(test) {
         return;
     }

@@ -245,7 +245,7 @@ async fn reports(nodes: &[TestNode; 2], case: &Case) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn a_component_gets_the_same_from_hosts_outside_wherever_its_requests_leave() {
+async fn outgoing_http_gives_the_same_results_from_any_egress_node() {
     let mesh = TestMesh::new().await;
     let echo = echo::open().await;
     // Two, since connections are used again for requests to the same address.

@@ -68,7 +68,7 @@ async fn all_are_there(http: SocketAddr, answered: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_component_that_is_a_store_is_asked_on_another_node_when_one_ends() {
+async fn a_store_component_is_called_on_another_node_when_one_stops() {
     let mesh = TestMesh::new().await;
     let nodes = Up::start_all([
         mesh.node("front").http(),

@@ -23,7 +23,7 @@ async fn the_same_seed_has_the_same_hash_and_another_seed_another_one() {
 }
 
 #[tokio::test]
-async fn a_run_is_told_in_words_and_as_a_page() {
+async fn a_run_is_reported_as_text_and_as_html() {
     let folder = tempfile::tempdir().unwrap();
     let page = folder.path().join("out.html");
     let file = scenario("hostile-neighbour.toml");
@@ -61,7 +61,7 @@ async fn many_seeds_are_explored() {
 }
 
 #[tokio::test]
-async fn an_error_in_a_scenario_is_told_with_its_place() {
+async fn a_scenario_error_is_reported_with_its_position() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("s.toml");
     let text = "name = \"x\"\nrun = \"1h\"\n[[nodes]]\ngroup = \"a\"\n[[fault]]\nat = \"5min\"\n\

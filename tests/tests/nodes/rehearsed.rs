@@ -361,8 +361,8 @@ fn side_by_side(when: &str, real: &Seen, simulated: &Seen) -> String {
 }
 
 #[tokio::test]
-async fn a_cut_ends_as_it_was_rehearsed() {
-    if !networks("a_cut_ends_as_it_was_rehearsed") {
+async fn a_partition_ends_as_it_was_rehearsed() {
+    if !networks("a_partition_ends_as_it_was_rehearsed") {
         return;
     }
     let mesh = TestMesh::new().await;

@@ -179,13 +179,13 @@ async fn is_replaced_and_goes_back(release: Release, test: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_of_version_0_1_are_replaced_one_by_one_and_go_back() {
-    is_replaced_and_goes_back(V0_1, "nodes_of_version_0_1_are_replaced_one_by_one_and_go_back")
+async fn nodes_of_version_0_1_are_upgraded_one_by_one_and_downgraded() {
+    is_replaced_and_goes_back(V0_1, "nodes_of_version_0_1_are_upgraded_one_by_one_and_downgraded")
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_of_version_0_2_are_replaced_one_by_one_and_go_back() {
-    is_replaced_and_goes_back(V0_2, "nodes_of_version_0_2_are_replaced_one_by_one_and_go_back")
+async fn nodes_of_version_0_2_are_upgraded_one_by_one_and_downgraded() {
+    is_replaced_and_goes_back(V0_2, "nodes_of_version_0_2_are_upgraded_one_by_one_and_downgraded")
         .await;
 }

@@ -50,8 +50,7 @@ async fn is_renewed(node: &TestNode, other: &TestNode, before: u64) -> (u64, Str
 }
 
 #[tokio::test]
-async fn certificates_are_renewed_again_and_again_without_the_authority_while_nodes_stay_connected()
-{
+async fn certificates_are_renewed_repeatedly_without_the_authority_while_nodes_stay_connected() {
     let mesh = TestMesh::new().await;
     let invite = mesh.invite(["--papers", CERTIFICATE_LIFETIME]).await;
     let nodes = [mesh.node("a"), mesh.node("b").invited(&invite.token), mesh.node("c")];
@@ -87,8 +86,7 @@ async fn certificates_are_renewed_again_and_again_without_the_authority_while_no
 }
 
 #[tokio::test]
-async fn a_node_whose_certificate_runs_out_and_which_nobody_renews_says_so_in_time_and_what_to_do()
-{
+async fn a_node_with_an_expiring_certificate_and_no_renewer_warns_in_time_with_a_remedy() {
     let mesh = TestMesh::new().await;
     let invite = mesh.invite(["--papers", CERTIFICATE_LIFETIME]).await;
     let nodes = [mesh.node("a"), mesh.node("b").invited(&invite.token)];

@@ -178,7 +178,7 @@ async fn values_of_a_node_reach_the_apps_that_it_names_and_follow_their_files() 
 }
 
 #[tokio::test]
-async fn what_can_not_be_put_is_refused_with_the_reason() {
+async fn an_invalid_secret_is_refused_with_the_reason() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let file = mesh.write("secret.txt", FIRST);

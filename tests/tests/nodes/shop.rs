@@ -89,7 +89,7 @@ async fn components_call_each_other_wherever_they_run() {
 }
 
 #[tokio::test]
-async fn components_go_on_after_every_node_is_lost_that_ever_ran_them() {
+async fn components_recover_after_every_node_that_ever_ran_them_is_lost() {
     let mesh = TestMesh::new().await;
     let nodes = [mesh.node("one"), mesh.node("two"), mesh.node("three")];
     let mut nodes = Up::start_all(nodes).await;

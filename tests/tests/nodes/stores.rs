@@ -36,7 +36,7 @@ fn manifest() -> ManifestText {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_moves_under_steady_writes_and_a_killed_node_on_the_way_costs_none() {
+async fn a_store_moves_under_steady_writes_and_a_killed_node_loses_none() {
     let mesh = TestMesh::new().await;
     let disk = |name| mesh.node(name).label("disk", "yes");
     let [gate, a, b] = Up::start_all([mesh.node("gate").http(), disk("a"), disk("b")]).await;
@@ -149,8 +149,8 @@ async fn a_former_home_serves_no_old_values_when_a_change_from_elsewhere_names_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_counter_goes_on_in_redis_under_steady_requests_and_comes_back() {
-    let test = "a_counter_goes_on_in_redis_under_steady_requests_and_comes_back";
+async fn a_counter_moves_to_redis_and_back_under_steady_requests() {
+    let test = "a_counter_moves_to_redis_and_back_under_steady_requests";
     if !programs(test, &["redis-server", "redis-cli"]) {
         return;
     }
@@ -218,8 +218,8 @@ async fn a_counter_goes_on_in_redis_under_steady_requests_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_counter_leaves_redis_under_steady_requests_where_one_node_serves_that() {
-    let test = "a_counter_leaves_redis_under_steady_requests_where_one_node_serves_that";
+async fn a_counter_leaves_redis_under_steady_requests_when_only_one_node_serves_redis() {
+    let test = "a_counter_leaves_redis_under_steady_requests_when_only_one_node_serves_redis";
     if !programs(test, &["redis-server", "redis-cli"]) {
         return;
     }

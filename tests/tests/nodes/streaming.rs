@@ -81,7 +81,7 @@ async fn bodies_pass_two_nodes_piece_by_piece() {
 }
 
 #[tokio::test]
-async fn who_goes_away_in_the_middle_holds_nothing() {
+async fn a_client_that_disconnects_midway_holds_no_resources() {
     let (_mesh, [edge, compute]) = site().await;
     let http = edge.http().await;
 
@@ -111,7 +111,7 @@ async fn who_goes_away_in_the_middle_holds_nothing() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_finishes_what_others_have_asked_it_first() {
+async fn a_stopping_node_first_finishes_the_calls_of_other_nodes() {
     let (_mesh, [edge, mut compute]) = site().await;
     let (sender, pieces) = Pieces::new();
     sender.send("before ".into()).await.unwrap();

@@ -114,7 +114,7 @@ async fn a_real_collector_shows_a_request_as_one_trace_over_three_nodes() {
 }
 
 #[tokio::test]
-async fn prometheus_reads_what_a_node_measures() {
+async fn prometheus_scrapes_the_metrics_of_a_node() {
     let (mesh, port) = (TestMesh::new().await, ports::tcp());
     let node = mesh.node("a").http().args(["--metrics", &port.port().to_string()]).start().await;
     let counter = ManifestText::of_example("counter").write(&mesh, "counter.toml").await;
@@ -135,7 +135,7 @@ async fn prometheus_reads_what_a_node_measures() {
     pip.arg("prometheus-client==0.27.0").stdin(Stdio::null());
     if !requirement::is_there("python3") || command::run(pip).await.code != Some(0) {
         return requirement::left_out(
-            "prometheus_reads_what_a_node_measures",
+            "prometheus_scrapes_the_metrics_of_a_node",
             "no package of Python comes here",
         );
     }

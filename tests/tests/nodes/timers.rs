@@ -18,7 +18,7 @@ async fn entries(node: &TestNode) -> Result<Vec<String>, String> {
 }
 
 #[tokio::test]
-async fn a_timer_calls_one_of_the_nodes_that_run_its_component_once_for_each_time() {
+async fn a_timer_calls_one_node_of_its_component_once_per_occurrence() {
     let mesh = TestMesh::new().await;
     let [north, south] = Up::start_all([mesh.node("north"), mesh.node("south")]).await;
     meet(&[&north, &south], PATIENCE).await;

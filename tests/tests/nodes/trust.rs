@@ -18,7 +18,7 @@ use wattle_tests::{TestMesh, Up, command, paths, ports};
 const ECHO: &str = "app = \"echo\"\n\n[component.echo]\nwasm = \"echo.wasm\"\n";
 
 #[tokio::test]
-async fn only_what_a_trusted_publisher_signed_and_nobody_changed_is_taken() {
+async fn only_unmodified_artifacts_of_a_trusted_publisher_are_accepted() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let expected = mesh.publisher().public();
@@ -130,7 +130,7 @@ async fn a_node_with_the_certificate_of_another_mesh_is_not_admitted() {
 
 /// If a clock could be the cause of a refusal, the error says so.
 #[tokio::test]
-async fn certificates_and_invitations_out_of_their_time_are_refused_with_a_word_about_clocks() {
+async fn certificates_and_invitations_outside_their_validity_are_refused_with_a_clock_hint() {
     let mesh = TestMesh::new().await;
     let authority = SigningKey::from_text(&fs::read_to_string(mesh.key()).unwrap()).unwrap();
     let data = mesh.folder().join("x");

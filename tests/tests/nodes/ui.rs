@@ -21,7 +21,7 @@ on = { name = "far" }
 const MARKUP: &str = "<img src=x onerror=document.body.remove()>";
 
 #[tokio::test]
-async fn the_page_tells_how_the_mesh_is_and_shows_what_others_wrote_as_text() {
+async fn the_dashboard_shows_the_state_of_the_mesh_and_escapes_foreign_text() {
     let mesh = TestMesh::new().await;
     let near = mesh.node("near").label("note", MARKUP).args(["--name", "near"]);
     let far = mesh.node("far").args(["--name", "far"]);
@@ -103,8 +103,8 @@ async fn look(link: &str, page: &str, near: &str) {
 }
 
 #[tokio::test]
-async fn the_page_of_a_node_that_is_cut_off_shows_the_cut_and_has_room_for_200_nodes() {
-    let test = "the_page_of_a_node_that_is_cut_off_shows_the_cut_and_has_room_for_200_nodes";
+async fn the_dashboard_of_a_partitioned_node_shows_the_partition_and_fits_200_nodes() {
+    let test = "the_dashboard_of_a_partitioned_node_shows_the_partition_and_fits_200_nodes";
     if !requirement::programs(test, &[browser::PROGRAM]) {
         return;
     }

@@ -25,7 +25,7 @@ async fn state(node: &TestNode) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_version_proves_itself_node_by_node_or_the_mesh_goes_back() {
+async fn a_new_version_passes_its_trial_node_by_node_or_is_rolled_back() {
     let mesh = TestMesh::new().await;
     let nodes = ["a", "b", "c"].map(|name| mesh.node(name).http());
     let [a, b, c] = Up::start_all(nodes).await;

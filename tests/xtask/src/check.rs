@@ -49,7 +49,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn what_newcomers_ask_for_is_defined_where_the_code_map_says() {
+    fn common_entry_points_are_defined_where_the_code_map_says() {
         let root = crate::paths::root();
         let pages = ["CONTRIBUTING.md", "docs/architecture.md"]
             .map(|page| fs::read_to_string(root.join(page)).unwrap_or_default());

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_hangs_is_ended() {
+    fn a_hanging_command_is_killed() {
         let begun = Instant::now();
         let error = run_within(Duration::from_millis(200), Command::new("sleep").arg("60"));
         assert!(error.unwrap_err().to_string().contains("timed out after 200ms"));

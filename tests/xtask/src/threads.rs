@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_very_thread_is_told_to_run() {
+    fn the_current_thread_is_reported_as_running() {
         let text = of_program(&std::env::current_exe().unwrap());
         let running = |line: &&str| line.starts_with("  ") && line.contains(" R ");
         assert!(text.lines().any(|line| running(&line)), "{text}");

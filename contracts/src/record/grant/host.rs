@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_means_what_it_names() {
+    fn a_pattern_matches_the_hosts_that_it_names() {
         for (pattern, host, port, means) in [
             ("api.example", "api.example", 80, true),
             ("API.example", "api.example", 80, true),
@@ -66,7 +66,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_panics(pattern in ".{0,40}", host in ".{0,40}", port: u16) {
+        fn arbitrary_text_does_not_panic(pattern in ".{0,40}", host in ".{0,40}", port: u16) {
             host_matches(&pattern, &host, port, 80);
         }
     }

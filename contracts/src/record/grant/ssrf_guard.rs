@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_own_machine_is_known_in_every_spelling_of_an_address() {
+    fn local_addresses_are_recognised_in_every_spelling() {
         for own in [
             "127.0.0.1",
             "127.9.9.9",
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn the_own_machine_is_asked_only_where_it_is_named() {
+    fn the_local_machine_is_reachable_only_if_granted_explicitly() {
         let served = |pattern: &str, host: &str| hosts_allow(&[pattern.to_owned()], host, 80, 80);
         for host in ["127.0.0.1", "localhost", "[::1]", "169.254.1.1", "a.localhost"] {
             for all in ["*", "*:80", "*.localhost"] {

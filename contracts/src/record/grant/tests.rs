@@ -62,7 +62,7 @@ fn each_rule_refuses_by_its_name() {
 }
 
 #[test]
-fn a_refusal_says_what_was_asked_and_what_there_is() {
+fn a_refusal_names_the_request_and_the_grant() {
     let grant = Grant { keys: texts(&["eu/"]), ..Grant::ALL };
     let denial = grant.allows("get", &store("b", &["us/1"]), 0).unwrap_err();
     let said = denial.to_string();

@@ -64,7 +64,7 @@ fn talk(
 }
 
 #[test]
-fn two_of_one_mesh_are_in_after_five_messages() {
+fn two_nodes_of_one_mesh_are_admitted_after_five_messages() {
     let [(dialler, by_dialler), (listener, by_listener)] = talk(mesh(7), mesh(7));
     assert_eq!((dialler, listener), (Ok(Step::SendAccepted), Ok(Step::Accepted)));
     assert!(matches!(
@@ -78,7 +78,7 @@ fn two_of_one_mesh_are_in_after_five_messages() {
 }
 
 #[test]
-fn of_two_meshes_each_says_one_word() {
+fn nodes_of_different_meshes_each_send_only_a_refusal() {
     let [(dialler, by_dialler), (listener, by_listener)] = talk(mesh(7), mesh(8));
     assert_eq!(dialler, Ok(Step::Rejected(Reason::NotOfThisMesh.to_string())));
     assert_eq!(listener, Err(HandshakeError::UnknownMesh));
@@ -87,7 +87,7 @@ fn of_two_meshes_each_says_one_word() {
 }
 
 #[test]
-fn a_proof_that_was_made_for_others_opens_nothing() {
+fn a_proof_for_other_nodes_is_refused() {
     let heard = MeshIdProof::new(mesh(7), node(1), node(2));
     // The proof is replayed by another node, replayed to another node, and reflected.
     for (me, them) in [(node(2), node(9)), (node(9), node(1)), (node(1), node(2))] {
@@ -107,7 +107,7 @@ fn a_proof_that_was_made_for_others_opens_nothing() {
 }
 
 #[test]
-fn another_version_is_named_to_who_knows_the_mesh_and_the_mesh_is_not() {
+fn a_version_mismatch_is_revealed_only_to_members_and_the_mesh_id_never() {
     for role in [ConnectionSide::Dialler, ConnectionSide::Listener] {
         let mut side = Admission::new(role, mesh(7), node(2), node(1));
         let proof = MeshIdProof { version: 99, ..MeshIdProof::new(mesh(7), node(1), node(2)) };
@@ -130,7 +130,7 @@ fn another_version_is_named_to_who_knows_the_mesh_and_the_mesh_is_not() {
 }
 
 #[test]
-fn a_node_that_reads_what_its_mesh_needs_is_admitted_before_it_knows_of_that() {
+fn a_compatible_node_is_admitted_before_it_knows_the_version_that_its_mesh_needs() {
     let knows = |role, me, them| Admission::new(role, mesh(7), me, them).needing(NEWEST);
     let fresh = |role, me, them| Admission::new(role, mesh(7), me, them);
     for (dialler, listener) in [
@@ -152,7 +152,7 @@ fn a_node_that_reads_what_its_mesh_needs_is_admitted_before_it_knows_of_that() {
 }
 
 #[test]
-fn a_refusal_names_the_mesh_to_nobody_and_says_nothing_to_strangers() {
+fn a_refusal_never_names_the_mesh_and_reveals_nothing_to_strangers() {
     let mut side = Admission::new(ConnectionSide::Listener, mesh(7), node(2), node(1));
     let (id, number) = (mesh(7).to_string(), mesh(7).to_string().split_off("mesh:".len()));
     let why = format!("the certificate is not signed by {id}, but by authority:{number}");
@@ -187,7 +187,7 @@ fn anything() -> impl Strategy<Value = AdmissionMessage> {
 
 proptest! {
     #[test]
-    fn whatever_is_said_nothing_is_shown_before_a_good_proof_and_nobody_is_in_before_a_certificate(
+    fn no_input_gets_data_before_a_valid_proof_or_admission_before_a_certificate(
         is_dialler in any::<bool>(),
         is_good in any::<bool>(),
         said in prop::collection::vec(anything(), 0..8),

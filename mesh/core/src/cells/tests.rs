@@ -318,7 +318,7 @@ impl Schedule {
 
 proptest! {
     #[test]
-    fn a_plan_is_the_one_that_is_worked_out_from_nothing(
+    fn an_incremental_plan_equals_one_computed_from_scratch(
         steps in prop::collection::vec(step(), 1..80),
     ) {
         let mut all = Schedule::new();
@@ -336,7 +336,7 @@ proptest! {
 }
 
 #[test]
-fn another_round_trip_is_another_report_and_the_same_plan() {
+fn a_changed_round_trip_time_changes_the_report_but_not_the_plan() {
     let mut all = Schedule::new();
     let others: Vec<usize> = (NODES..2 * NODES).collect();
     all.take(Step::Summary(1, others, 0));

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_off_where_most_others_say_something_else() {
+    fn a_clock_is_off_if_most_peers_disagree_with_it() {
         let off = |others: &[u64]| {
             clocks(others).off(Time::ZERO, UnixMillis(NOON)).map(|off| off.to_string())
         };
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_set_right_is_so_at_once() {
+    fn a_corrected_clock_is_accepted_immediately() {
         let clocks = clocks(&[NOON + HOUR, NOON + HOUR]);
         let later = Time::since_start(Duration::from_secs(600));
         assert!(
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_left_has_no_clock() {
+    fn the_clock_of_a_departed_node_is_forgotten() {
         let mut clocks = clocks(&[NOON + HOUR]);
         clocks.retain(|_| false);
         assert_eq!(clocks.off(Time::ZERO, UnixMillis(NOON)), None);

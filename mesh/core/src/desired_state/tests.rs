@@ -71,7 +71,7 @@ fn id(text: &str) -> ComponentId {
 }
 
 #[test]
-fn the_most_exact_route_answers() {
+fn the_most_specific_route_wins() {
     let desired = DesiredState::new([&app()]);
     let route = |host, path| desired.route(host, path).unwrap().to_string();
     assert_eq!(route("x", "/b"), "shop/any");
@@ -80,7 +80,7 @@ fn the_most_exact_route_answers() {
 }
 
 #[test]
-fn a_value_of_its_own_counts_before_the_apps_until_it_is_taken_back() {
+fn a_config_override_takes_precedence_until_it_is_removed() {
     let of = |records: &[&Record]| {
         let desired = DesiredState::new(records.iter().copied());
         let Ok(Target::Component(spec)) = desired.target(&id("shop/basket")) else { panic!() };
@@ -107,7 +107,7 @@ fn a_value_of_its_own_counts_before_the_apps_until_it_is_taken_back() {
 }
 
 #[test]
-fn what_is_not_declared_is_named() {
+fn an_undeclared_target_is_named_in_the_error() {
     let desired = DesiredState::new([&app()]);
     let error = desired.target(&"none/x".parse().unwrap()).err().unwrap();
     assert!(error.message.contains("`none`"));
@@ -119,7 +119,7 @@ fn what_is_not_declared_is_named() {
 }
 
 #[test]
-fn a_link_that_leads_elsewhere_counts_for_a_moment_and_one_that_was_removed_does_not() {
+fn a_redirected_link_stays_valid_briefly_and_a_removed_one_does_not() {
     let linked = |to: Option<&str>| {
         let mut app = shop();
         app.links.retain(|_| to.is_some());
@@ -192,7 +192,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn to_read_only_what_has_changed_comes_to_the_same(
+    fn incremental_updates_equal_a_full_rebuild(
         changes in prop::collection::vec((0..3u8, 0..3u8, prop::bool::weighted(0.25)), 1..16),
     ) {
         let mut records = BTreeMap::new();

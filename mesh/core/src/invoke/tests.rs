@@ -23,7 +23,7 @@ fn began(step: Step) -> bool {
 }
 
 #[test]
-fn who_answers_is_asked_once() {
+fn a_successful_call_is_attempted_once() {
     for outcome in [Ok(()), Err(ErrorKind::Trapped), Err(ErrorKind::NotAllowed)] {
         let (mut call, mut budget) = (Invocation::new(at(0), at(1000), None), Budget::default());
         assert_eq!(call.next(at(0), &mut budget), Step::Begin { attempt: 0, hedge: false });
@@ -33,7 +33,7 @@ fn who_answers_is_asked_once() {
 }
 
 #[test]
-fn who_can_not_be_reached_is_asked_again_after_a_wait_that_grows() {
+fn an_unreachable_node_is_retried_with_growing_backoff() {
     let (mut call, mut budget) = (Invocation::new(at(0), at(60_000), None), Budget::default());
     let mut now = at(0);
     for attempt in 0..MAX_ATTEMPTS {
@@ -62,7 +62,7 @@ fn a_slow_answer_is_hedged_and_the_first_one_counts() {
 }
 
 #[test]
-fn where_there_is_one_node_only_nothing_is_hedged_nor_paid() {
+fn a_call_with_a_single_node_is_neither_hedged_nor_charged() {
     let mut budget = Budget::default();
     let mut call = Invocation::new(at(0), at(1000), Some(50 * MILLI));
     call.next(at(0), &mut budget);
@@ -76,7 +76,7 @@ fn where_there_is_one_node_only_nothing_is_hedged_nor_paid() {
 }
 
 #[test]
-fn targets_have_budgets_of_their_own_as_far_as_there_is_room() {
+fn each_target_has_its_own_budget_up_to_a_limit() {
     let mut budgets = Budgets::default();
     let target = |number: usize| format!("app/c{number}").parse().unwrap();
     for number in 0..MAX_BUDGETS {
@@ -150,7 +150,7 @@ proptest! {
 }
 
 #[test]
-fn an_attempt_at_a_node_that_falls_silent_is_joined_by_one_elsewhere_at_once() {
+fn an_attempt_on_a_silent_node_is_hedged_immediately() {
     let mut budget = Budget::default();
     let mut call = Invocation::new(at(0), at(10_000), None);
     assert!(began(call.next(at(0), &mut budget)));
@@ -194,7 +194,7 @@ fn an_attempt_goes_to_a_node_that_was_not_tried_and_only_a_retry_to_one_that_was
 }
 
 #[test]
-fn who_has_not_answered_is_known_and_its_silence_counts_once() {
+fn pending_attempts_are_tracked_and_a_silent_node_counts_once() {
     let mut budget = Budget::default();
     let mut call = Invocation::new(at(0), at(10_000), None);
     for number in [1, 2] {

@@ -146,7 +146,7 @@ mod tests {
     proptest! {
         /// The two are heard in turns, since each displaces the other's connections.
         #[test]
-        fn two_nodes_with_one_key_are_found_within_a_minute_and_until_one_has_ended(
+        fn a_duplicate_key_is_detected_within_a_minute_and_until_one_node_stops(
             turn in 1u64..9,
             later in 0u64..500,
         ) {
@@ -172,7 +172,7 @@ mod tests {
         /// Holds for any uptime, any number of restarts or moves, and whenever a healed partition
         /// delivers late heartbeats of ended starts.
         #[test]
-        fn a_node_that_moves_or_is_started_again_is_one(
+        fn a_moved_or_restarted_node_is_not_a_duplicate(
             lives in prop::collection::vec((1u64..90, prop::collection::vec((0u64..200, 1u64..9), 0..5)), 1..8),
         ) {
             let mut detector = DuplicateDetector::new(ROUND);

@@ -105,7 +105,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_node_that_comes_to_itself_from_outside_is_one(
+        fn a_node_that_dials_itself_is_not_a_duplicate(
             dials in prop::collection::vec((0u64..5000, 0u64..1000, any::<bool>()), 1..30),
         ) {
             let (mut own, mut now) = (OwnKey::default(), 0);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn another_node_with_the_key_is_found_by_both_until_it_has_gone() {
+    fn both_holders_of_a_key_detect_the_duplicate_until_one_stops() {
         let [mut one, mut other] = [(); 2].map(|()| OwnKey::default());
         for second in [0, 3, 10, 20] {
             one.dialled(at(second * 1000), "there".into());

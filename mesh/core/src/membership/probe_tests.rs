@@ -149,7 +149,7 @@ impl World {
 
 proptest! {
     #[test]
-    fn every_cut_is_told_for_what_it_is_and_forgotten_when_it_heals(
+    fn every_partition_is_classified_correctly_and_forgotten_when_it_heals(
         nodes in 2usize..6,
         cuts in prop::collection::vec((0usize..6, 0usize..6), 0..8),
         lost in 0.0..0.4,
@@ -191,7 +191,7 @@ proptest! {
 }
 
 #[test]
-fn a_partial_cut_is_found_within_three_seconds_of_the_last_sign_of_life() {
+fn a_partial_partition_is_detected_within_three_seconds_of_the_last_sign_of_life() {
     let mut world = World::new(3, 1);
     world.run(Duration::from_secs(10), FAIR);
     assert_eq!(world.sent, 0, "who is heard is not asked");
@@ -203,7 +203,7 @@ fn a_partial_cut_is_found_within_three_seconds_of_the_last_sign_of_life() {
 }
 
 #[test]
-fn after_a_cut_in_the_middle_there_is_no_storm() {
+fn a_partition_into_halves_causes_no_probe_storm() {
     let nodes = 40;
     let mut world = World::new(nodes, 1);
     world.run(Duration::from_secs(4), FAIR);
@@ -232,7 +232,7 @@ fn after_a_cut_in_the_middle_there_is_no_storm() {
 }
 
 #[test]
-fn nobody_answers_for_another() {
+fn a_node_cannot_respond_for_another() {
     let mut prober = Prober::new(Config::default());
     let mut rng = SmallRng::seed_from_u64(1);
     let (mut out, members) =
@@ -252,7 +252,7 @@ fn nobody_answers_for_another() {
 /// A disconnected node is probed, and responds through a relay. With `early`, the response arrives
 /// before the prober learns of the new connection; otherwise after.
 #[test]
-fn an_answer_from_before_the_connection_does_not_outlive_it() {
+fn a_relayed_response_does_not_override_a_new_direct_connection() {
     for early in [true, false] {
         let (near, far) = (id(1), id(2));
         let mut prober = Prober::new(Config::default());

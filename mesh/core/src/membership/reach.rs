@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_small_and_survives_the_wire() {
+    fn a_report_is_small_and_round_trips_through_the_wire_format() {
         let direct = |rtt_millis| Seen::Direct { rtt_millis };
         let report = ReachReport::new((0..100).map(|byte| (node(byte), direct(u16::from(byte)))));
         let bytes = wire::encode(&report).unwrap();
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_told_soon_what_is_new_and_seldom_another_round_trip() {
+    fn changes_are_reported_promptly_and_round_trip_times_seldom() {
         let at = |millis| Time::since_start(Duration::from_millis(millis));
         let direct = |rtt_millis| ReachReport::new([(node(1), Seen::Direct { rtt_millis })]);
         let mut reporter = Reporter::default();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn another_round_trip_is_no_news() {
+    fn a_changed_round_trip_time_alone_is_not_a_change() {
         let report = |seen| ReachReport::new([(node(1), seen)]);
         let direct = |rtt_millis| report(Seen::Direct { rtt_millis });
         assert!(direct(1).is_like(&direct(9)));

@@ -63,7 +63,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_grow_whatever_the_clock_does_and_however_often_the_node_starts_anew(
+        fn numbers_grow_across_clock_changes_and_restarts(
             steps in prop::collection::vec((prop::bool::weighted(0.1), 0u64..10_000_000_000), 1..200),
         ) {
             let (mut kept, mut sequence, mut before) = (0, Sequence::after(0), None);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_seldom_written_down() {
+    fn the_sequence_is_seldom_persisted() {
         let mut sequence = Sequence::after(0);
         let seconds = 0..3600u64;
         let written = seconds.filter_map(|s| sequence.next(UnixMillis(1 + s * 1000)).1).count();

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_received_earns_no_credit() {
+    fn unreceived_data_earns_no_credit() {
         let mut body = Inflow::open();
         assert_eq!(body.consumed(10 * WINDOW as usize), None);
         assert_eq!(body.granted, WINDOW);

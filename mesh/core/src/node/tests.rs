@@ -70,7 +70,7 @@ fn connect(node: &mut MeshNode<u64>, now: Time, connection: u64, peer: u8) {
 }
 
 #[test]
-fn a_peer_that_comes_is_told_of_the_others_and_they_are_told_when_it_leaves() {
+fn a_new_peer_learns_of_the_others_and_they_learn_when_it_leaves() {
     let (mut a, mut rng) = (node(1), SmallRng::seed_from_u64(1));
     let now = Time::since_start(Duration::from_secs(1));
     a.add_hint(now, DialTarget::Node(id(2)), [address(2)], HintSource::Mdns);

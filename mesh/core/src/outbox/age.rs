@@ -119,7 +119,7 @@ mod tests {
         /// short only by the time that was not recorded before a reboot, and by the time from the
         /// boot to the node's start.
         #[test]
-        fn an_age_is_what_has_passed_while_the_machine_was_on(
+        fn age_counts_only_the_uptime_of_the_machine(
             events in prop::collection::vec(event(), 0..60),
         ) {
             let (mut boot, mut elapsed) = (0, 50);

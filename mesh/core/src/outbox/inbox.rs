@@ -124,7 +124,7 @@ mod tests {
     proptest! {
         /// The backup holds three waiting messages, which every restored node sends again before its new ones.
         #[test]
-        fn every_message_is_handled_once_however_often_a_backup_is_restored_and_whatever_the_clock_says(
+        fn every_message_is_handled_once_across_any_restores_and_clock_changes(
             restores in prop::collection::vec((prop::sample::select(vec![0, 1_800_000_000_000, u64::MAX]), 1u64..6), 1..40),
         ) {
             let (mut inbox, group) = (Inbox::default(), "shop".parse::<Group>().unwrap());
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_below_the_floor_or_was_handled_is_settled() {
+    fn a_message_is_settled_if_it_is_below_the_floor_or_was_handled() {
         let (mut inbox, group) = (Inbox::default(), "shop".parse::<Group>().unwrap());
         let (node, subject) = (NodeId::from_bytes([1; 32]), "a".parse::<Subject>().unwrap());
         inbox.begin(&group, node, &subject, 5).unwrap();
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_publisher_that_runs_ahead_without_end_is_stopped() {
+    fn a_publisher_that_runs_too_far_ahead_is_refused() {
         let (mut inbox, group) = (Inbox::default(), "shop".parse::<Group>().unwrap());
         let (node, subject) = (NodeId::from_bytes([1; 32]), "a".parse::<Subject>().unwrap());
         for sequence in 1..=MAX_AHEAD as u64 {

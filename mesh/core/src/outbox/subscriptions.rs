@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_crosses_a_bridge_once_whatever_way_it_came() {
+    fn a_message_crosses_a_bridge_once_by_any_path() {
         let (app, provider) = (with_broker(), "shop/news".parse::<ComponentId>().unwrap());
         let all = Subscriptions::new([&app]);
         let of = |origin: &MessageOrigin, subject: &str| {

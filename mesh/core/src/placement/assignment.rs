@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_run_nowhere_ends_and_what_may_run_elsewhere_waits_for_that() {
+    fn a_replica_stops_if_no_node_qualifies_and_otherwise_waits_for_its_successor() {
         let (me, other) = (NodeId::from_bytes([7; 32]), nodes(1));
         let assignment = |ranked: &[NodeId], state| assignment(me, ranked, 1, |_| state, NONE);
         assert_eq!(assignment(&[], ReplicaState::Pending), None);

@@ -61,7 +61,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_place_has_two_more_than_one_that_has_a_node_left(nodes in nodes(), replicas in 0..9usize) {
+        fn replicas_are_balanced_across_zones_that_have_free_nodes(nodes in nodes(), replicas in 0..9usize) {
             let order = spread(&nodes);
             prop_assert_eq!(order.len(), nodes.len());
             let runs: BTreeSet<NodeId> = order.into_iter().take(replicas).collect();
@@ -79,7 +79,7 @@ mod tests {
         }
 
         #[test]
-        fn a_node_that_leaves_is_followed_by_one_and_moves_no_other(
+        fn a_departed_node_is_replaced_by_one_node_and_no_other_replica_moves(
             nodes in nodes(), replicas in 0..9usize, leaver in 0..16usize,
         ) {
             let run = |nodes: &[(NodeId, Labels)]| -> BTreeSet<NodeId> {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_of_each_place_come_first() {
+    fn the_best_node_of_each_zone_comes_first() {
         let node = |number: u8| NodeId::from_bytes([number; 32]);
         let at = |site: &str| Labels::from([("site".to_owned(), site.to_owned())]);
         let nodes = [(1, "a"), (2, "a"), (3, "b"), (4, "a"), (5, "c"), (6, "b")];

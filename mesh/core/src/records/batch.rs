@@ -36,7 +36,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_list_is_too_long_and_nothing_is_lost_below_the_total(
+        fn batches_are_bounded_and_nothing_is_lost_below_the_total_limit(
             items in prop::collection::vec(1usize..50, 0..60),
             each in 1usize..100,
             total in 1usize..1000,

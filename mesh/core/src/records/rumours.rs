@@ -163,7 +163,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn however_much_is_heard_the_budget_holds_and_everything_is_told_often_enough(
+        fn the_budget_holds_under_any_load_and_every_rumour_is_sent_often_enough(
             heard in prop::collection::vec((0u64..5_000, 1u8..20, 1u32..8, 0u64..200), 1..30),
         ) {
             let mut heard = heard;
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn two_changes_in_a_row_are_told_to_few_peers_at_once() {
+    fn two_consecutive_changes_are_sent_immediately_to_few_peers() {
         let mut rumours = Rumours::default();
         rumours.among_few(true);
         let mut now = Time::since_start(Duration::from_secs(9));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_are_heard_to_know_is_told_less_often() {
+    fn rumours_that_peers_already_know_are_sent_less_often() {
         let mut rumours = Rumours::default();
         let now = Time::since_start(Duration::from_secs(9));
         rumours.hear(now, &[id(1), id(2)], 2, Duration::ZERO);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_is_remembered_for_a_while_and_where_nobody_is_nothing_is_told() {
+    fn sent_rumours_are_remembered_for_a_while_and_none_are_sent_without_peers() {
         let mut rumours = Rumours::default();
         let now = Time::since_start(Duration::from_secs(9));
         rumours.hear(now, &[id(1), id(2)], 5, Duration::ZERO);

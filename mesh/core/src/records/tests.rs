@@ -225,7 +225,7 @@ fn a_new_record_is_persisted_then_pushed_and_an_old_one_is_not_pushed_again() {
 }
 
 #[test]
-fn who_pushes_an_old_record_is_told_the_new_one() {
+fn a_peer_that_pushes_an_old_record_gets_the_new_one() {
     let new = record(1, 1, 8);
     let mut records = holding(1, [new.clone()]);
     let out = hear(&mut records, push(vec![record(2, 1, 4)]));
@@ -233,7 +233,7 @@ fn who_pushes_an_old_record_is_told_the_new_one() {
 }
 
 #[test]
-fn a_tombstone_beats_what_a_node_that_was_away_brings_back() {
+fn a_tombstone_beats_a_stale_record_from_a_returning_node() {
     let mut records = holding(1, [record(1, 1, 7)]);
     hear(&mut records, push(vec![record(1, 1, 0)]));
     assert!(records.get(&about(1)).unwrap().is_tombstone());
@@ -250,7 +250,7 @@ fn a_record_that_its_writer_did_not_sign_is_refused_and_the_rest_of_the_message_
 }
 
 #[test]
-fn a_change_that_was_refused_for_its_date_does_not_come_true_later() {
+fn a_change_refused_for_its_date_does_not_take_effect_later() {
     let (mut records, mut out) = (empty(Limits::default()), Vec::new());
     let refused = records.put(Time::ZERO, WALL, record(1, 1, 100_000), &mut rng(), &mut out);
     assert!(matches!(refused, Err(RecordRefusal::TooFarAhead { .. })));
@@ -260,7 +260,7 @@ fn a_change_that_was_refused_for_its_date_does_not_come_true_later() {
 }
 
 #[test]
-fn a_record_from_the_future_is_reported_once_and_taken_when_its_time_has_come() {
+fn a_future_record_is_reported_once_and_accepted_when_its_time_comes() {
     let mut records = empty(Limits::default());
     records.peer_up(Time::ZERO, node(3), &mut Vec::new());
     let future = record(1, 1, 100_000);
@@ -282,7 +282,7 @@ fn a_record_from_the_future_is_reported_once_and_taken_when_its_time_has_come() 
 }
 
 #[test]
-fn what_is_held_back_is_bounded_and_does_not_move_the_clock() {
+fn deferred_records_are_bounded_and_do_not_advance_the_clock() {
     let mut records = empty(Limits::default());
     let flood = (0..300).map(|app| record(1, app, 80_000_000_000)).collect();
     let out = hear(&mut records, push(flood));
@@ -326,7 +326,7 @@ fn two_records_with_one_version_end_alike_everywhere() {
 }
 
 #[test]
-fn messages_that_make_no_sense_change_nothing() {
+fn invalid_messages_change_nothing() {
     let range = |digits, path| ElementRange { digits, path };
     let hashes = |range| RangeHashes { range, parts: [[7; 16]; 16] };
     let tags = |range| RangeTags { range, tags: vec![[7; 8]] };
@@ -356,7 +356,7 @@ fn messages_that_make_no_sense_change_nothing() {
 }
 
 #[test]
-fn a_record_is_asked_for_once_at_a_time() {
+fn a_record_has_one_request_in_flight_at_a_time() {
     let theirs = record(1, 1, 0);
     let id = set::current_id(&about(1)).unwrap();
     let lines = vec![(id, theirs.version.at)];
@@ -373,7 +373,7 @@ fn a_record_is_asked_for_once_at_a_time() {
 }
 
 #[test]
-fn answers_are_cut_and_the_next_rounds_bring_the_rest() {
+fn responses_are_truncated_and_later_rounds_bring_the_rest() {
     let limits = Limits { message_bytes: 2000, answer_bytes: 6000, ..Limits::default() };
     let ours = (0..150).map(|app| stored(record(1, app, 0)));
     let mut here = Records::load(node(1), limits, ours, &mut Vec::new());
@@ -410,7 +410,7 @@ fn a_damaged_record_in_the_store_is_reported_and_comes_back_from_a_peer() {
 }
 
 #[test]
-fn a_local_record_must_be_newer_than_what_is_known() {
+fn a_local_record_must_be_newer_than_the_known_one() {
     let mut records = holding(1, [record(9, 1, 500)]);
     let mut put = |record| records.put(Time::ZERO, WALL, record, &mut rng(), &mut Vec::new());
     assert!(matches!(put(record(1, 1, 400)), Err(RecordRefusal::Older { .. })));

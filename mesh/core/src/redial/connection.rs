@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_dialled_by_the_lower_id_stays() {
+    fn the_connection_dialled_by_the_lower_id_is_kept() {
         let both = [connection(1, 9, 1, true), connection(2, 4, 2, true)];
         assert_eq!(stays(&both), Some(2));
         assert_eq!(stays(&[]), None);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_to_the_earlier_life_of_a_node_does_not_stay() {
+    fn a_connection_to_an_earlier_run_of_a_node_is_dropped() {
         let both = [connection(1, 4, 1, false), connection(2, 9, 5, true)];
         assert_eq!(stays(&both), Some(2));
         let same_dialler = [connection(1, 4, 1, true), connection(2, 4, 5, true)];
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_is_used_until_it_is_settled_and_what_is_left_over_is_superfluous() {
+    fn the_newest_connection_is_used_until_one_is_chosen_and_the_rest_are_redundant() {
         let all = [connection(1, 4, 1, true), connection(2, 9, 3, true), connection(3, 9, 2, true)];
         assert_eq!(by_preference(&all, at(7), GRACE), [2, 3, 1]);
         assert_eq!(by_preference(&all, at(8), GRACE), [1, 2, 3]);
@@ -134,7 +134,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn both_sides_keep_the_same(
+        fn both_sides_keep_the_same_connection(
             mut list in prop::collection::vec((0u8..2, 0u64..9), 1..6),
             order in any::<prop::sample::Index>(),
         ) {

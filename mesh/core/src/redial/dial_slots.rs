@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hints_have_half_of_the_places_and_a_quarter_for_certain() {
+    fn hints_get_at_most_half_of_the_slots_and_at_least_a_quarter() {
         let dial_slots = |all, sure, hints| DialSlots { all, sure, hints };
         assert_eq!(dial_slots(16, 0, 0).share(0, 100), (0, 8));
         assert_eq!(dial_slots(16, 0, 8).share(100, 100), (8, 0));
@@ -57,7 +57,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_place_is_given_twice_and_none_is_kept_from_the_sure_but_for_hints(
+        fn slots_are_never_oversubscribed_and_only_hints_take_them_from_known_peers(
             all in 1usize..40, sure in 0usize..40, hints in 0usize..40,
             sure_due in 0usize..40, hints_due in 0usize..40,
         ) {

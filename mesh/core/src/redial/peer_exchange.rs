@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn each_peer_in_turn_is_told_of_everything_and_all_of_what_is_new() {
+    fn peers_get_the_full_list_in_turn_and_all_get_new_entries() {
         let mut peer_exchange = PeerExchange::new(Duration::from_secs(30));
         let peers = [node(3), node(1), node(2)];
         let mut whole = Vec::new();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_is_gone_takes_nobody_out_of_turn() {
+    fn a_departed_peer_makes_no_other_lose_its_turn() {
         let mut peer_exchange = PeerExchange::new(Duration::from_secs(30));
         let mut told = |round: u64, peers: &[u8]| {
             let peers: Vec<NodeId> = peers.iter().map(|peer| node(*peer)).collect();
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_told_of_so_many_others_and_not_of_itself() {
+    fn a_peer_gets_a_bounded_list_that_excludes_itself() {
         let known = (0..=MAX_HINTS as u64 + 10).map(|number| {
             let mut bytes = [0; 32];
             bytes[..8].copy_from_slice(&number.to_le_bytes());

@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_after_the_deadline_waits_as_long_as_the_others_did() {
+    fn a_node_that_joins_after_the_deadline_gets_the_full_trial_period() {
         let at = |seconds| Time::since_start(Duration::from_secs(seconds));
         let (update, mut trial) = (update(None, false), Trial::new(&update(None, false)));
         assert_eq!(trial.expires(at(0), UnixMillis(970_000), &update), at(30));

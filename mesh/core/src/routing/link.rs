@@ -104,7 +104,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_spare_or_a_link_to_nobody_is_drawn_only_where_there_is_nothing_better(
+        fn a_spare_or_dangling_link_is_chosen_only_as_a_last_resort(
             links in shares(),
             seed in any::<u64>(),
         ) {
@@ -158,7 +158,7 @@ mod tests {
         }
 
         #[test]
-        fn a_link_that_asks_for_nothing_leaves_everybody(
+        fn a_link_without_requirements_keeps_all_nodes(
             nodes in proptest::collection::vec(labels(), 0..6),
         ) {
             let all: Vec<usize> = (0..nodes.len()).collect();

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_goes_on_to_who_has_not_had_it_and_not_through_too_many() {
+    fn a_call_is_relayed_only_to_unvisited_nodes_and_within_the_hop_limit() {
         let short = call(1, &[1]);
         assert_eq!(check_next(&short, node(2), true), Ok(()));
         assert_eq!(check_next(&short, node(1), false), Err(RelayRefusal::GoesRound));
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relay_writes_down_who_handed_the_call_over() {
+    fn a_relay_records_the_previous_hop() {
         let mut passing = RelayGuard::default();
         let mut relay = call(1, &[]);
         let id = passing.begin(node(3), &mut relay).unwrap();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_passed_on_is_bounded() {
+    fn relayed_calls_are_bounded() {
         let mut passing = RelayGuard::default();
         for number in 0..MAX_RELAYED_CALLS as u64 {
             passing.begin(node(1), &mut call(number, &[])).unwrap();
@@ -170,7 +170,7 @@ mod tests {
         /// For any routes, even wrong and changing ones, a call ends after a few hops, and no node
         /// relays the same call twice at once.
         #[test]
-        fn no_call_goes_round(
+        fn a_call_never_loops(
             ways in prop::collection::vec(prop::collection::vec(0u8..6, 6), 1..6),
             number in any::<u64>(),
         ) {

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_signed_before_the_node_started_or_too_long_ago_is_refused() {
+    fn a_call_signed_before_startup_or_too_long_ago_is_refused() {
         let mut once = ReplayCache::new(NOW);
         once.take(minutes(1), person(1), NOW, [1; 16]).unwrap();
         let again = once.take(minutes(1), person(1), NOW, [1; 16]);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn one_person_can_not_take_the_room_of_all_and_none_is_forgotten_for_another() {
+    fn one_operator_cannot_fill_the_cache_or_evict_entries_of_another() {
         let mut once = ReplayCache::bounded(NOW, 5, 3);
         for nonce in 0..3 {
             once.take(NOW, person(1), NOW, [nonce; 16]).unwrap();
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_taken_again_once_a_clock_that_was_ahead_is_corrected() {
+    fn calls_are_accepted_again_once_a_fast_clock_is_corrected() {
         let mut once = ReplayCache::new(minutes(120));
         for at in [minutes(120), minutes(140)] {
             once.take(at, person(1), at, [1; 16]).unwrap();
@@ -160,7 +160,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_call_is_taken_twice_whatever_the_clock_does(
+        fn no_call_is_accepted_twice_whatever_the_clock_does(
             calls in prop::collection::vec((0u8..3, 0u8..4, 0u64..40, 0u64..40), 1..200),
         ) {
             let (mut once, mut known) = (ReplayCache::bounded(NOW, 20, 10), HashSet::new());

@@ -160,7 +160,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_call_is_taken_twice_and_those_in_order_are_all_taken(
+        fn no_call_is_accepted_twice_and_all_calls_in_order_are_accepted(
             start in prop::sample::select(vec![0u64, 1, 5_000, u64::MAX / 2]),
             steps in prop::collection::vec((0u64..3_000, any::<bool>()), 1..300),
         ) {
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_and_callers_are_told_apart_and_old_calls_refused() {
+    fn runs_and_callers_are_distinguished_and_old_calls_are_refused() {
         let mut taken = Taken::default();
         taken.take(NOW, node(1), 7, NOW, 5).unwrap();
         taken.take(NOW, node(1), 8, NOW, 5).unwrap();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_many_runs_forgets_its_own_and_nobody_elses() {
+    fn a_node_with_many_runs_evicts_only_its_own() {
         let mut taken = Taken::default();
         taken.take(NOW, node(2), 0, NOW, 1).unwrap();
         for run in 0..MAX_OF_ONE as u64 {
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_when_all_places_are_taken_is_refused_and_nothing_is_forgotten_for_him() {
+    fn a_full_window_refuses_new_callers_and_evicts_nothing() {
         let mut taken = Taken::default();
         for number in 0..MAX_RUNS as u64 {
             let mut bytes = [9; 32];

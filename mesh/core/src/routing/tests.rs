@@ -286,7 +286,7 @@ fn only_the_probe_lengthens_the_backoff() {
 }
 
 #[test]
-fn when_all_are_broken_the_one_due_first_is_asked_and_may_come_back() {
+fn when_all_breakers_are_open_the_earliest_due_is_probed_and_may_recover() {
     let mut router = Router::new();
     let nodes = [candidate(1), candidate(2)];
     break_node(&mut router, START.plus(MILLISECOND), 1);
@@ -299,7 +299,7 @@ fn when_all_are_broken_the_one_due_first_is_asked_and_may_come_back() {
 }
 
 #[test]
-fn a_node_that_others_outpace_again_and_again_is_asked_later() {
+fn a_node_that_repeatedly_loses_to_hedges_is_deprioritised() {
     let mut router = Router::new();
     let nodes = [at(1, 100), at(2, 900)];
     for _ in 1..FAULTS_TO_OPEN {
@@ -314,7 +314,7 @@ fn a_node_that_others_outpace_again_and_again_is_asked_later() {
 }
 
 #[test]
-fn who_is_reached_directly_is_preferred_to_who_is_not() {
+fn directly_reachable_nodes_are_preferred() {
     let router = Router::new();
     let through = RouteCandidate { detour: true, ..at(1, 200) };
     assert_eq!(picked(&router, START, &[through, at(2, 900)]), [2]);

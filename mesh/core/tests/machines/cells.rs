@@ -192,7 +192,7 @@ fn a_node_that_joins_through_another_cell_finds_its_own() {
 }
 
 #[test]
-fn who_is_called_is_dialled_and_let_go_of_later() {
+fn a_called_node_is_dialled_and_disconnected_later() {
     let mut world = World::new(&[4, 4]);
     world.connect(at(0), |_, _| true);
     let plans = world.plans(at(1));
@@ -214,7 +214,7 @@ fn who_is_called_is_dialled_and_let_go_of_later() {
 }
 
 #[test]
-fn an_old_summary_is_not_believed_and_its_nodes_are_dialled_for_ever() {
+fn a_stale_summary_is_distrusted_and_its_nodes_are_dialled_indefinitely() {
     let mut cells = Cells::new(node(0, 0), cell(0), Config::default());
     let known = summary([node(1, 0), node(1, 1)]);
     cells.hear([(&cell(1), written(node(1, 0), 0), &known)].into_iter(), &BTreeMap::new());
@@ -227,7 +227,7 @@ fn an_old_summary_is_not_believed_and_its_nodes_are_dialled_for_ever() {
 }
 
 #[test]
-fn nobody_speaks_for_a_cell_that_it_is_not_in() {
+fn a_node_cannot_summarise_another_cell() {
     let mut cells = Cells::new(node(0, 0), cell(0), Config::default());
     let (north, south) = (summary([node(1, 0), node(1, 1)]), summary([node(2, 0), node(2, 1)]));
     let nobody = BTreeMap::new();

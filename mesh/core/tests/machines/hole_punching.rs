@@ -172,7 +172,7 @@ fn both_dial_at_the_same_moment_a_few_times_and_then_rest() {
 }
 
 #[test]
-fn another_address_of_this_node_is_worth_another_attempt() {
+fn a_new_local_address_triggers_another_attempt() {
     let mut world = World::new();
     world.run(0, 300_000, || Some(20));
     let before = world.dials.len();
@@ -190,7 +190,7 @@ fn another_address_of_this_node_is_worth_another_attempt() {
 }
 
 #[test]
-fn nobody_is_told_of_a_node_that_does_not_ask() {
+fn no_node_is_introduced_unless_it_requests_it() {
     let mut world = World::new();
     world.willing = false;
     world.run(0, 300_000, || Some(20));
@@ -199,7 +199,7 @@ fn nobody_is_told_of_a_node_that_does_not_ask() {
 }
 
 #[test]
-fn who_was_not_asked_for_is_not_dialled() {
+fn an_unrequested_node_is_not_dialled() {
     let mut rng = SmallRng::seed_from_u64(1);
     let mut initiator = Initiator::new(Config::default());
     let mut out = Vec::new();
@@ -238,7 +238,7 @@ fn neighbours_are_asked_in_turn() {
 }
 
 #[test]
-fn what_a_matchmaker_keeps_is_bounded() {
+fn the_state_of_an_introducer_is_bounded() {
     let mut between = Rendezvous::default();
     let many = |number: usize| {
         let mut bytes = [0; 32];

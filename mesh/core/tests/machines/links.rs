@@ -45,7 +45,7 @@ fn goes(links: &Links, from: &str, wanted: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_record_counts_before_the_app_and_the_app_again_without_it() {
+fn an_override_takes_precedence_over_the_app_until_it_is_removed() {
     let app = app("shop", vec![spec("basket", "a:b/c", "default", "pricing")]);
     let key: LinkKey = "shop/basket/a:b/c/default".parse().unwrap();
     let other = link("sale/pricing");

@@ -46,7 +46,7 @@ use Evidence::{Goodbye, Linked, Unlinked};
 use NodeStatus::{Alive, Left, Suspect, Unreachable};
 
 #[test]
-fn a_cut_makes_suspect_then_unreachable_and_a_heal_alive() {
+fn a_partitioned_node_becomes_suspect_then_unreachable_and_alive_after_the_heal() {
     let seen = story(&[
         (1, Linked(node(9))),
         (2, Unlinked(node(9))),
@@ -58,7 +58,7 @@ fn a_cut_makes_suspect_then_unreachable_and_a_heal_alive() {
 }
 
 #[test]
-fn without_gossip_time_decides() {
+fn without_gossip_timeouts_decide_the_status() {
     let mut members = Membership::new(ME, Config::default(), at(0), []);
     let mut out = Vec::new();
     members.handle(at(1), Linked(node(9)), &mut out);
@@ -86,7 +86,7 @@ fn a_node_that_others_still_hear_is_alive_though_not_linked() {
 }
 
 #[test]
-fn who_left_is_not_raised_by_stale_gossip_but_by_coming_back() {
+fn a_departed_node_is_revived_by_rejoining_but_not_by_stale_gossip() {
     let seen =
         story(&[(1, Linked(node(9))), (2, Goodbye(node(9))), (3, live(9)), (4, Unlinked(node(9)))]);
     assert_eq!(seen, [Alive, Left, Left, Left]);
@@ -105,7 +105,7 @@ fn a_connection_without_a_heartbeat_is_suspect() {
 /// Gossip's failure detector calls a newcomer dead until it has heard a few heartbeats. A node
 /// that was suspect for that would lose its share of the components just after it came.
 #[test]
-fn a_newcomer_is_not_suspect_for_a_heart_that_has_only_begun_to_beat() {
+fn a_new_node_is_not_suspect_while_its_heartbeat_is_starting() {
     let seen = story(&[(1, Linked(node(9))), (2, dead(9)), (3, live(9)), (4, dead(9))]);
     assert_eq!(seen, [Alive, Alive, Alive, Alive]);
     let seen = story(&[(1, Linked(node(9))), (2, dead(9)), (25, dead(9))]);
@@ -178,7 +178,7 @@ fn found(byte: u8, found: Probed) -> Evidence {
 }
 
 #[test]
-fn a_node_that_answers_through_another_is_alive_until_it_does_not() {
+fn a_node_is_alive_while_it_responds_through_a_relay() {
     let via = Probed::Via(node(8));
     let seen = story(&[
         (1, Linked(node(9))),
@@ -193,7 +193,7 @@ fn a_node_that_answers_through_another_is_alive_until_it_does_not() {
 }
 
 #[test]
-fn nobody_is_made_known_by_a_question_about_them() {
+fn a_probe_request_does_not_add_an_unknown_node() {
     let mut members = Membership::new(ME, Config::default(), at(0), []);
     let mut out = Vec::new();
     members.handle(at(1), found(9, Probed::Silent), &mut out);
@@ -213,7 +213,7 @@ fn says<T: serde::Serialize>(key: &SigningKey, topic: &str, sequence: u64, it: &
 }
 
 #[test]
-fn a_detour_leads_over_who_just_asked_else_over_the_nearest_who_reports_a_connection() {
+fn a_detour_uses_the_last_requester_or_else_the_nearest_connected_node() {
     let (near, near_id) = speaker(1);
     let (far, far_id) = speaker(2);
     let mut members = Membership::new(ME, Config::default(), at(0), [node(9), node(7)]);
@@ -249,7 +249,7 @@ fn a_detour_leads_over_who_just_asked_else_over_the_nearest_who_reports_a_connec
 }
 
 #[test]
-fn a_one_way_cut_is_known_by_handshakes_that_never_end() {
+fn a_one_way_partition_is_detected_by_unfinished_handshakes() {
     let mut members = Membership::new(ME, Config::default(), at(0), [node(9)]);
     members.handle(at(1), Evidence::InboundHandshake(node(9)), &mut Vec::new());
     assert!(members.is_one_way(at(2), node(9)));
@@ -262,7 +262,7 @@ fn a_one_way_cut_is_known_by_handshakes_that_never_end() {
 }
 
 #[test]
-fn a_goodbye_that_others_pass_on_holds_until_the_node_says_anything_later() {
+fn a_relayed_goodbye_holds_until_the_node_sends_a_later_statement() {
     let (key, id) = speaker(3);
     let mut members = Membership::new(ME, Config::default(), at(0), []);
     let mut take = |evidence| {
@@ -283,7 +283,7 @@ fn a_goodbye_that_others_pass_on_holds_until_the_node_says_anything_later() {
 }
 
 #[test]
-fn a_report_that_is_none_is_refused() {
+fn an_invalid_report_is_refused() {
     let (key, id) = speaker(4);
     let mut members = Membership::new(ME, Config::default(), at(0), [id]);
     let mut out = Vec::new();
@@ -336,7 +336,7 @@ proptest! {
 }
 
 #[test]
-fn hearsay_is_bounded() {
+fn second_hand_reports_are_bounded() {
     let mut members = Membership::new(ME, Config::default(), at(0), [node(9)]);
     for nth in 0..3000u32 {
         let mut bytes = [1; 32];

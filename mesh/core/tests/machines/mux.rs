@@ -271,7 +271,7 @@ proptest! {
     }
 
     #[test]
-    fn no_frames_panic_or_grow_the_tables(
+    fn arbitrary_frames_neither_panic_nor_grow_the_tables(
         frames in prop::collection::vec((0u8..8, 0u64..30, any::<bool>(), 0usize..70_000), 0..300),
     ) {
         let mut mux = mux();
@@ -325,7 +325,7 @@ fn a_peer_that_calls_and_never_reads_is_cut_off() {
 }
 
 #[test]
-fn answers_that_nobody_reads_end_somewhere_and_who_asked_still_hears_something() {
+fn unread_replies_are_bounded_and_the_caller_still_gets_an_error() {
     let mut mux = Mux::<u64, u64>::new(Limits { calls: 100, queued_bytes: 1000 });
     for call in 1..=10 {
         let head = FrameHead::Call { call, header: header(), streams: false };
@@ -368,7 +368,7 @@ fn a_late_frame_is_counted_and_an_impossible_one_ends_the_stream() {
 }
 
 #[test]
-fn more_of_a_body_than_was_granted_ends_the_stream() {
+fn a_body_that_exceeds_its_credit_ends_the_stream() {
     let mut mux = mux();
     let head = FrameHead::Call { call: 1, header: header(), streams: true };
     mux.receive(Frame::bare(head), |call, _| call).unwrap();
@@ -379,7 +379,7 @@ fn more_of_a_body_than_was_granted_ends_the_stream() {
 }
 
 #[test]
-fn a_lost_call_says_whether_it_may_have_run() {
+fn a_lost_call_reports_whether_it_may_have_run() {
     let mut mux = mux();
     mux.open(header(), Bytes::new(), false, 1).unwrap();
     let _ = taken(&mut mux);

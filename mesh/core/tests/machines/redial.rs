@@ -47,7 +47,7 @@ fn attempts(redial: &mut Redial, from: Time, count: usize) -> Vec<Time> {
 }
 
 #[test]
-fn the_dead_are_tried_for_ever_but_slowly() {
+fn dead_nodes_are_redialled_indefinitely_but_slowly() {
     let mut redial = redial();
     redial.hint(at(0), DialTarget::Node(node(9)), addresses("a"), HintSource::Flag);
     let times = attempts(&mut redial, at(0), 200);
@@ -58,7 +58,7 @@ fn the_dead_are_tried_for_ever_but_slowly() {
 }
 
 #[test]
-fn news_starts_the_attempts_afresh_but_not_more_often_than_allowed() {
+fn new_information_resets_the_backoff_at_a_limited_rate() {
     let mut redial = redial();
     let target = DialTarget::Node(node(9));
     redial.hint(at(0), target.clone(), addresses("a"), HintSource::Mdns);
@@ -127,7 +127,7 @@ fn dialled(redial: &mut Redial, from: u64, millis: u64) -> BTreeMap<DialTarget, 
 }
 
 #[test]
-fn a_node_that_is_late_begins_fewer_and_then_more_again() {
+fn a_lagging_node_reduces_its_dial_attempts_and_then_recovers() {
     let mut redial = Redial::new(node(50), Config::default());
     let mut rng = SmallRng::seed_from_u64(1);
     for other in 0..40 {
@@ -152,7 +152,7 @@ fn a_node_that_is_late_begins_fewer_and_then_more_again() {
 }
 
 #[test]
-fn when_one_is_back_those_that_were_lost_with_it_are_tried_soon_and_not_at_once() {
+fn when_a_peer_returns_those_lost_with_it_are_redialled_soon_but_staggered() {
     let mut redial = Redial::new(node(50), Config { at_once: 100, ..Config::default() });
     let ids: Vec<u8> = (10..90).filter(|id| *id != 50).collect();
     let now = partition(&mut redial, &ids, 1_000, 20_000);
@@ -168,7 +168,7 @@ fn when_one_is_back_those_that_were_lost_with_it_are_tried_soon_and_not_at_once(
 }
 
 #[test]
-fn who_was_lost_at_another_time_is_not_tried_for_it() {
+fn a_returning_peer_does_not_trigger_dials_to_peers_lost_at_another_time() {
     let slowest = Duration::from_secs(600);
     let mut redial = Redial::new(node(1), Config { at_once: 100, slowest, ..Config::default() });
     let earlier = partition(&mut redial, &[10, 11, 12], 1_000, 200_000);
@@ -180,7 +180,7 @@ fn who_was_lost_at_another_time_is_not_tried_for_it() {
 }
 
 #[test]
-fn an_address_without_a_name_is_tried_until_a_node_answers_and_again_when_that_one_goes() {
+fn an_anonymous_address_is_dialled_until_a_node_responds_and_again_when_it_leaves() {
     let mut redial = redial();
     let target = DialTarget::Address("10.0.0.1:7000".into());
     redial.hint(at(0), target.clone(), [], HintSource::Flag);
@@ -228,7 +228,7 @@ fn a_node_remembered_from_an_earlier_run_is_remembered_again() {
 }
 
 #[test]
-fn a_flood_of_hearsay_does_not_drive_out_what_a_person_said() {
+fn a_flood_of_hints_does_not_evict_configured_addresses() {
     let mut redial = redial();
     redial.hint(at(0), DialTarget::Address("given".into()), [], HintSource::Flag);
     for nth in 0..2 * MAX_HINTED {
@@ -253,7 +253,7 @@ fn tried(redial: &mut Redial, seconds: u64) -> BTreeMap<DialTarget, u64> {
 }
 
 #[test]
-fn false_hints_do_not_keep_it_from_those_that_it_knows() {
+fn false_hints_do_not_starve_known_peers() {
     let mut redial = redial();
     for nth in 0..1000 {
         let source = if nth % 2 == 0 { HintSource::Told } else { HintSource::Mdns };
@@ -275,7 +275,7 @@ fn false_hints_do_not_keep_it_from_those_that_it_knows() {
 }
 
 #[test]
-fn those_that_are_gone_for_good_do_not_keep_it_from_who_is_new() {
+fn permanently_dead_peers_do_not_starve_new_ones() {
     let mut redial = Redial::new(node(0), Config::default());
     for id in 1..200 {
         redial.hint(at(0), DialTarget::Node(node(id)), addresses("gone"), HintSource::Remembered);
@@ -287,7 +287,7 @@ fn those_that_are_gone_for_good_do_not_keep_it_from_who_is_new() {
 }
 
 #[test]
-fn who_is_left_alone_is_remembered_and_not_dialled_until_it_is_needed() {
+fn an_unneeded_peer_is_remembered_and_not_dialled_until_it_is_needed() {
     let mut redial = redial();
     redial.hint(at(0), DialTarget::Address("door".into()), [], HintSource::Flag);
     assert_eq!(redial.due(at(0), &mut rng()).len(), 1);
@@ -337,7 +337,7 @@ proptest! {
 
 proptest! {
     #[test]
-    fn never_more_attempts_than_allowed_and_none_at_whom_is_linked(
+    fn attempts_stay_within_the_limit_and_skip_connected_peers(
         steps in prop::collection::vec((0u8..5, 0u8..40, 0u64..2000), 1..200),
     ) {
         let mut redial = redial();
@@ -375,7 +375,7 @@ proptest! {
 }
 
 #[test]
-fn a_thousand_addresses_that_somebody_made_up_keep_nobody_from_true_ones() {
+fn a_thousand_fake_addresses_do_not_starve_real_ones() {
     let mut redial = redial();
     for number in 0..1000u16 {
         let target = DialTarget::Address(format!("192.0.2.1:{number}"));

@@ -54,7 +54,7 @@ fn a_certificate_is_renewed_when_a_third_of_its_time_is_left_and_once() {
 }
 
 #[test]
-fn a_renewer_acts_within_its_own_time_and_not_on_what_ran_out_long_ago() {
+fn a_renewer_acts_only_while_valid_and_not_on_long_expired_certificates() {
     let mut renewals = Renewals::new(node(1));
     let alone = [node(1)].into();
     let mut by = delegation(node(1), 900 * SECOND);
@@ -68,7 +68,7 @@ fn a_renewer_acts_within_its_own_time_and_not_on_what_ran_out_long_ago() {
 }
 
 #[test]
-fn many_at_once_are_renewed_in_portions_and_the_most_urgent_first() {
+fn many_certificates_are_renewed_in_batches_and_the_most_urgent_first() {
     let mut renewals = Renewals::new(node(1));
     let (by, alone) = (delegation(node(1), 900 * SECOND), [node(1)].into());
     let all: Vec<ExpiringMember> = (2..102).map(|n| member(n, 0, 1000 - u32::from(n))).collect();
@@ -87,7 +87,7 @@ proptest! {
 
     /// A mesh in virtual time that is partitioned repeatedly, with a renewer on both sides.
     #[test]
-    fn no_certificate_runs_out_where_a_renewer_is_and_each_is_renewed_about_once(
+    fn with_a_renewer_no_certificate_expires_and_each_is_renewed_about_once(
         certificates in 60u32..600,
         renewers in 2u8..7,
         members in 1u8..12,

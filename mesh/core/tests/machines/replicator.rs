@@ -231,7 +231,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn nothing_goes_out_before_it_is_on_disk_and_no_failure_loses_what_was_acknowledged(
+    fn nothing_is_sent_before_it_is_on_disk_and_no_failure_loses_an_acknowledged_record(
         steps in prop::collection::vec(step(), 1..80),
     ) {
         let mut driver = Driver::new();
@@ -266,7 +266,7 @@ proptest! {
 }
 
 #[test]
-fn what_comes_during_a_write_shares_the_next_one() {
+fn records_that_arrive_during_a_write_share_the_next_one() {
     let mut driver = Driver::new();
     driver.put(app(0));
     driver.advance();
@@ -313,7 +313,7 @@ fn a_disk_that_has_failed_is_left_alone_for_a_while_and_declarations_wait_for_it
 }
 
 #[test]
-fn what_a_member_can_not_read_is_refused_until_the_records_hold_such() {
+fn a_format_that_a_member_cannot_read_is_refused_until_a_record_already_uses_it() {
     let mut driver = Driver::new();
     driver.behind = Behind(vec![node(3)]);
     driver.put(newer());

@@ -156,7 +156,7 @@ fn an_operator_declares_its_apps_with_all_that_belongs_to_them_and_nothing_else(
 }
 
 #[test]
-fn a_link_to_another_app_is_for_those_who_declare_both() {
+fn a_link_to_another_app_needs_the_right_to_declare_both() {
     let all = rights(&[
         &operators_only(AUTHORITY, 1, &[]),
         &admin(AUTHORITY, 1, ADMIN),
@@ -239,7 +239,7 @@ fn a_key_has_the_role_that_the_records_give_it_until_it_is_revoked() {
 }
 
 #[test]
-fn nobody_but_the_authority_touches_an_admin() {
+fn only_the_authority_changes_an_admin() {
     let all = [&admin(AUTHORITY, 1, ADMIN), &admin(AUTHORITY, 1, OTHER)];
     let both = rights(&all);
     for beyond in [
@@ -257,7 +257,7 @@ fn nobody_but_the_authority_touches_an_admin() {
 }
 
 #[test]
-fn of_what_a_revoked_key_signed_only_what_is_listed_counts_whatever_its_version() {
+fn only_the_retained_records_of_a_revoked_key_count_whatever_their_version() {
     let known = app(OPERATOR, 5, "shop");
     let retained = [known.fingerprint().unwrap()];
     let all = rights(&[
@@ -274,7 +274,7 @@ fn of_what_a_revoked_key_signed_only_what_is_listed_counts_whatever_its_version(
 }
 
 #[test]
-fn a_revocation_by_an_admin_stands_although_the_admin_falls_if_it_is_listed() {
+fn a_revocation_by_a_revoked_admin_stays_valid_only_if_it_is_retained() {
     let by_admin = revoke(ADMIN, 5, Revoked::Node(node(NODE)), &[]);
     let fallen =
         |retained: &[Fingerprint]| revoke(AUTHORITY, 6, Revoked::Admin(operator(ADMIN)), retained);
@@ -316,7 +316,7 @@ fn give(writer: u8, certificate: &NodeCertificate) -> Record {
 }
 
 #[test]
-fn a_member_has_the_certificate_that_a_renewer_gave_it_and_a_revoked_node_is_given_none() {
+fn a_member_gets_a_renewed_certificate_and_a_revoked_node_does_not() {
     let (old, new) = renewed(NODE, 5, 10);
     let given = give(NODE, &new);
     let all = rights(&[&given]);
@@ -335,7 +335,7 @@ fn a_member_has_the_certificate_that_a_renewer_gave_it_and_a_revoked_node_is_giv
 }
 
 #[test]
-fn only_the_authority_makes_renewers_and_nobody_a_member() {
+fn only_the_authority_appoints_renewers_and_a_renewer_admits_no_member() {
     let make = |writer, signer| {
         let body = RecordBody::Renewer(Box::new(delegation(signer, NODE)));
         write(writer, 1, RecordKey::Renewer(node(NODE)), body)
@@ -362,7 +362,7 @@ fn only_the_authority_makes_renewers_and_nobody_a_member() {
 }
 
 #[test]
-fn what_a_revoked_renewer_had_renewed_counts_only_where_the_revocation_lists_it() {
+fn renewals_by_a_revoked_renewer_count_only_if_the_revocation_retains_them() {
     let (old, new) = renewed(NODE, 5, 10);
     let (_, unlisted) = renewed(NODE, 6, 10);
     let retained = [new.renewal_fingerprint().unwrap().unwrap()];
@@ -382,7 +382,7 @@ fn what_a_revoked_renewer_had_renewed_counts_only_where_the_revocation_lists_it(
 }
 
 #[test]
-fn a_certificate_is_written_down_under_its_own_date_so_that_no_older_one_takes_its_place() {
+fn a_certificate_is_recorded_under_its_own_date_so_that_no_older_one_replaces_it() {
     let (old, new) = renewed(NODE, 5, 10);
     assert!(give(OTHER, &new).version > give(OTHER, &old).version);
     let prove = |record: &Record| rights(&[]).prove(record);
@@ -401,7 +401,7 @@ fn a_certificate_is_written_down_under_its_own_date_so_that_no_older_one_takes_i
 }
 
 #[test]
-fn a_revoked_node_is_not_worth_more_for_being_an_operator() {
+fn a_revoked_node_gains_nothing_by_being_an_operator() {
     let made = operator_of(AUTHORITY, 1, NODE, &["shop"]);
     let gone = revoke(AUTHORITY, 2, Revoked::Node(node(NODE)), &[]);
     let refused = rights(&[&made, &gone]).check(&app(NODE, 3, "shop"));

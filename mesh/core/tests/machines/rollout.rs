@@ -334,7 +334,7 @@ proptest! {
 }
 
 #[test]
-fn an_end_is_told_in_words() {
+fn the_outcome_is_described_in_words() {
     let declared = {
         let mut world = World::new(1, 1);
         world.update(0, 2);

@@ -150,7 +150,7 @@ fn a_component_that_fails_to_start_does_not_scale_to_zero() {
 }
 
 #[test]
-fn what_is_declared_anew_runs_once_also_where_nobody_calls_it() {
+fn a_newly_declared_component_runs_once_even_without_calls() {
     let (mut app, mut scaling) = (app(0, 8), Scaling::default());
     let idle = [busy(0), busy(0)];
     scaling.update(at(0), std::iter::empty(), &[], |_, _| ReplicaReport::default());
@@ -162,7 +162,7 @@ fn what_is_declared_anew_runs_once_also_where_nobody_calls_it() {
 }
 
 #[test]
-fn a_node_that_joins_keeps_what_runs_and_takes_silent_replicas_for_as_busy_as_they_are_to_be() {
+fn a_joining_node_keeps_running_replicas_and_assumes_silent_ones_are_at_target_load() {
     let (app, mut scaling) = (app(1, 8), Scaling::default());
     assert_eq!(update(&mut scaling, at(0), &app, &[busy(10), busy(10), busy(10), busy(0)]), 3);
     // Of other cells it is only known what runs there.
@@ -173,7 +173,7 @@ fn a_node_that_joins_keeps_what_runs_and_takes_silent_replicas_for_as_busy_as_th
 }
 
 #[test]
-fn no_more_replicas_are_missed_than_the_range_needs_in_any_case() {
+fn missing_replicas_are_started_only_up_to_the_minimum_of_the_range() {
     let mut scaling = Scaling::default();
     assert_eq!(update(&mut scaling, at(0), &app(1, 8), &[busy(300), busy(300)]), 2);
     assert_eq!(update(&mut scaling, at(0), &app(3, 8), &[busy(300), busy(300)]), 3);

@@ -224,7 +224,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn each_time_is_run_once_while_nodes_see_each_other(count in 1..7usize, seed in any::<u64>()) {
+    fn each_occurrence_runs_once_while_nodes_are_connected(count in 1..7usize, seed in any::<u64>()) {
         let mut world = World::new(count, seed);
         world.run(300_000);
         for timer in ["each-side", "majority"] {
@@ -235,7 +235,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_happens_one_is_run_at_least_once_and_the_other_at_most_once(
+    fn at_least_once_and_at_most_once_timers_keep_their_guarantees_under_any_fault(
         count in 2..7usize, seed in any::<u64>(),
     ) {
         let mut world = World::new(count, seed);
@@ -266,7 +266,7 @@ proptest! {
 }
 
 #[test]
-fn both_sides_of_a_partition_do_what_was_chosen_and_say_so_once() {
+fn both_sides_of_a_partition_follow_the_timer_policy_and_report_it_once() {
     let mut world = World::new(5, 1);
     world.run(65_000);
     world.sides = vec![true, true, false, false, false];
@@ -304,7 +304,7 @@ fn a_component_that_fails_is_called_again_a_few_times_until_the_next_time_is_due
 }
 
 #[test]
-fn what_was_missed_is_made_up_for_if_the_app_wants_that() {
+fn missed_runs_are_caught_up_if_the_app_requests_it() {
     let wall = UnixMillis(BEGINNING + 89 * EVERY + EVERY / 2);
     for (catch_up, every, expected) in [
         // Half an interval ago: it is only late.
@@ -327,7 +327,7 @@ fn what_was_missed_is_made_up_for_if_the_app_wants_that() {
 }
 
 #[test]
-fn a_run_that_was_interrupted_holds_up_nobody() {
+fn an_interrupted_run_blocks_no_other() {
     let (mut timers, mut out) = (Timers::new(id(1)), Vec::new());
     timers.handle_apps([(&app(), UnixMillis(BEGINNING))], &mut out);
     let at = UnixMillis(BEGINNING + EVERY);
@@ -368,7 +368,7 @@ fn timers_go_on_as_soon_as_wrong_clocks_are_right_again() {
 }
 
 #[test]
-fn a_clock_that_is_set_back_makes_up_for_no_time_that_has_run() {
+fn a_clock_that_is_set_back_does_not_repeat_past_runs() {
     const DAY: u64 = 86_400_000;
     let mut app = app();
     app.timers = vec![TimerSpec { every_millis: Some(DAY), ..spec("each-side") }];

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_there_already_goes_together_and_with_the_end() {
+    async fn ready_parts_are_coalesced_with_each_other_and_with_the_end() {
         let mut all = parts(vec![Ok("a".into()), Ok(Bytes::new()), Ok("bc".into())]);
         assert_eq!(all.next().await.unwrap(), ("abc".into(), true));
         let mut none = parts(Vec::new());

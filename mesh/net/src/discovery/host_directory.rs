@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_is_news_at_once_and_who_is_there_now_and_then() {
+    fn new_nodes_are_reported_immediately_and_known_ones_periodically() {
         let root = tempfile::tempdir().unwrap();
         let (mut one, mut two) = (files(root.path(), 1), files(root.path(), 2));
         two.announce(&[address(2)]).unwrap();
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn rubbish_in_the_folder_is_passed_over() {
+    fn invalid_files_in_the_folder_are_ignored() {
         let root = tempfile::tempdir().unwrap();
         let (one, mut two) = (files(root.path(), 1), files(root.path(), 2));
         two.announce(&[address(2)]).unwrap();

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn written_peers_are_read_back() {
         let folder = tempfile::tempdir().unwrap();
         let mut file = PeersFile::new(folder.path(), 2);
         assert!(file.read().is_empty());
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_as_good_as_none() {
+    fn a_damaged_file_is_treated_as_missing() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("peers.json"), b"{\"peers\": [").unwrap();
         assert!(PeersFile::new(folder.path(), 2).read().is_empty());

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn honest_news_are_left_as_they_are() {
+    fn an_honest_delta_is_unchanged() {
         let told =
             [DeltaOp::Of(1, 0, 3), value("about", 4), value("load", 9), DeltaOp::Of(2, 0, 0)];
         let news = write(&told);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_honest_peer_says_is_left_out_and_the_rest_stays() {
+    fn invalid_entries_are_dropped_and_the_rest_is_kept() {
         let (before, after) =
             ([DeltaOp::Of(1, 0, 0), value("about", 1)], [DeltaOp::Of(3, 0, 7), value("runs", 8)]);
         let long = DeltaOp::Value("load".into(), "A".repeat(MAX_STATEMENT_BYTES + 1), 5, SET);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn news_of_nobody_and_in_no_form_are_refused() {
+    fn a_delta_without_a_node_or_with_a_malformed_body_is_refused() {
         for told in [&[value("about", 1)][..], &[DeltaOp::Max(1)]] {
             filter_delta(&plain(&write(told)), node(0)).unwrap_err();
         }
@@ -291,7 +291,7 @@ mod tests {
     proptest! {
         /// For any delta, the result concerns only other nodes, is in order, and has only live values.
         #[test]
-        fn what_is_left_is_what_an_honest_peer_could_say(told in prop::collection::vec(told(), 0..30)) {
+        fn a_filtered_delta_is_one_that_an_honest_peer_could_send(told in prop::collection::vec(told(), 0..30)) {
             let bytes = plain(&write(&told));
             let Ok(outcome) = filter_delta(&bytes, node(0)) else { return Ok(()) };
             let left = outcome.unwrap_or(bytes);

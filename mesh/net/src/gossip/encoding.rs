@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_node_has_an_address_of_its_own_that_is_no_real_one() {
+    fn every_node_has_a_unique_synthetic_address() {
         let addresses: std::collections::BTreeSet<_> =
             (0..=255).map(|byte| synthetic(NodeId::from_bytes([byte; 32]))).collect();
         assert_eq!(addresses.len(), 256);

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_what_is_damaged_is_none() {
+    fn the_file_round_trips_and_a_damaged_one_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let file = SequenceFile::new(folder.path());
         assert_eq!(file.read(), 0);

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_machine_says_for_how_long_it_has_been_on() {
+    fn the_machine_reports_its_uptime() {
         let (before, after) = (machine_time(), machine_time());
         assert_eq!(before.boot, after.boot);
         assert!(Duration::ZERO < before.elapsed && before.elapsed <= after.elapsed);

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_is_changed_or_cut_short_is_refused() {
+    fn a_tampered_or_truncated_certificate_is_refused() {
         let (good, _) = generate(&Keypair::generate_ed25519()).unwrap();
         let signed = parse(&good).unwrap().tbs_certificate.as_ref().len();
         // The signed part follows a header of four bytes.

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_route_to_this_machine_takes_more_than_ethernet() {
+    fn the_loopback_mtu_exceeds_that_of_ethernet() {
         assert!(route_mtu("127.0.0.1:9".parse().unwrap()).unwrap() > 1500);
     }
 }

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn aes_is_taken_only_where_both_ends_prefer_it() {
+    fn aes_is_used_only_if_both_ends_prefer_it() {
         use Cipher::{Aes, ChaCha};
         assert_eq!(suite(node(Aes).0, node(Aes).1), CipherSuite::TLS13_AES_256_GCM_SHA384);
         for (dials, listens) in [(Aes, ChaCha), (ChaCha, Aes), (ChaCha, ChaCha)] {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn libp2p_is_understood_both_ways_and_each_end_learns_who_the_other_is() {
+    fn tls_interoperates_with_libp2p_both_ways_and_identifies_each_peer() {
         let [ours, theirs] = [(); 2].map(|()| Keypair::generate_ed25519());
         let (client, server) = configs(&ours, Cipher::Aes).unwrap();
         let other = |end: &Connection| owner(&end.peer_certificates().unwrap()[0]).unwrap();
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn who_dials_without_a_certificate_is_refused() {
+    fn a_dialler_without_a_certificate_is_refused() {
         let mut client = ClientConfig::builder_with_provider(Cipher::Aes.provider())
             .with_protocol_versions(&[&TLS13])
             .unwrap()

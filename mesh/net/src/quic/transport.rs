@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_addresses_of_quic_are_taken() {
+    fn only_quic_addresses_are_accepted() {
         let read = |text: &str| socket_address(&text.parse().unwrap()).map(|at| at.to_string());
         assert_eq!(read("/ip4/10.0.0.1/udp/7/quic-v1").unwrap(), "10.0.0.1:7");
         let with_peer = format!("/ip6/::1/udp/7/quic-v1/p2p/{}", PeerId::random());

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_changed_is_known_for_a_while_and_never_in_part() {
+    fn changes_are_tracked_for_a_while_and_never_partially() {
         let key = |number: usize| RecordKey::App(format!("app-{number}").parse().unwrap());
         let since = |records: &RecordSnapshot, then| {
             records.changed_since(then).map(|keys| keys.cloned().collect::<Vec<_>>())

@@ -93,7 +93,7 @@ async fn bad_certificates_are_refused_and_nothing_else_is_exchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_is_told_one_word_whatever_it_says() {
+async fn a_stranger_gets_the_same_refusal_whatever_it_sends() {
     let world = World::new();
     let mut config = world.config(1);
     let secrets = Secrets::of(&mut config);
@@ -133,7 +133,7 @@ async fn a_stranger_is_told_one_word_whatever_it_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_answers_without_knowing_the_mesh_never_sees_a_certificate() {
+async fn a_responder_that_does_not_know_the_mesh_never_sees_a_certificate() {
     let world = World::new();
     let mut host = Host::listen(9).await;
     let mut config = world.config(1);
@@ -177,7 +177,7 @@ async fn who_answers_without_knowing_the_mesh_never_sees_a_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_knows_the_mesh_is_told_of_another_version() {
+async fn a_peer_that_knows_the_mesh_learns_of_a_version_mismatch() {
     let world = World::new();
     let mut config = world.config(1);
     let secrets = Secrets::of(&mut config);
@@ -218,7 +218,7 @@ async fn another_stream_before_the_certificate_ends_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rubbish_and_silence_at_the_door_end_soon() {
+async fn garbage_or_silence_before_admission_closes_the_connection_soon() {
     let world = World::new();
     let mut config = world.config(1);
     config.timing.admission = Duration::from_millis(300);

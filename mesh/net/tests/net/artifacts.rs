@@ -42,7 +42,7 @@ async fn an_artifact_is_fetched_while_calls_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_there_or_too_large_or_forged_is_told_apart() {
+async fn missing_oversized_and_forged_artifacts_get_distinct_errors() {
     let world = World::new();
     let (one, two, service) = pair(&world).await;
     let (digest, bytes) = artifact(1000);
@@ -60,7 +60,7 @@ async fn what_is_not_there_or_too_large_or_forged_is_told_apart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_fetches_too_much_at_once_is_told() {
+async fn too_many_concurrent_fetches_get_an_error() {
     let world = World::new();
     let service = Arc::<Echo>::default();
     let mut config = world.config(2);

@@ -56,7 +56,7 @@ async fn is_closed(mut stream: libp2p::quic::Stream) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handshake_that_was_listened_to_is_worth_nothing_to_anybody_else() {
+async fn a_captured_handshake_cannot_be_replayed() {
     let world = World::new();
     let mesh = start(world.config(1)).await;
     // An honest member's hello, and the node's own response.
@@ -188,7 +188,7 @@ fn invitation(world: &World, key: &SigningKey, uses: u32, labels: Labels) -> Inv
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_comes_by_an_invitation_is_written_down_and_is_what_that_says() {
+async fn an_invited_node_is_recorded_and_has_the_rights_of_its_invitation() {
     let world = World::new();
     let key = SigningKey::from_seed([60; 32]).unwrap();
     let labels = Labels::from([("role".into(), "store".into())]);
@@ -229,7 +229,7 @@ async fn who_comes_by_an_invitation_is_written_down_and_is_what_that_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_that_runs_out_ends_the_connection_and_a_new_one_in_time_keeps_it() {
+async fn an_expired_certificate_ends_the_connection_and_a_timely_renewal_keeps_it() {
     let world = World::new();
     let one = start(world.config(1)).await;
     // It expires in ten seconds, including the clock tolerance.

@@ -45,24 +45,24 @@ fn frame(head: FrameHead) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frame_that_is_too_long() {
+async fn an_oversized_frame_closes_the_stream() {
     is_closed(&World::new(), CALLS, &u32::MAX.to_le_bytes(), false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frame_that_nobody_knows() {
+async fn an_unknown_frame_closes_the_stream() {
     let unknown = [8, 0, 0, 0, 6, 0, 99, 1, 1, 1, 1, 1];
     is_closed(&World::new(), CALLS, &unknown, false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frame_that_is_cut_short() {
+async fn a_truncated_frame_closes_the_stream() {
     let whole = frame(FrameHead::Cancel { call: 1 });
     is_closed(&World::new(), CALLS, &whole[..whole.len() - 1], true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frame_that_no_honest_peer_sends() {
+async fn a_frame_that_violates_the_protocol_closes_the_stream() {
     let data = frame(FrameHead::Data { call: 7, from: Side::Caller, last: false });
     is_closed(&World::new(), CALLS, &data, false).await;
     let answer = frame(FrameHead::Reply { call: 7, streams: false });
@@ -70,14 +70,14 @@ async fn a_frame_that_no_honest_peer_sends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn control_messages_that_are_too_long_or_unknown_or_cut_short() {
+async fn an_oversized_unknown_or_truncated_control_message_closes_the_stream() {
     is_closed(&World::new(), CONTROL, &u32::MAX.to_le_bytes(), false).await;
     is_closed(&World::new(), CONTROL, &[2, 0, 0, 0, 99, 99], false).await;
     is_closed(&World::new(), CONTROL, &[200, 0, 0, 0, 1], true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rubbish_instead_of_gossip_is_counted_and_gossip_goes_on() {
+async fn garbage_gossip_is_counted_and_gossip_continues() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
     let certificate = certificate(&world.authority, Raw::id(9), WallClock::default().now().0, None);
@@ -193,7 +193,7 @@ async fn hear_each_other(one: &Mesh, two: &Mesh, version: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn news_that_would_end_gossip_are_left_out_of_what_a_member_says() {
+async fn deltas_that_would_crash_gossip_are_filtered_from_the_messages_of_a_member() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
     let mut liar = Liar::at(&world, &two).await;
@@ -218,7 +218,7 @@ async fn news_that_would_end_gossip_are_left_out_of_what_a_member_says() {
 
 /// An inflated heartbeat would make a node look dead, and an inflated version would get it ignored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_which_a_member_says_too_much_goes_on_under_another_generation() {
+async fn a_node_whose_version_a_member_inflates_continues_under_a_new_generation() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
     let mut liar = Liar::at(&world, &two).await;
@@ -234,7 +234,7 @@ async fn a_node_of_which_a_member_says_too_much_goes_on_under_another_generation
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_was_never_let_in_is_no_node_however_a_member_talks_about_it() {
+async fn gossip_about_a_key_that_was_never_admitted_creates_no_node() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
     let now = WallClock::default().now().0;

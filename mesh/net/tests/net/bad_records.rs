@@ -69,7 +69,7 @@ async fn until_holds(mesh: &Mesh, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bad_records_are_refused_and_counted_and_what_is_good_goes_on() {
+async fn bad_records_are_refused_and_counted_and_good_ones_still_replicate() {
     let world = World::new();
     let written = Arc::<Written>::default();
     let mut config = world.config(2);
@@ -134,7 +134,7 @@ async fn a_key_that_is_too_long_or_a_message_that_is_too_large_closes_the_stream
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_never_reads_holds_up_nobody() {
+async fn a_peer_that_never_reads_blocks_no_other() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
     let (mut raw, mut control) = unknown_mesh(&world, &two).await;

@@ -10,7 +10,7 @@ use wattle_mesh_net::{BodyStream, Mesh};
 use crate::common::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_are_answered_each_with_its_own_answer() {
+async fn each_call_gets_its_own_response() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
     let calls = (0..64).map(|caller| {
@@ -33,7 +33,7 @@ async fn calls_are_answered_each_with_its_own_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_error_arrives_as_what_it_is() {
+async fn an_error_arrives_unchanged() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
     let call = |function| one.call(two.node_id(), header(function), Bytes::new(), None);

@@ -147,7 +147,7 @@ async fn gossip_stays_in_its_cell_and_records_cross() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_called_in_another_cell_is_connected_to() {
+async fn a_called_node_in_another_cell_is_dialled() {
     let world = World::new();
     let cells = Cells::start(&world, false).await;
     let (caller, callee) = (&cells.north[2], &cells.south[2]);
@@ -166,7 +166,7 @@ async fn who_is_called_in_another_cell_is_connected_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_go_through_bridges_where_there_is_no_straight_way() {
+async fn calls_go_through_bridges_where_there_is_no_direct_path() {
     let world = World::new();
     let cells = Cells::start(&world, true).await;
     let (caller, callee) = (&cells.north[2], &cells.south[2]);

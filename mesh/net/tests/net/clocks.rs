@@ -6,7 +6,7 @@ use wattle_mesh_net::WallClock;
 use crate::common::{World, all_connected, eventually, start};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_node_whose_clock_is_off_says_so_and_the_others_do_not() {
+async fn only_the_node_with_a_skewed_clock_reports_it() {
     let world = World::new();
     let first = start(world.config(1)).await;
     let second = start(world.joining(2, &first)).await;

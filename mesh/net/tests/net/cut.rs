@@ -81,7 +81,7 @@ async fn behind_shim(mut config: MeshConfig, service: Arc<Echo>) -> (Mesh, Shim)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_is_noticed_and_healed() {
+async fn a_partition_is_detected_and_healed() {
     let world = World::new();
     let service = Arc::<Echo>::default();
     let (two, front_of_two) = behind_shim(world.config(2), service.clone()).await;

@@ -8,7 +8,7 @@ use wattle_mesh_net::{FoundBy, Mesh, MeshError, NodeStatus, View};
 use crate::common::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_on_one_machine_find_each_other_without_being_told() {
+async fn nodes_on_one_machine_find_each_other_without_configuration() {
     let world = World::new();
     let one = start(world.on_machine(1)).await;
     let two = start(world.on_machine(2)).await;
@@ -80,7 +80,7 @@ async fn a_restarted_node_finds_its_mesh_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_advertised_is_all_that_others_hear() {
+async fn peers_learn_only_the_advertised_addresses() {
     let world = World::new();
     let (two, three) = (start(world.config(2)).await, start(world.config(3)).await);
     let elsewhere: wattle_mesh_net::Multiaddr = "/ip4/127.0.0.1/udp/9/quic-v1".parse().unwrap();

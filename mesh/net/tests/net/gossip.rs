@@ -16,7 +16,7 @@ fn runs(component: &str) -> Runs {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_hears_what_every_node_says() {
+async fn every_node_receives_the_statement_of_every_node() {
     let world = World::new();
     let hub = start(world.config(1)).await;
     let mut meshes = vec![hub.clone()];
@@ -45,7 +45,7 @@ async fn every_node_hears_what_every_node_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_node_is_believed_again() {
+async fn the_statements_of_a_restarted_node_are_accepted_again() {
     let world = World::new();
     let two = start(world.config(2)).await;
     let one = start(world.joining(1, &two)).await;
@@ -60,7 +60,7 @@ async fn a_restarted_node_is_believed_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_says_too_much_is_told() {
+async fn an_oversized_statement_is_an_error() {
     let world = World::new();
     let one = start(world.config(1)).await;
     let artifacts = (0..10_000u32).map(|nth| Digest::of(&nth.to_le_bytes())).collect();

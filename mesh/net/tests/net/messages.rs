@@ -89,7 +89,7 @@ async fn deliver(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_delivers_in_the_name_of_another() {
+async fn a_node_cannot_deliver_in_the_name_of_another() {
     let world = World::new();
     let desk = Arc::<Desk>::default();
     let receiver = Mesh::start(world.config(2), Arc::<Disk>::default(), desk.clone()).await;
@@ -137,7 +137,7 @@ async fn nobody_delivers_in_the_name_of_another() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_go_through_a_common_neighbour_are_signed_and_taken() {
+async fn messages_relayed_by_a_common_neighbour_are_signed_and_accepted() {
     let world = World::new();
     let desk = Arc::<Desk>::default();
     let [publisher, receiver, middle] = chain(&world, desk.clone()).await;

@@ -27,7 +27,7 @@ async fn until_holds(mesh: &Mesh, name: &str, is_tombstone: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_record_put_on_one_node_is_on_all_and_so_is_its_end() {
+async fn a_record_and_its_deletion_reach_all_nodes() {
     let world = World::new();
     let hub = start(world.config(1)).await;
     let mut meshes = vec![hub.clone()];
@@ -59,7 +59,7 @@ async fn a_node_that_comes_later_gets_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_older_nodes_can_not_read_is_taken_once_every_member_has_said_that_it_can() {
+async fn a_new_record_format_is_accepted_once_every_member_supports_it() {
     let world = World::new();
     let one = start(world.config(1)).await;
     let two = start(world.joining(2, &one)).await;
@@ -85,7 +85,7 @@ async fn what_older_nodes_can_not_read_is_taken_once_every_member_has_said_that_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_put_survives_a_restart() {
+async fn records_survive_a_restart() {
     let world = World::new();
     let disk = Arc::<Disk>::default();
     let start = || Mesh::start(world.config(1), disk.clone(), Arc::<Echo>::default());
@@ -99,7 +99,7 @@ async fn what_was_put_survives_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_disk_refuses_is_neither_shown_nor_passed_on() {
+async fn a_record_that_fails_to_persist_is_neither_visible_nor_replicated() {
     let world = World::new();
     let disk = Arc::<Disk>::default();
     let two = start(world.config(2)).await;
@@ -118,7 +118,7 @@ async fn what_the_disk_refuses_is_neither_shown_nor_passed_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_edits_that_knew_nothing_of_each_other_one_is_in_the_history_on_both_sides() {
+async fn one_of_two_concurrent_edits_is_in_the_history_on_both_sides() {
     let world = World::new();
     let disk = Arc::<Disk>::default();
     let one = start(world.config(1)).await;

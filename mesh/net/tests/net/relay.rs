@@ -61,7 +61,7 @@ async fn bodies_stream_through_and_a_caller_that_gives_up_stops_the_work_at_the_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_the_neighbour_goes_the_call_is_told_so() {
+async fn a_call_gets_an_error_when_its_relay_goes_down() {
     let world = World::new();
     let service = Arc::<Echo>::default();
     let [one, two, middle] = chain(&world, service.clone()).await;
@@ -82,7 +82,7 @@ async fn when_the_neighbour_goes_the_call_is_told_so() {
 
 /// A peer sends calls with relay paths that no honest node creates.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_that_goes_round_or_too_far_is_not_passed_on() {
+async fn a_call_that_loops_or_exceeds_the_hop_limit_is_not_relayed() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
     let (me, to) = (one.node_id(), two.node_id());
@@ -181,7 +181,7 @@ async fn nobody_calls_in_the_name_of_another() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_leaves_right_after_it_came_is_known_to_have_left_by_all() {
+async fn a_node_that_leaves_right_after_joining_is_seen_as_left_by_all() {
     let world = World::new();
     let [one, two, middle] = chain(&world, Arc::<Echo>::default()).await;
     // Its peer receives the leave message, and relays it to the unconnected node.
@@ -205,7 +205,7 @@ async fn who_leaves_right_after_it_came_is_known_to_have_left_by_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_artifact_goes_through_the_neighbour_who_keeps_nothing_and_can_forge_nothing() {
+async fn a_relay_forwards_an_artifact_without_storing_it_and_cannot_forge_it() {
     const LIMIT: u64 = 64 * 1024 * 1024;
     let world = World::new();
     let service = Arc::<Echo>::default();

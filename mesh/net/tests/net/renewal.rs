@@ -51,8 +51,7 @@ async fn is_refused(number: u8, mesh: &Mesh, certificate: NodeCertificate, why: 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_renewed_stays_when_the_old_certificate_has_run_out_and_who_is_revoked_is_not_renewed()
- {
+async fn a_renewed_node_outlives_its_old_certificate_and_a_revoked_node_is_not_renewed() {
     let world = World::new();
     let one = start(world.config(1)).await;
     // Both certificates have expired, but are within the clock tolerance.

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_is_its_word_in_json_even_if_the_word_is_unknown() {
+    fn a_state_serialises_as_its_name_even_if_the_name_is_unknown() {
         let unknown = UpdateState::Other("verifying".into());
         for (word, state) in [("went-back", UpdateState::RolledBack), ("verifying", unknown)] {
             assert_eq!(from_value::<UpdateState>(json!(word)).unwrap(), state);

@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_names_the_lines_that_the_person_has_written() {
+    fn a_refusal_names_the_lines_of_the_manifest() {
         let text =
             "# A shop.\n\napp = \"shop\"\n\n[component.web]\n# Its code.\nwasm = \"web.wasm\"\n";
         let written = Manifest::parse("app.toml", text).unwrap();

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_that_between_two_reports_and_ends_with_them() {
+    fn a_rate_is_computed_between_two_reports_and_ends_with_them() {
         let [from, to] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
         let (mut table, start) = (CallTable::default(), Instant::now());
         let mut report = |seconds, calls: Option<u64>| {

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn no_other_name_and_no_other_page_reaches_it() {
+    fn foreign_hosts_and_origins_are_refused() {
         let guard = Guard::new("127.0.0.1:4750".parse().unwrap()).unwrap();
         let host = ("host", "127.0.0.1:4750");
         for (pairs, is_ours) in [

@@ -57,7 +57,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_difference_makes_the_new_document_of_the_old_one(old in documents(), new in documents()) {
+        fn applying_the_patch_to_the_old_document_gives_the_new_one(old in documents(), new in documents()) {
             let mut made = old.clone();
             match difference(&old, &new) {
                 Some(patch) => merge(&mut made, &patch),
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_has_changed_is_in_the_difference() {
+    fn the_patch_holds_only_the_changes() {
         let old = serde_json::json!({"a": {"x": 1, "y": 2}, "b": [1], "c": 3});
         let new = serde_json::json!({"a": {"x": 1, "y": 4}, "b": [1]});
         assert_eq!(difference(&old, &new), Some(serde_json::json!({"a": {"y": 4}, "c": null})));

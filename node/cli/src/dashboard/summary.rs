@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_told_as_each_side_sees_it_and_a_dead_node_once() {
+    fn a_partition_is_shown_from_each_side_and_a_dead_node_once() {
         let mut nodes: Vec<Value> = (1..=4).map(|n| node(n, &format!("n{n}"), "alive")).collect();
         let sees = |seen: [(u8, &str); 3]| {
             json!(

@@ -327,7 +327,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_back_end_that_is_away_needs_attention() {
+    fn an_unreachable_backend_needs_attention() {
         let failing = json!({ id(1).to_string(): "away since noon: refused" });
         let store =
             json!({"id": "shop/carts", "contract": "wasi:keyvalue", "on": {}, "failing": failing});
@@ -356,7 +356,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn nodes_of_one_name_are_told_apart() {
+    fn nodes_with_the_same_name_are_distinguished() {
         let state =
             state(&[node(1, "a", "alive"), node(2, "a", "alive"), node(3, "b", "alive")], &[]);
         let called: Vec<String> = called(&state.nodes.nodes).into_values().collect();

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn packets_pass_until_the_cut_and_again_after_the_heal() {
+    async fn packets_pass_before_the_partition_and_after_the_heal() {
         let node = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let peer = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let cut = Cut::default();

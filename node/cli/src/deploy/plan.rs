@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_declared_already_changes_nothing() {
+    fn an_unchanged_declaration_plans_no_change() {
         let plan = Plan::new(Some(&app()), &read(MANIFEST), &digests("old"));
         assert_eq!(plan, Plan { is_new: false, changes: Vec::new() });
     }

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn every_node_that_serves_http_is_named_as_others_reach_it() {
+    fn every_http_node_is_listed_with_its_reachable_address() {
         let quic = |ip: &str| format!("{ip}/udp/4747/quic-v1");
         let addresses = [quic("/ip4/127.0.0.1"), quic("/ip6/2001:db8::1"), quic("/ip4/192.0.2.7")];
         let addresses = addresses.each_ref().map(String::as_str);

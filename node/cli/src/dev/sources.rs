@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_editors_leave_beside_are_no_sources() {
+    fn editor_temporary_files_are_not_sources() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
         fs::create_dir(path("inner")).unwrap();

@@ -95,7 +95,7 @@ mod tests {
     use crate::Cli;
 
     #[test]
-    fn what_other_tools_say_works_or_is_explained() {
+    fn commands_from_other_tools_work_or_are_explained() {
         let command = Cli::command();
         let is_verb = |word: &str| command.find_subcommand(word).is_some();
         for word in ["status", "ps", "ls", "stop", "down", "run", "init", "validate", "start"] {

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn each_example_is_one() {
+    fn each_example_is_a_valid_command() {
         let command = Cli::command();
         for (verb, examples) in EXAMPLES {
             for example in *examples {

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_can_not_command_the_terminal_or_forge_a_row() {
+    fn a_cell_cannot_inject_terminal_escapes_or_forge_a_row() {
         let rows = [row(["a\u{1b}[2J\nb\t\u{9b}\u{202e}", "c"])];
         for limit in [None, Some(20), Some(10)] {
             let text = lay_out(["A", "B"], &rows, limit);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_cut_in_the_middle_and_lists_between_their_parts() {
+    fn keys_are_truncated_in_the_middle_and_lists_between_items() {
         let key = format!("publisher:{}", "0123456789abcdef".repeat(4));
         assert_eq!(fit(&key, 24), ["publisher:01234…89abcdef"]);
         assert_eq!(fit("role=store,site=north", 12), ["role=store,", "site=north"]);

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_placed_comes_with_the_labels_that_are_missing() {
+    fn an_unplaceable_component_is_listed_with_the_missing_labels() {
         let text = "app = \"shop\"\n[component.till]\nwasm = \"till.wasm\"\non = { role = \"moon\" }\n\
             [provider.carts]\ncontract = \"wasi:keyvalue\"\non = { role = \"moon\" }\n\
             [provider.notes]\ncontract = \"wasi:keyvalue\"\n";

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_is_what_its_flag_takes() {
+    fn a_setting_accepts_the_same_values_as_its_flag() {
         let said = |text: &str| parse(text).unwrap().remove(0).1.join(" ");
         for (text, expected) in [
             ("http = \"127.0.0.1:80\"", "127.0.0.1:80"),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_told_with_its_line_and_what_was_meant() {
+    fn a_mistake_is_reported_with_its_line_and_a_suggestion() {
         for (text, expected) in [
             (
                 "\nhtpp = 'x'",

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_changes_its_line_and_leaves_what_a_person_wrote() {
+    fn a_flag_changes_its_own_line_and_preserves_manual_edits() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("wattle.toml");
         let before = "# the till\nname = 'till'  # by the door\nhttp = \"0.0.0.0:80\" # for all\n\n[label]\nrole = 'store'\n";
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_read_again() {
+    fn saved_settings_are_read_back() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("wattle.toml");
         let all = [

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_with_the_same_labels_are_a_group_and_what_was_measured_is_a_link() {
+    fn nodes_with_the_same_labels_form_a_group_and_measurements_become_links() {
         let (shop, dc) = (labels(&[("site", "Shop 1")]), labels(&[("site", "dc")]));
         let told = [
             node(1, true, &shop, None),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn every_group_has_a_name_of_its_own_that_a_scenario_takes() {
+    fn every_group_has_a_unique_name_that_is_valid_in_a_scenario() {
         let mut taken = BTreeSet::new();
         let mut named = |pairs: &[(&str, &str)], count| name(&labels(pairs), count, &mut taken);
         assert_eq!(named(&[], 3), "node");

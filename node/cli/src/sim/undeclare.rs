@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_has_what_holds_now_and_a_store_stays_where_it_is() {
+    fn a_manifest_reflects_the_current_state_and_a_store_stays_on_its_node() {
         let of = |site: &str| Labels::from([("site".to_string(), site.to_string())]);
         let nodes = [1, 2].map(|n| (NodeId::from_bytes([n; 32]), of(&format!("s{n}"))));
         let key: ConfigKey = "shop/web/colour".parse().unwrap();

@@ -280,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_unit_names_any_folder() {
+    fn a_systemd_unit_can_name_any_folder() {
         let text =
             unit_text(Path::new("/opt/my tools/wattle"), Path::new("/home/a/50% \"$x\"")).unwrap();
         let expected =
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_node_that_ended_the_error_is_told() {
+    fn the_error_of_a_node_that_exited_is_reported() {
         assert_eq!(failure_in("INFO a\nwattle: no port\n  free\n"), "no port\n  free");
         assert_eq!(failure_in("1\n2\n3\n4\n5\n6"), "2\n3\n4\n5\n6");
         assert_eq!(failure_in(""), "");

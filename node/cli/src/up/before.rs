@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_was_no_members_is_none_again_and_keeps_what_was_there() {
+    fn a_failed_start_restores_the_folder_of_a_non_member() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         fs::write(at("notes"), "mine").unwrap();
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_stays_one_with_all_that_it_has() {
+    fn a_failed_start_leaves_the_folder_of_a_member_intact() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         fs::write(at(CERTIFICATE), "old").unwrap();

@@ -291,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_of_the_machine_itself_is_told_as_localhost() {
+    fn a_local_address_is_shown_as_localhost() {
         assert!(url("0.0.0.0:8080").starts_with("http://localhost:8080,"));
         assert_eq!(url("192.0.2.1:80"), "http://192.0.2.1:80");
         assert_eq!(url("https://0.0.0.0:443"), "https://0.0.0.0:443");

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_refuses_is_believed_and_what_it_says_leads_on() {
+    fn a_refusal_by_a_member_is_reported_with_a_remedy() {
         for (reason, remedy) in [
             ("the invitation is used up: 1 came by it before", "wattle invite"),
             ("the invitation has run out; is the clock right?", "wattle invite"),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_count_where_the_invitation_leads() {
+    fn a_refusal_by_a_stranger_counts_only_at_an_address_of_the_invitation() {
         let invited_to: [JoinTarget; 2] =
             ["192.0.2.1:4747", "192.0.2.2:4747"].map(|at| at.parse().unwrap());
         let elsewhere = [refused_at(Some("/ip4/192.0.2.9/udp/4747/quic-v1"), true, "no")];

@@ -332,14 +332,14 @@ mod tests {
     }
 
     #[test]
-    fn metrics_are_for_this_machine_alone_unless_an_address_says_more() {
+    fn metrics_listen_on_loopback_unless_an_address_is_given() {
         assert_eq!(metrics_address("9464").unwrap(), "127.0.0.1:9464".parse().unwrap());
         assert_eq!(metrics_address("[::]:80").unwrap(), "[::]:80".parse().unwrap());
         assert!(metrics_address("localhost").unwrap_err().contains("9464"));
     }
 
     #[test]
-    fn a_label_has_two_sides() {
+    fn a_label_has_a_key_and_a_value() {
         assert_eq!(label("role=store=x").unwrap(), ("role".into(), "store=x".into()));
         for bad in ["role", "=x", "role="] {
             assert!(label(bad).is_err());

@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_stands_there_once_and_is_said_to_be_one() {
+    fn exactly_one_bearer_token_is_accepted() {
         let shown = |values: &[&'static str]| {
             let mut headers = HeaderMap::new();
             for value in values {

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn each_role_may_what_it_is_for_and_nothing_above() {
+    fn each_role_has_its_permissions_and_no_more() {
         let deployer = Role::Deployer(["shop".parse().unwrap()].into());
         let looking = [
             ("GET", "/v1/nodes"),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_app_that_is_written_otherwise_is_another_one() {
+    fn an_alternative_spelling_of_an_app_path_is_not_authorised() {
         let deployer = Role::Deployer(["shop".parse().unwrap()].into());
         for path in ["/v1/calls/", "/v1/calls/sh%6fp/x", "/v1/calls//shop/x", "/v1/calls/../shop"] {
             assert!(!may(&deployer, "GET", path), "{path}");

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_api_is_its_address_and_the_names_that_it_was_told() {
+    fn the_api_accepts_its_own_address_and_the_configured_names() {
         for (listens, named, host, ours) in [
             ("192.0.2.1:4748", vec![], "192.0.2.1:4748", true),
             ("192.0.2.1:4748", vec![], "192.0.2.1:4749", false),
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn one_host_is_said_and_no_other_origin() {
+    fn a_request_needs_exactly_one_host_and_no_foreign_origin() {
         let hosts = Hosts::new("127.0.0.1:4748".parse().unwrap(), Vec::new());
         let mut headers = HeaderMap::new();
         let path = Uri::from_static("/v1/nodes");
@@ -224,7 +224,7 @@ mod tests {
     proptest! {
         /// For any input, only an exact match of an expected host is accepted.
         #[test]
-        fn nothing_else_is_taken_for_ours(
+        fn no_other_host_is_accepted(
             meant in prop::sample::select(vec!["192.0.2.1:4748", "node.example", "NODE.example:80"]),
             at in any::<prop::sample::Index>(),
             inserted in "[a-z0-9.:@/?# %_-]{0,3}",

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nobody_has_all_places() {
+    async fn no_client_can_take_all_upload_slots() {
         let uploads = Uploads::new();
         let [ann, bob, eve] = [1, 2, 3].map(|who| OperatorKey::from_bytes([who; 32]));
         let first = uploads.place(ann).now_or_never().unwrap().unwrap();

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_outside_are_asked_along_the_same_links_in_both_versions_of_wasi() {
+    fn outgoing_http_uses_the_same_links_in_both_versions_of_wasi() {
         let import = |contract: &str, function: &str| {
             let function = Function { name: function.into(), signature: String::new() };
             let functions = vec![function];
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_for_what_its_source_imports_and_names_functions_of_that() {
+    fn a_link_must_name_an_import_of_its_source_and_functions_of_that_import() {
         let import = |text: &str, functions: &[&str]| ImportSpec {
             contract: contract(text),
             functions: functions.iter().map(|name| (*name).to_string()).collect(),

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_not_for_the_app_is_said_with_what_to_do() {
+    fn a_missing_or_forbidden_value_is_reported_with_a_remedy() {
         let folder = tempfile::tempdir().unwrap();
         let error = |readers: &str| {
             values(folder.path(), None, readers)
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_for_itself_counts_before_a_line_among_others() {
+    fn a_dedicated_file_overrides_a_line_in_an_env_file() {
         let folder = tempfile::tempdir().unwrap();
         let lines = folder.path().join("values.env");
         fs::write(&lines, "DB_HOST=line.example\n").unwrap();

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fixed_number_of_replicas_stays_and_another_one_is_that_of_now() {
+    fn a_fixed_replica_count_is_kept_and_a_range_uses_the_current_count() {
         let (replicas, web) = (Replicas::default(), "shop/web".parse().unwrap());
         let fixed = fixture::component();
         let ranged = ComponentSpec { range: Some(ReplicaRange::new(0, 8)), ..fixed.clone() };

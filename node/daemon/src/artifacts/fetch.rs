@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_sends_a_byte_at_a_time_is_given_up_and_a_slow_line_is_not() {
+    async fn a_trickling_peer_is_abandoned_and_a_slow_link_is_not() {
         let begun = Instant::now();
         let why = read_slowly(1, 100_000).await.unwrap_err();
         assert!(why.contains("bytes arrived in"), "{why}");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn who_failed_is_asked_last_until_it_does_not() {
+    fn a_failed_peer_is_tried_last_until_it_succeeds() {
         let [one, two] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
         let failed_sources = FailedSources::default();
         failed_sources.note(one, |_| true);

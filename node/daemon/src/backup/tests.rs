@@ -177,7 +177,7 @@ fn truncate(file: &Path) {
 }
 
 #[test]
-fn what_is_written_or_deleted_during_a_backup_does_not_change_it() {
+fn concurrent_writes_and_deletes_do_not_change_a_backup() {
     let site = Site::new();
     let (stores, mut number) = (&site.stores, 1);
     let mut write = |_| {

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn short_calls_stay_and_long_ones_go_until_they_are_short_again() {
+    async fn short_calls_run_inline_and_long_ones_are_offloaded_until_they_are_short_again() {
         let work = tokio::runtime::Runtime::new().unwrap();
         let call_executor = CallExecutor::new(work.handle().clone());
         let here = thread::current().id();
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_that_computes_on_moves_where_it_gives_way() {
+    async fn a_long_computation_is_offloaded_when_it_yields() {
         let work = tokio::runtime::Runtime::new().unwrap();
         let call_executor = CallExecutor::new(work.handle().clone());
         let call = async {
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_that_mostly_waits_stays_however_long_it_is() {
+    async fn a_call_that_mostly_waits_stays_inline_however_long_it_is() {
         let work = tokio::runtime::Runtime::new().unwrap();
         let call_executor = CallExecutor::new(work.handle().clone());
         for _ in 0..3 {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_that_panics_elsewhere_is_an_error_here() {
+    async fn a_panic_in_an_offloaded_call_becomes_an_error() {
         let work = tokio::runtime::Runtime::new().unwrap();
         let call_executor = CallExecutor::new(work.handle().clone());
         thread_of(&call_executor, Duration::from_millis(5)).await;

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_read_is_read_again() {
+    async fn a_body_can_be_replayed() {
         let body = body(5, 3);
         let mut first = body.stream();
         assert_eq!(first.next().await.unwrap().unwrap(), [0, 0, 0].as_slice());
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_one_is_read_once() {
+    async fn a_long_body_is_read_only_once() {
         let body = body(9, MAX_KEPT_BYTES / 4);
         let whole = body.stream().collect(MAX_KEPT_BYTES * 3).await.unwrap();
         assert_eq!(whole.len(), MAX_KEPT_BYTES / 4 * 9);

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_comes_together_is_sent_together_and_the_rest_when_the_node_stops() {
+    async fn telemetry_is_sent_in_batches_and_flushed_when_the_node_stops() {
         let (sender, mut queue) = mpsc::channel(2 * MAX_BATCH);
         let stop = CancellationToken::new();
         (0..MAX_BATCH + 5).for_each(|one| sender.try_send(one).unwrap());

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_is_for_who_means_this_machine() {
+    fn local_metrics_are_served_only_to_local_host_names() {
         let ask = |method: &str, host: &str, path: &str, is_local| {
             let request = Request::builder().method(method).uri(path).header(HOST, host).body(());
             answer(&request.unwrap(), is_local, || "page".into()).status().as_u16()

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_has_a_part_of_the_places_and_gives_them_back() {
+    fn one_address_gets_a_share_of_the_slots_and_releases_them() {
         let clients = Arc::new(Clients::new(12, 10));
         let [one, other] = ["192.0.2.1", "2001:db8::1"].map(|text| Some(text.parse().unwrap()));
         let mut held: Vec<_> = (0..10).map(|_| clients.enter(one).unwrap()).collect();

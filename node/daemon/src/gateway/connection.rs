@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_asks_for_nothing_is_given_up_and_who_has_asked_is_not() {
+    async fn an_idle_connection_times_out_and_one_with_a_request_does_not() {
         let requests = Requests::default();
         silent(&requests).await;
         requests.begin(Version::HTTP_11);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_of_http_2_ends_so_long_after_its_last_request() {
+    async fn an_http_2_connection_times_out_after_its_last_request() {
         let (requests, limit) = (Requests::default(), Duration::from_secs(60));
         requests.begin(Version::HTTP_11);
         assert!(timeout(limit * 10, idle(&requests, limit)).await.is_err());

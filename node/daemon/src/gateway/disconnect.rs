@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_has_closed_is_gone_and_who_only_says_no_more_is_not() {
+    async fn a_close_is_a_disconnect_and_a_half_close_is_not() {
         let (client, socket) = pair().await;
         assert!(!is_gone(&socket, Version::HTTP_11, true).await);
         drop(client);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_nothing_is_not_looked_after() {
+    async fn a_client_without_a_pending_request_is_not_monitored() {
         let (client, socket) = pair().await;
         drop(client);
         let requests = Requests::default();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_comes_in_the_middle_of_an_answer() {
+    async fn an_interim_response_never_interrupts_a_response() {
         let (mut client, mut socket) = pair().await;
         client.shutdown().await.unwrap();
         socket.write_all(b"HTTP/1.1 200").await.unwrap();

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_named_and_not_believed() {
+    fn the_client_address_is_set_and_its_own_forwarding_headers_are_distrusted() {
         let made_up = [
             ("x-forwarded-for", "10.0.0.1"),
             ("forwarded", "for=10.0.0.1"),
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_trusted_proxy_says_of_its_client_is_kept() {
+    fn the_forwarding_headers_of_a_trusted_proxy_are_kept() {
         let fields = [
             ("x-forwarded-for", "198.51.100.7"),
             ("x-forwarded-proto", "https"),

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_component_could_be_given_is_answered() {
+    fn a_request_that_no_component_could_accept_is_answered_by_the_gateway() {
         let host = ("host", "a");
         let upgrade =
             |protocol| [host, ("connection", "keep-alive, Upgrade"), ("upgrade", protocol)];

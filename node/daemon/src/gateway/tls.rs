@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_certificate_is_served_and_a_broken_one_is_told_once() {
+    fn a_new_certificate_is_served_and_a_broken_one_is_reported_once() {
         let folder = tempfile::tempdir().unwrap();
         let [first, second] = [Pair::new("one.example"), Pair::new("two.example")];
         let files = first.write(folder.path());

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_manager_is_told_by_path_and_by_abstract_name() {
+    fn a_service_manager_is_notified_by_path_and_by_abstract_name() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let name = format!("wattle-test-{}", path.display());

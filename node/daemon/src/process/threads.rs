@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_spawns_runs_on_the_thread_of_the_mesh_and_ends_with_it() {
+    fn tasks_of_a_node_run_on_the_mesh_thread_and_end_with_it() {
         let (threads, held) = (Threads::start().unwrap(), Arc::new(()));
         let holder = Arc::clone(&held);
         let name = threads.block_on(async {

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_is_away_since_it_was_lost_whatever_the_reason_is_meanwhile() {
+    fn a_broker_outage_keeps_its_start_time_when_the_reason_changes() {
         let (brokers, provider) = (Brokers::default(), "shop/news".parse().unwrap());
         assert!(brokers.note_away(&provider, UnixMillis(0), "refused".into()));
         assert!(!brokers.note_away(&provider, UnixMillis(5_000), "refused".into()));

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_opens_and_re_seals_what_was_sealed_to_a_key_that_it_had_before() {
+    fn a_node_opens_and_reseals_secrets_that_were_sealed_to_its_previous_key() {
         let about: ConfigKey = "shop/basket/token".parse().unwrap();
         let secret = secret::seal(&about, b"hush", &[node(2)]).unwrap();
         let secrets = Secrets::new(vec![key(1), key(2)]);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_re_sealed_is_kept_for_its_version_and_there_is_a_bound_on_it() {
+    fn resealed_secrets_are_cached_per_version_within_a_bound() {
         let secrets = Secrets::new(Vec::new());
         let about = |name: usize| -> ConfigKey { format!("shop/basket/t{name}").parse().unwrap() };
         let secret = Secret { sealed: Vec::new(), keys: Vec::new() };

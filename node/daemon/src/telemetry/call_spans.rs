@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_outside_is_told_without_its_secrets() {
+    fn the_span_of_an_outgoing_request_omits_its_secrets() {
         let uri = "https://user:password@api.example/v1/orders?token=secret";
         let request = Request::builder().method("BREW").uri(uri).body(()).unwrap();
         let text = format!("{:?}", http_out(&request));

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_finds_no_room_is_counted_and_holds_up_nobody() {
+    fn overflow_is_counted_and_never_blocks() {
         let counts = Arc::default();
         let (outlet, mut received) = ExportQueue::new(2, &counts);
         (0..5).for_each(|one| outlet.push(one));

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_percent_or_a_part_of_one() {
+    fn a_share_is_a_percentage_or_a_fraction() {
         for (text, share) in
             [("1%", 0.01), ("0.5 %", 0.005), ("100%", 1.0), ("0.25", 0.25), ("0", 0.0)]
         {

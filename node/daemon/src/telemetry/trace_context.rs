@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_traceparent_is_read_and_a_bad_one_is_none() {
+    fn a_traceparent_is_parsed_and_a_bad_one_is_ignored() {
         let good = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let read = parse(good).unwrap();
         assert_eq!(format!("{:x}", read.trace_id), "4bf92f3577b34da6a3ce929d0e0e4736");
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_is_read_again_and_what_nobody_records_is_not_told() {
+    fn a_recorded_context_is_propagated_and_an_unrecorded_one_is_not() {
         let (mut headers, context) =
             (HeaderMap::new(), TraceContext { trace_id: 5, parent_span: 6 });
         put(&mut headers, &TraceContext { parent_span: 0, ..context });
@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(
+        fn a_header_round_trips(
             version in 0u8..0xff,
             trace_id in 1u128..,
             parent_span in 1u64..,

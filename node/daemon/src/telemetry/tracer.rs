@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_decides_only_where_it_may() {
+    fn a_client_decides_on_sampling_only_if_it_is_trusted() {
         let (outlet, mut spans) = ExportQueue::new(10, &Arc::default());
         let tracer = Tracer::new(sampling("0%"), outlet);
         let context = TraceContext { trace_id: 5, parent_span: 6 };

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_says_how_often_and_for_which_times() {
+    fn a_row_shows_the_run_count_and_the_planned_times() {
         let at = UnixMillis(1_000);
         let run = TimerRun {
             planned: at,

@@ -47,8 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_home_the_data_is_in_the_home_of_the_user_unless_there_is_some_in_the_current_folder()
-    {
+    fn without_home_the_data_is_in_the_user_home_unless_the_current_folder_has_some() {
         let current = tempfile::tempdir().unwrap();
         let here = current.path().join(IN_CURRENT_FOLDER);
         let root = |variables: &[(&str, &str)], data_dir: Option<&str>| {

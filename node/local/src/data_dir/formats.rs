@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_are_written_down_and_newer_ones_refused_by_name() {
+    fn formats_are_recorded_and_newer_ones_are_refused_by_name() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(FILE);
         check(folder.path()).unwrap();

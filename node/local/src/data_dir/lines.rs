@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again_and_no_file_is_an_empty_one() {
+    fn lines_round_trip_and_a_missing_file_is_empty() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("some");
         assert_eq!(read_lines(&path).unwrap(), "");

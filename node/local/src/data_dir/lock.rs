@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marked_folder_keeps_earlier_versions_out_and_says_which_is_needed() {
+    fn a_marked_folder_refuses_earlier_versions_and_names_the_required_one() {
         let folder = tempfile::tempdir().unwrap();
         let lock = DataDirLock::take(folder.path(), OWN).unwrap();
         assert!(folder.path().join(LOCK).is_file());

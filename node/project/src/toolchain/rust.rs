@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_without_a_linker_is_told_what_brings_one() {
+    fn a_missing_linker_is_reported_with_an_install_hint() {
         let failed = |line: &str| BuildError::Failed {
             command: "cargo build".into(),
             status: "exit status: 101".into(),

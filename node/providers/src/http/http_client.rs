@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_sent_names_the_host_that_was_allowed_and_nothing_of_another_connection() {
+    async fn a_request_names_the_allowed_host_and_has_no_hop_by_hop_headers() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_allowed_is_not_sent_and_a_closed_port_is_named() {
+    async fn a_forbidden_request_is_not_sent_and_a_closed_port_is_reported() {
         let client = HttpClient::new().unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_body_that_says_nothing_of_its_length_breaks_off_at_the_limit() {
+    async fn a_body_of_unknown_length_is_aborted_at_the_limit() {
         let grant = Grant { bytes_per_call: Some(4), ..Grant::ALL };
         let body = |text: &'static str| {
             let request = Request::post("http://a.example:81/x").body(HttpBody::full(text));

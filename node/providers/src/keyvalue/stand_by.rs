@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stand_by_answers_reads_as_long_as_its_data_are_young_enough() {
+    async fn a_standby_serves_reads_while_its_data_is_fresh_enough() {
         let is_there = Arc::new(AtomicBool::new(true));
         let store = |age: u64| WithStandBy {
             primary: Arc::new(Named("first", Arc::clone(&is_there), Duration::ZERO)),

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_transaction_is_its_owners_alone_and_ends_once() {
+    async fn a_transaction_belongs_only_to_its_owner_and_ends_once() {
         let tested = Tested::new();
         let id = tested.begin();
         assert_eq!(tested.run(id, "one").await, Ok(SqlReply::Changed(1)));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_whose_node_is_gone_is_rolled_back_before_its_time() {
+    async fn a_transaction_whose_node_is_gone_is_rolled_back_before_its_timeout() {
         let tested = Tested::new();
         let id = tested.begin();
         tested.all.end_all_of(|node| node == owner(2).node);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_an_error_nothing_of_it_can_be_committed() {
+    async fn a_transaction_cannot_be_committed_after_an_error() {
         let tested = Tested::new();
         let id = tested.begin();
         assert_eq!(tested.run(id, "fail").await, Err(SqlErrorKind::Constraint));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_is_left_open_or_given_up_in_a_statement_is_rolled_back() {
+    async fn an_abandoned_or_cancelled_transaction_is_rolled_back() {
         let tested = Tested::new();
         tested.begin();
         tokio::time::sleep(Duration::from_secs(31)).await;

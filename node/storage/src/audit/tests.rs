@@ -37,7 +37,7 @@ fn only_file(path: &Path) -> std::path::PathBuf {
 }
 
 #[test]
-fn a_log_goes_on_where_it_ended() {
+fn a_reopened_log_continues_where_it_ended() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path(), 3);
     written(folder.path(), 2);
@@ -48,7 +48,7 @@ fn a_log_goes_on_where_it_ended() {
 }
 
 #[test]
-fn a_change_shows_and_the_node_says_so_when_it_starts() {
+fn tampering_is_detected_and_reported_at_startup() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path(), 5);
     let file = only_file(folder.path());
@@ -71,7 +71,7 @@ fn a_change_shows_and_the_node_says_so_when_it_starts() {
 
 /// An attacker with the files but without the node's key can recompute the hashes, but not the signatures.
 #[test]
-fn a_log_that_was_rewritten_does_not_pass_for_what_the_node_had_signed() {
+fn a_rewritten_log_does_not_match_the_signature_of_the_node() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path(), 5);
     let file = only_file(folder.path());
@@ -110,7 +110,7 @@ fn a_log_that_was_rewritten_does_not_pass_for_what_the_node_had_signed() {
 }
 
 #[test]
-fn a_log_that_was_cut_short_shows() {
+fn a_truncated_log_is_detected() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path(), 5);
     let file = only_file(folder.path());
@@ -122,7 +122,7 @@ fn a_log_that_was_cut_short_shows() {
 }
 
 #[test]
-fn an_entry_that_was_not_written_to_its_end_is_taken_out() {
+fn a_partly_written_entry_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path(), 5);
     let file = only_file(folder.path());
@@ -137,7 +137,7 @@ fn an_entry_that_was_not_written_to_its_end_is_taken_out() {
 }
 
 #[test]
-fn a_signature_of_another_key_shows() {
+fn a_signature_by_another_key_is_detected() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path(), 2);
     let signed = super::files::SignedHead::new(&key(2), report(folder.path()).last).unwrap();
@@ -147,7 +147,7 @@ fn a_signature_of_another_key_shows() {
 }
 
 #[test]
-fn the_oldest_entries_go_and_the_log_says_so() {
+fn the_oldest_entries_are_dropped_and_the_log_records_that() {
     let folder = tempfile::tempdir().unwrap();
     let audit = open(folder.path(), 12 << 20);
     let long = "x".repeat(20_000);
@@ -175,7 +175,7 @@ fn the_oldest_entries_go_and_the_log_says_so() {
 }
 
 #[test]
-fn what_one_log_has_seen_of_another_is_held_against_it() {
+fn a_log_is_checked_against_the_heads_that_another_has_witnessed() {
     let folder = tempfile::tempdir().unwrap();
     let (mine, theirs) = (folder.path().join("mine"), folder.path().join("theirs"));
     written(&theirs, 4);

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_is_written_as_a_few_entries_and_its_number() {
+    fn a_flood_is_logged_as_a_few_entries_and_a_count() {
         let mut throttle = Throttle::default();
         let written = (0..1000).filter(|_| throttle.admits(Duration::ZERO, &refused(1))).count();
         assert_eq!(written as u64, MAX_ENTRIES_PER_PERIOD);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_called_over_the_network_is_counted_and_what_is_changed_is_always_written() {
+    fn api_calls_are_throttled_and_api_changes_are_always_logged() {
         let mut throttle = Throttle::default();
         let operator = OperatorKey::from_bytes([1; 32]);
         let mut written = |request: &str, status| {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_people_do_is_always_written() {
+    fn operator_actions_are_always_logged() {
         let mut throttle = Throttle::default();
         let stopped = AuditEvent::Stopped { by: "SIGTERM".into() };
         assert!((0..100).all(|_| throttle.admits(Duration::ZERO, &stopped)));

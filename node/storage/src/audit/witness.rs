@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_goes_back_or_is_another_one_is_noticed() {
+    fn a_rewound_or_replaced_log_is_detected() {
         assert_eq!(contradiction(head(4, "a"), head(5, "b")), None);
         assert_eq!(contradiction(head(4, "a"), head(4, "a")), None);
         assert!(

@@ -49,7 +49,7 @@ fn rotated(records: &[Record], former: NodeId) -> &NodeKeyRotationRecord {
 }
 
 #[test]
-fn a_node_has_a_new_key_and_a_certificate_for_it_and_what_it_declared_stays() {
+fn a_node_gets_a_new_key_and_certificate_and_keeps_its_declarations() {
     let (folder, former) = stopped(&authority());
     let second = rotate(folder.path()).unwrap();
     assert_eq!(second.former, former);
@@ -71,7 +71,7 @@ fn a_node_has_a_new_key_and_a_certificate_for_it_and_what_it_declared_stays() {
 }
 
 #[test]
-fn what_was_interrupted_goes_on_with_the_same_key() {
+fn an_interrupted_rotation_resumes_with_the_same_key() {
     let (folder, former) = stopped(&authority());
     let data_dir = DataDir::open(folder.path()).unwrap();
     let old = fs::read(folder.path().join("node.key")).unwrap();

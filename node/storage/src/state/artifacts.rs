@@ -264,7 +264,7 @@ mod tests {
     const COMPONENT: [u8; 8] = [0x00, 0x61, 0x73, 0x6d, 0x0d, 0x00, 0x01, 0x00];
 
     #[test]
-    fn only_what_is_trusted_is_kept_and_damage_is_noticed() {
+    fn only_trusted_artifacts_are_stored_and_damage_is_detected() {
         let folder = tempfile::tempdir().unwrap();
         let key = SigningKey::from_seed([1; 32]).unwrap();
         let trusted = vec![PublisherKey::from_bytes(key.public())];
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_or_a_pipe_in_an_artifacts_place_is_nothing() {
+    fn a_symlink_or_pipe_in_place_of_an_artifact_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let store = ArtifactStore::open(folder.path().join("a")).unwrap();
         let key = SigningKey::from_seed([1; 32]).unwrap();

@@ -327,7 +327,7 @@ mod tests {
     const TABLE: redb::TableDefinition<'_, u32, u32> = redb::TableDefinition::new("test");
 
     #[tokio::test]
-    async fn writes_of_many_are_all_there_after_reopening() {
+    async fn concurrent_writes_all_survive_reopening() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("db");
         let database = Database::open(&path).unwrap();
@@ -348,7 +348,7 @@ mod tests {
 
     /// A plain copy of a file that is being written has pages of several moments, and can't be opened.
     #[test]
-    fn who_copied_the_file_while_its_node_ran_learns_how_to_copy_it() {
+    fn a_file_copied_from_a_running_node_gives_an_error_that_explains_how_to_copy_it() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("db");
         std::fs::write(&path, [7; 8_192]).unwrap();
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_of_one_write_is_told_to_it_alone() {
+    async fn a_write_error_is_returned_only_to_that_write() {
         let folder = tempfile::tempdir().unwrap();
         let database = Database::open(&folder.path().join("db")).unwrap();
         let bad = database.write(|_| -> Result<()> { anyhow::bail!("no") });
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_while_the_database_is_closed_is_read_again() {
+    fn a_read_while_the_database_is_closed_is_retried() {
         let folder = tempfile::tempdir().unwrap();
         let database = Database::open(&folder.path().join("db")).unwrap();
         let one = |transaction: &WriteTransaction| {
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_deleted_is_given_back_to_the_disk_and_the_rest_stays() {
+    fn deleted_space_is_returned_to_the_disk_and_the_rest_stays() {
         const VALUES: redb::TableDefinition<'_, u32, &[u8]> = redb::TableDefinition::new("values");
         let folder = tempfile::tempdir().unwrap();
         let database = Database::open(&folder.path().join("db")).unwrap();

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_provider_keeps_is_found_counted_and_deleted() {
+    fn provider_files_are_found_counted_and_deleted() {
         let root = tempfile::tempdir().unwrap();
         let files = ProviderFiles::new(root.path().join("providers"));
         assert!(files.providers().unwrap().is_empty());

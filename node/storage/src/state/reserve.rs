@@ -180,7 +180,7 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     #[test]
-    fn what_is_kept_is_left_free() {
+    fn the_reserve_is_left_free() {
         let (disk, reserve) = TestDisk::new();
         reserve.check(GIB).unwrap();
         disk.set_free(MAX_RESERVE_BYTES + 100);
@@ -195,13 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn of_a_small_disk_a_part_is_kept() {
+    fn a_small_disk_reserves_a_fraction_of_its_size() {
         assert_eq!(Room { free: 0, total: 100 * GIB }.kept(), MAX_RESERVE_BYTES);
         assert_eq!(Room { free: 0, total: 20 << 20 }.kept(), 1 << 20);
     }
 
     #[test]
-    fn the_disk_is_asked_once_a_second_or_after_much_was_written() {
+    fn free_space_is_queried_once_a_second_or_after_large_writes() {
         let asked = Arc::<AtomicUsize>::default();
         let counted = Arc::clone(&asked);
         let probe = Box::new(move || {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nearly_full_disk_wants_the_room_that_was_deleted() {
+    fn a_nearly_full_disk_triggers_compaction_of_deleted_space() {
         let (disk, reserve) = TestDisk::new();
         let needs_compaction = || reserve.needs_compaction(|| 2 * GIB);
         reserve.deleted(GIB);
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_real_disk_says_how_much_it_has() {
+    fn a_real_disk_reports_its_free_space() {
         let folder = tempfile::tempdir().unwrap();
         let room = Room::of(folder.path()).unwrap();
         assert!(room.total > 0 && room.free <= room.total, "{room:?}");

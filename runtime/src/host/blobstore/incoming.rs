@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn data_comes_whole_or_in_the_parts_that_are_asked_for() {
+    async fn data_is_read_whole_or_in_the_requested_parts() {
         assert_eq!(value(vec![Ok("abc"), Ok(""), Ok("d")]).whole().await.unwrap(), b"abcd");
         let mut stream = value(vec![Ok("abc"), Ok(""), Ok("d")]).stream();
         assert_eq!(stream.blocking_read(2).await.unwrap(), "ab");
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn data_that_breaks_off_says_why_and_does_not_look_complete() {
+    async fn interrupted_data_reports_the_cause_and_does_not_look_complete() {
         let broken = || value(vec![Ok("abc"), Err("the disk is gone".into())]);
         assert_eq!(broken().whole().await.unwrap_err(), "the disk is gone");
         let mut stream = broken().stream();

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_are_whole_wherever_their_body_was_cut() {
+    async fn names_are_intact_however_their_body_is_split() {
         let body = "a\né b\nc\n".as_bytes();
         for cut in 0..body.len() {
             assert_eq!(names(&[&body[..cut], &body[cut..]]).await.unwrap(), ["a", "é b", "c"]);

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_component_that_would_wait_for_ever_is_told_so() {
+    async fn a_component_that_would_block_forever_gets_an_error() {
         let mut value = OutgoingValue::new();
         let mut stream = value.stream(Arc::default()).unwrap();
         for _ in 0..MAX_WAITING / MAX_WRITE {

@@ -105,7 +105,7 @@ fn the_error_of_a_body_has_its_code() {
 
 /// A component need not await its requests, so it could start any number of them.
 #[tokio::test]
-async fn requests_beyond_those_under_way_are_refused_until_one_is_over() {
+async fn requests_over_the_concurrency_limit_are_refused_until_one_finishes() {
     let mut call = call(Limits { outstanding: 2, ..Limits::default() });
     let is_refused = |sent: Result<_, Error>| matches!(sent, Err(Error::ConnectionLimitReached));
     let first = begin(&mut call, "/never");
@@ -132,7 +132,7 @@ async fn requests_beyond_those_under_way_are_refused_until_one_is_over() {
 
 /// Their total buffered size is bounded by what one call may hold outside its memory.
 #[tokio::test]
-async fn what_is_written_to_bodies_is_held_in_small_pieces() {
+async fn body_writes_are_buffered_in_small_chunks() {
     let mut state = State::new(call(Limits::default()));
     let mut held = 0;
     for number in 0..400 {
@@ -154,7 +154,7 @@ async fn what_is_written_to_bodies_is_held_in_small_pieces() {
 }
 
 #[tokio::test]
-async fn fields_have_a_longest() {
+async fn fields_have_a_maximum_length() {
     let mut state = State::new(call(Limits::default()));
     let mut http = state.http();
     let fields = HostFields::new(&mut http).unwrap();

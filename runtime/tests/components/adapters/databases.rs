@@ -18,7 +18,7 @@ fn outcome(value: Val) -> Result<Vec<String>, String> {
 }
 
 #[tokio::test]
-async fn a_database_of_spin_is_one_of_a_node() {
+async fn a_spin_database_maps_to_a_node_database() {
     let (_, probe) = probe();
     let statement = "INTEGER REAL TEXT BLOB BOOLEAN";
     let found = outcome(ask(&probe, "spin-sqlite", &["default", statement]).await).unwrap();

@@ -53,7 +53,7 @@ async fn check(probe: &Actor, cases: &[Case]) -> String {
 }
 
 #[tokio::test]
-async fn numbers_and_dates_have_the_kinds_of_their_columns() {
+async fn numbers_and_dates_have_the_types_of_their_columns() {
     for version in [VERSION_3, VERSION_4] {
         let probe = probe(version);
         let answer = check(&probe, IN_BOTH).await;
@@ -65,7 +65,7 @@ async fn numbers_and_dates_have_the_kinds_of_their_columns() {
 }
 
 #[tokio::test]
-async fn what_version_3_has_no_kind_of_is_text() {
+async fn types_that_version_3_lacks_become_text() {
     let probe = probe(VERSION_3);
     let cases = ["numeric", "uuid", "jsonb", "mood"].map(|ty| (ty, r#"str("1.50")"#, None));
     assert_eq!(check(&probe, &cases).await.matches("data-type: other").count(), 4);

@@ -94,7 +94,7 @@ async fn commands_reply_as_redis_does() {
 }
 
 #[tokio::test]
-async fn what_a_store_can_not_do_is_refused_with_what_it_can() {
+async fn an_unsupported_command_is_refused_with_the_supported_ones() {
     let (node, probe) = probe();
     for (line, part) in [
         ("HSET a b c", "`HSET` is no command"),
@@ -114,7 +114,7 @@ async fn what_a_store_can_not_do_is_refused_with_what_it_can() {
 }
 
 #[tokio::test]
-async fn no_name_and_no_member_is_taken_for_another() {
+async fn names_and_members_never_collide() {
     let (_, probe) = probe();
     let odd: [&[u8]; 9] =
         [b"", b"s", b"s\x1f:", b"s\x1f:s", b"s\x1fset", b"\xff", b"\x1fff", b"\xc3", b"\xc3\xa9"];

@@ -162,19 +162,19 @@ async fn a_connection_has_the_counters_of_its_own_statements() {
 }
 
 #[tokio::test]
-async fn a_connection_that_takes_the_place_of_another_starts_at_zero() {
+async fn a_connection_that_replaces_another_starts_at_zero() {
     check(&[("INSERT INTO a rowid=7 changes=2", (1, 7, 2)), ("", (1, 0, 0))]).await;
 }
 
 #[tokio::test]
-async fn the_rowid_of_another_caller_is_told_from_the_same_own_one() {
+async fn the_rowid_of_another_caller_is_distinguished_from_an_equal_own_rowid() {
     let (upsert, insert) = ("INSERT INTO a changes=1", "INSERT INTO b rowid=40 changes=1");
     let connection = check(&[(upsert, (1, 0, 1)), (insert, (1, 40, 1))]).await;
     assert_eq!(connection.done, [upsert, insert]);
 }
 
 #[tokio::test]
-async fn what_a_statement_does_is_read_past_comments_quotes_and_brackets() {
+async fn a_statement_is_classified_past_comments_quotes_and_brackets() {
     let connection = check(&[
         ("-- select\n/* values */ replace into a rowid=1 changes=1", (1, 1, 1)),
         (r#"WITH "select" AS (SELECT ')') INSERT INTO a rowid=2 changes=2"#, (1, 2, 2)),

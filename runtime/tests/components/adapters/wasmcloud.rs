@@ -53,7 +53,7 @@ async fn a_handler_of_wasmcloud_gets_messages_links_and_secrets() {
 }
 
 #[tokio::test]
-async fn queries_of_wasmcloud_have_the_kinds_of_their_columns() {
+async fn queries_of_wasmcloud_have_the_types_of_their_columns() {
     let (engine, node) = (engine(), Node::new());
     let loaded = adapted(&engine, &wat::parse_str(include_str!("postgres.wat")).unwrap());
     assert_eq!(imports(&loaded), ["wattle:sql/database@0.1.0"]);

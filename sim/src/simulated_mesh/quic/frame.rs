@@ -108,7 +108,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_in_whatever_pieces_it_comes(
+        fn frames_round_trip_however_they_are_split(
             frames in prop::collection::vec(frame(), 0..8),
             piece in 1usize..40,
         ) {
@@ -126,7 +126,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             let mut bytes = VecDeque::from(bytes);
             while let Ok(Some(_)) = Frame::take(&mut bytes) {}
         }

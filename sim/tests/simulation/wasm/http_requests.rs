@@ -78,7 +78,7 @@ fn the_counter_of_the_examples_counts_for_every_gateway_and_keeps_the_number() {
 const ROUTED: &str = "[[http]]\ncomponent = \"";
 
 #[test]
-fn a_request_goes_by_host_and_path_and_one_that_nobody_answers_is_told_why() {
+fn a_request_is_routed_by_host_and_path_and_an_unserved_one_gets_the_reason() {
     let app = format!("{ROUTED}hello\"\nhost = \"shop.example\"\npath = \"/hello\"\n");
     let mut mesh = mesh(&scenario(&["hello", "echo"], &app, ""));
     for node in [0, 1] {
@@ -98,7 +98,7 @@ fn a_request_goes_by_host_and_path_and_one_that_nobody_answers_is_told_why() {
 }
 
 #[test]
-fn bodies_travel_both_ways_as_fast_as_the_line_lets_them_and_have_an_end() {
+fn bodies_stream_both_ways_at_link_speed_and_are_bounded() {
     let app = format!("{ROUTED}streamer\"\n");
     let mut scenario = scenario(&["streamer", "echo"], &app, "");
     scenario.usual.bandwidth = Some(1_000_000);
@@ -124,7 +124,7 @@ const OUTSIDE: &str = "[outside.\"bank.example\"]\nstatus = 201\nbody = \"paid\"
     [outside.\"secret.example\"]\n";
 
 #[test]
-fn a_component_asks_hosts_outside_which_are_made_up_and_others_are_out_of_reach() {
+fn a_component_reaches_simulated_external_hosts_and_no_others() {
     let app = format!(
         "[provider.web]\ncontract = \"wasi:http/outgoing-handler\"\non = {{ at = \"echo\" }}\n\
          hosts = [\"bank.example\", \"slow.example\", \"dead.example\", \"far.example\"]\n\
@@ -153,7 +153,7 @@ fn a_component_asks_hosts_outside_which_are_made_up_and_others_are_out_of_reach(
 
 /// As on a real node. Otherwise a request that passes with `*` in a simulation would be refused after deployment.
 #[test]
-fn every_host_does_not_mean_the_provider_s_own_machine() {
+fn a_wildcard_host_excludes_the_machine_of_the_provider() {
     let app = format!(
         "[provider.web]\ncontract = \"wasi:http/outgoing-handler\"\nhosts = [\"*\"]\n\
          [[link]]\nfrom = \"courier\"\ncontract = \"wasi:http/outgoing-handler\"\nto = \"web\"\n\
@@ -167,7 +167,7 @@ fn every_host_does_not_mean_the_provider_s_own_machine() {
 }
 
 #[test]
-fn a_counter_whose_store_is_cut_off_says_so_and_counts_on_and_that_is_the_same_each_time() {
+fn a_counter_with_a_partitioned_store_reports_it_and_recovers_deterministically() {
     let counter_shop = |seed| rehearsed("counter-shop.toml", seed);
     let one = counter_shop(1);
     let other = std::thread::spawn(move || counter_shop(1)).join().unwrap();
@@ -183,7 +183,7 @@ fn a_counter_whose_store_is_cut_off_says_so_and_counts_on_and_that_is_the_same_e
 }
 
 #[test]
-fn a_request_that_fits_no_component_is_told_before_anything_runs() {
+fn a_request_that_matches_no_component_is_reported_before_anything_runs() {
     let app = format!("{ROUTED}pricing\"\npath = \"/prices\"\n");
     let more = "[[request]]\npath = \"/prices/tea\"\nevery = \"1s\"\n";
     let said = |more: &str| {

@@ -40,7 +40,7 @@ fn updated(guest: &str, component: &str, update: &str) -> (Option<String>, u64) 
 }
 
 #[test]
-fn a_new_version_that_does_not_answer_its_probe_or_does_not_start_goes_back() {
+fn a_new_version_that_fails_its_probe_or_does_not_start_is_rolled_back() {
     assert_eq!(updated("streamer", "", "probe = \"/status/200\""), (None, 3));
 
     let (why, _) = updated("streamer", "", "probe = \"/status/503\"");
@@ -54,7 +54,7 @@ fn a_new_version_that_does_not_answer_its_probe_or_does_not_start_goes_back() {
 }
 
 #[test]
-fn what_can_not_be_run_is_made_up_and_so_is_who_calls_it() {
+fn a_component_that_cannot_run_is_stubbed_and_so_are_its_callers() {
     let folder = guests("");
     let manifest = format!(
         "app = \"a\"\n[component.pricing]\nwasm = \"/nowhere/pricing.wasm\"\n[component.basket]\n\

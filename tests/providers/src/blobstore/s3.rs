@@ -36,7 +36,7 @@ fn opened(server: &TestServer<Kept>, more: &[(&str, &str)]) -> Arc<dyn Container
 }
 
 #[tokio::test]
-async fn s3_answers_as_every_blob_store_does_with_buckets_and_within_one() {
+async fn s3_passes_the_conformance_suite_with_buckets_and_within_one() {
     let server = server::start().await;
     conforms(&*opened(&server, &[]), "`s3`: a mock, a bucket for each container").await;
     assert!(server.kept.lock().unwrap().buckets.is_empty(), "they were made and are gone");
@@ -72,7 +72,7 @@ async fn objects_of_other_programs_are_listed_completely_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn a_long_object_goes_in_parts_which_are_gone_when_it_breaks_off() {
+async fn a_long_object_is_uploaded_in_parts_which_are_removed_on_failure() {
     let server = server::start().await;
     let containers = opened(&server, &[]);
     containers.create("photos").await.unwrap();
@@ -95,7 +95,7 @@ async fn a_long_object_goes_in_parts_which_are_gone_when_it_breaks_off() {
 }
 
 #[tokio::test]
-async fn wrong_keys_are_told_when_the_provider_is_declared() {
+async fn wrong_keys_are_reported_when_the_provider_is_declared() {
     let server = server::start().await;
     opened(&server, &[]).check().await.unwrap();
     let why = opened(&server, &[("secret_key", "other")]).check().await.unwrap_err().to_string();

@@ -76,7 +76,7 @@ async fn comes_to_rest(actor: &Actor) {
 }
 
 #[tokio::test]
-async fn a_component_answers_as_every_sql_database_does() {
+async fn a_component_passes_the_sql_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let databases = crate::sql::databases(&SQLITE, folder.path(), &Settings::new());
     let behind = Behind { databases: Some(Arc::clone(&databases)), ..Behind::new(folder.path()) };
@@ -93,7 +93,7 @@ async fn a_component_answers_as_every_sql_database_does() {
 }
 
 #[tokio::test]
-async fn components_answer_as_every_blob_store_does_with_the_nodes_streams_or_their_own() {
+async fn components_pass_the_blob_store_conformance_suite_with_host_or_own_streams() {
     use crate::blobstore::{conforms, containers, data, names, write};
     use futures::StreamExt as _;
     use wattle_contracts::provider::BlobOperation as Op;

@@ -20,7 +20,7 @@ fn settings(url: &str, key: &str, model: &str) -> Settings {
 }
 
 #[tokio::test]
-async fn a_server_of_openais_protocol_answers_as_every_model_does() {
+async fn an_openai_compatible_server_passes_the_conformance_suite() {
     let server = server::start().await;
     let models = opened(&OPENAI, &settings(&server.url, KEY, "parrot"));
     conforms("`openai`: a mock", &*models, &[(Can::Embed, "words"), (Can::Generate, "parrot")])
@@ -28,7 +28,7 @@ async fn a_server_of_openais_protocol_answers_as_every_model_does() {
 }
 
 #[tokio::test]
-async fn what_a_server_has_not_begun_is_sent_again_and_refusals_are_told_apart() {
+async fn requests_that_a_server_has_not_started_are_retried_and_refusals_are_distinguished() {
     let server = server::start().await;
     let open = |key: &str, model: &str| opened(&OPENAI, &settings(&server.url, key, model));
     let refuse = |count, status| {

@@ -12,7 +12,7 @@ use crate::messaging::nats_server::with_jetstream;
 const LONGEST: usize = 1_200;
 
 #[tokio::test]
-async fn nats_answers_as_every_store_does() {
+async fn nats_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let Some(mut server) = with_jetstream(folder.path()) else { return };
     let url = format!("nats://127.0.0.1:{}", server.port);

@@ -44,7 +44,7 @@ fn set(key: &str, value: &str) -> Op {
 }
 
 #[tokio::test]
-async fn postgresql_answers_as_every_store_does() {
+async fn postgresql_passes_the_conformance_suite() {
     let Some(server) = TestServer::start().await else { return };
     let postgres = server.store(&[]);
     Tested(Arc::clone(&postgres)).conforms("`postgres`").await;
@@ -84,7 +84,7 @@ async fn postgresql_answers_as_every_store_does() {
 }
 
 #[tokio::test]
-async fn a_stand_by_answers_reads_while_the_primary_is_away() {
+async fn a_standby_serves_reads_while_the_primary_is_unreachable() {
     let Some(mut primary) = TestServer::start().await else { return };
     let second = primary.stand_by().await;
     let store = primary.store(&[("stand_by", &second.url()), ("stand_by_age", "1h")]);
@@ -114,7 +114,7 @@ async fn a_pooler_may_give_each_statement_another_connection() {
 }
 
 #[tokio::test]
-async fn requests_at_the_same_time_do_not_get_in_each_others_way() {
+async fn concurrent_requests_do_not_interfere() {
     let Some(server) = TestServer::start().await else { return };
     server.client().await.batch_execute("DROP TABLE wattle_keyvalue").await.unwrap();
     // Each of them finds the table missing.
@@ -143,7 +143,7 @@ async fn requests_at_the_same_time_do_not_get_in_each_others_way() {
 }
 
 #[tokio::test]
-async fn a_server_that_was_away_is_used_again() {
+async fn a_server_is_used_again_after_an_outage() {
     let Some(mut server) = TestServer::start().await else { return };
     let postgres = server.store(&[]);
     assert_eq!(ask(&*postgres, Op::Increment("n".into(), 1)).await, KeyValueReply::Number(1));
@@ -167,7 +167,7 @@ async fn a_server_that_was_away_is_used_again() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_given_up_leaves_nothing_behind() {
+async fn a_cancelled_request_leaves_nothing_behind() {
     let Some(server) = TestServer::start().await else { return };
     let postgres = server.store(&[("connections", "1")]);
     assert_eq!(ask(&*postgres, set("a", "1")).await, KeyValueReply::Done);
@@ -189,7 +189,7 @@ async fn a_request_that_is_given_up_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_answer_is_passed_over() {
+async fn an_unresponsive_server_is_skipped() {
     let Some(server) = TestServer::start().await else { return };
     // The first host refuses connections, and the second accepts them but never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -204,7 +204,7 @@ async fn a_server_that_does_not_answer_is_passed_over() {
 }
 
 #[tokio::test]
-async fn who_may_not_come_in_or_make_the_table_learns_what_to_do() {
+async fn a_denied_login_or_table_creation_is_reported_with_a_remedy() {
     let Some(server) = TestServer::start().await else { return };
     let why = server.store(&[("password", "wrong")]).check().await.unwrap_err().to_string();
     assert!(why.contains("wattle secret put") && !why.contains("wrong"), "{why}");
@@ -304,7 +304,7 @@ async fn writes_move_to_the_new_primary_while_the_old_one_stays_read_only() {
 }
 
 #[tokio::test]
-async fn a_silently_dropped_connection_is_told_from_a_slow_statement() {
+async fn a_silently_dropped_connection_is_distinguished_from_a_slow_statement() {
     let Some(server) = TestServer::start().await else { return };
     let proxy = FaultProxy::start(server.port);
     let url = format!("postgres://wattle@127.0.0.1:{}/postgres", proxy.port());

@@ -140,7 +140,7 @@ impl Drop for Server {
 }
 
 #[tokio::test]
-async fn redis_answers_as_every_store_does() {
+async fn redis_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let Some(server) = Server::ready(folder.path(), &[]).await else { return };
     // With only the documented rights.
@@ -153,7 +153,7 @@ async fn redis_answers_as_every_store_does() {
 }
 
 #[tokio::test]
-async fn a_replica_answers_reads_while_its_primary_is_away() {
+async fn a_replica_serves_reads_while_its_primary_is_unreachable() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let Some(first) = Server::start(folders[0].path()) else {
         left_out("a standby on Redis", "this machine has no redis-server");

@@ -80,12 +80,12 @@ async fn conforms_in(version: &str) {
 }
 
 #[tokio::test]
-async fn a_broker_of_mqtt_5_serves_as_every_broker_does() {
+async fn an_mqtt_5_broker_passes_the_conformance_suite() {
     conforms_in("5").await;
 }
 
 #[tokio::test]
-async fn a_broker_of_mqtt_3_1_1_serves_as_every_broker_does() {
+async fn an_mqtt_3_1_1_broker_passes_the_conformance_suite() {
     conforms_in("3.1.1").await;
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn with_jetstream(folder: &Path) -> Option<Server> {
 }
 
 #[tokio::test]
-async fn nats_serves_as_every_broker_does() {
+async fn nats_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let Some(mut server) = with_jetstream(folder.path()) else { return };
     let url = format!("nats://127.0.0.1:{}", server.port);

@@ -6,7 +6,7 @@ use super::*;
 use crate::processes::{folder, has_python, program};
 
 #[tokio::test]
-async fn a_process_serves_as_every_broker_does() {
+async fn a_process_passes_the_conformance_suite() {
     let folder = folder();
     let server = Server::start("redis-server", |port| {
         let (port, folder) = (port.to_string(), folder.path().display().to_string());

@@ -133,7 +133,7 @@ fn free_port() -> u16 {
 
 /// One test, since starting the server is expensive.
 #[tokio::test]
-async fn rabbitmq_serves_as_every_broker_does() {
+async fn rabbitmq_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let Some(mut rabbitmq) = RabbitMq::start(folder.path()) else { return };
     // The first server of the list is down.

@@ -22,7 +22,7 @@ async fn first(databases: &dyn Databases, statement: SqlStatement) -> Vec<SqlVal
 }
 
 #[tokio::test]
-async fn postgresql_answers_as_every_sql_database_does() {
+async fn postgresql_passes_the_conformance_suite() {
     let Some(mut server) = TestServer::start().await else { return };
     let databases = server.databases(&[("connections", "2")]);
     databases.check().await.unwrap();

@@ -45,7 +45,7 @@ async fn released_command_lines_update_an_app_in_a_mesh_with_operators() {
 }
 
 #[tokio::test]
-async fn an_update_at_once_keeps_the_downgrade_possible_and_the_command_that_ends_it_says_so() {
+async fn an_at_once_update_allows_a_downgrade_and_the_command_that_ends_this_warns() {
     for (has_admin, last) in [(false, "rm"), (true, "apply")] {
         let mesh = TestMesh::new().await;
         let node = mesh.node("a").start().await;

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_run_and_found_is_read_out_of_the_log() {
+    fn runs_and_findings_are_parsed_from_the_log() {
         let log = "#2\tINITED cov: 100 ft: 120 corp: 5/60b exec/s: 0 rss: 30Mb\n\
             #8192\tpulse  cov: 345 ft: 900 corp: 41/2Kb lim: 4096 exec/s: 4096 rss: 40Mb\n";
         let found = "==1== ERROR: libFuzzer: deadly signal\nMS: 2 CrossOver-; base unit: 3f\n\

@@ -108,7 +108,7 @@ mod tests {
 
     /// Fuzz targets are compiled only for fuzzing, so this checks that the modules that they call still exist.
     #[test]
-    fn every_fuzz_target_tries_a_module_that_there_is() {
+    fn every_fuzz_target_calls_an_existing_module() {
         for target in chosen(&[]).unwrap() {
             let text = paths::fuzz().join("fuzz_targets").join(format!("{}.rs", target.name));
             let text = fs::read_to_string(text).unwrap();

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_says_for_which_machine_it_is() {
+    fn the_target_architecture_of_a_binary_is_read() {
         let this = fs::read(std::env::current_exe().unwrap()).unwrap();
         assert_eq!(machine(&this).unwrap().name, std::env::consts::ARCH);
         assert!(names_loader(&this));

@@ -101,7 +101,7 @@ fn of_a_contract_a_link_may_grant_some_functions_only() {
 }
 
 #[test]
-fn a_link_of_its_own_moves_what_a_component_may_call() {
+fn a_link_override_changes_what_a_component_may_call() {
     let key: LinkKey = "shop/basket/example:shop/pricing/default".parse().unwrap();
     let link = LinkRecord { to: id("shop/web"), options: LinkOptions::default() };
     let put = |body| record(RecordKey::Link(Box::new(key.clone())), 2, body);
@@ -119,7 +119,7 @@ fn a_link_of_its_own_moves_what_a_component_may_call() {
 }
 
 #[test]
-fn a_gateway_calls_what_a_route_leads_to_and_only_as_http() {
+fn a_gateway_calls_only_routed_components_and_only_over_http() {
     let desired = DesiredState::new([&app(&[])]);
     let call = |target, contract, way| {
         let route = route(Source::Gateway, target, contract, "handle", way);
@@ -133,7 +133,7 @@ fn a_gateway_calls_what_a_route_leads_to_and_only_as_http() {
 }
 
 #[test]
-fn what_narrows_a_link_to_a_component_is_not_passed_by_a_call_with_values() {
+fn a_call_with_raw_values_does_not_bypass_a_narrowed_grant() {
     let subjects = vec!["notes.a".parse().unwrap()];
     for (contract, grant, rule) in [
         ("wattle:messaging/producer", Grant { subjects, ..Grant::ALL }, Rule::Subject),

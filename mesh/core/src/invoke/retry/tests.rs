@@ -127,7 +127,7 @@ fn a_call_waits_for_a_start_until_its_deadline_unless_the_start_fails() {
 }
 
 #[test]
-fn a_node_that_stops_waits_for_a_restart_of_others_and_not_for_those_that_have_left() {
+fn a_stopping_node_waits_for_restarting_peers_but_not_for_departed_ones() {
     let mut caller =
         Caller::new(store_on(1), vec![NodeFixture::idle(0), NodeFixture::idle(1).unreachable()]);
     let mut retry = Retry::new(unprocessed(), None);

@@ -134,7 +134,7 @@ fn a_drained_connection_does_not_stay_where_the_other_one_is_lost() {
 }
 
 #[test]
-fn what_is_left_over_is_closed_when_it_is_idle_or_after_some_time_at_last() {
+fn a_leftover_connection_is_closed_when_idle_or_after_a_timeout() {
     let after = |calls, seconds| left([[1, 2], [1, 2]], calls, None, seconds);
     assert_eq!(after(Calls::None, 6), [(1, true), (2, true)]);
     assert_eq!(after(Calls::None, 8), [(2, true)]);

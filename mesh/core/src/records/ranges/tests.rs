@@ -41,7 +41,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn every_hash_follows_from_the_elements_and_not_from_how_they_came(
+    fn hashes_depend_on_the_elements_and_not_on_insertion_order(
         steps in prop::collection::vec((0u16..60, any::<bool>()), 0..200),
     ) {
         let template = element(0);
@@ -116,7 +116,7 @@ fn a_change_costs_the_hashes_on_one_path() {
 }
 
 #[test]
-fn what_is_no_range_is_told() {
+fn an_invalid_range_is_detected() {
     assert!(is_well_formed(ALL));
     assert!(!is_well_formed(ElementRange { digits: 16, path: 0 }));
     assert!(!is_well_formed(ElementRange { digits: 1, path: 1 }));

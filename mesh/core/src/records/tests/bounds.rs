@@ -83,7 +83,7 @@ fn cells(records: &Records) -> Vec<String> {
 }
 
 #[test]
-fn who_has_no_certificate_sums_up_no_cell() {
+fn a_cell_summary_without_a_certificate_is_refused() {
     let mut records = governed(Limits::default());
     hear(&mut records, push(vec![summary(2, 1, 1)]));
     assert!(cells(&records).is_empty());
@@ -93,7 +93,7 @@ fn who_has_no_certificate_sums_up_no_cell() {
 }
 
 #[test]
-fn a_member_that_sums_up_a_thousand_cells_keeps_the_last_few_whatever_the_order() {
+fn only_the_last_few_cell_summaries_of_a_member_are_kept_in_any_order() {
     let all: Vec<Record> = (0..40).map(|cell| summary(2, u64::from(cell) * 7 % 40, cell)).collect();
     let mut orders = vec![all.clone(), all.iter().rev().cloned().collect()];
     let mut mixed = all;
@@ -116,7 +116,7 @@ fn a_member_that_sums_up_a_thousand_cells_keeps_the_last_few_whatever_the_order(
 }
 
 #[test]
-fn rotations_of_keys_that_nobody_has_heard_of_have_a_few_places() {
+fn rotations_of_unknown_keys_have_few_slots() {
     let mut records = governed(Limits::default());
     for number in 0..100 {
         hear(&mut records, push(vec![followed([number + 100; 32], 1)]));
@@ -153,7 +153,7 @@ fn node_key_rotations(records: &Records) -> usize {
 }
 
 #[test]
-fn a_member_that_goes_on_with_key_after_key_has_a_bounded_number_of_places() {
+fn the_key_rotations_of_one_member_are_bounded() {
     for keeps in [true, false] {
         let links = chain(2, 100, keeps);
         let mut backwards = links.clone();
@@ -180,7 +180,7 @@ fn a_member_that_goes_on_with_key_after_key_has_a_bounded_number_of_places() {
 }
 
 #[test]
-fn of_rotations_of_keys_of_nobody_known_the_same_ones_stay_whatever_the_order() {
+fn the_same_rotations_of_unknown_keys_are_kept_in_any_order() {
     let all: Vec<Record> =
         (0..60).map(|n| followed([n + 100; 32], u64::from(n) * 7 % 60)).collect();
     let mut orders = vec![all.clone(), all.iter().rev().cloned().collect()];
@@ -204,7 +204,7 @@ fn of_rotations_of_keys_of_nobody_known_the_same_ones_stay_whatever_the_order() 
 }
 
 #[test]
-fn what_one_member_writes_again_and_again_has_the_rights_recomputed_now_and_then() {
+fn repeated_writes_by_one_member_recompute_rights_at_a_limited_rate() {
     let mut records = governed(Limits::default());
     let by_the_old_key = record(2, 1, 0);
     hear(&mut records, push(vec![admitted(2), admitted(3), by_the_old_key]));
@@ -231,7 +231,7 @@ fn what_one_member_writes_again_and_again_has_the_rights_recomputed_now_and_then
 }
 
 #[test]
-fn a_revocation_finds_a_place_also_where_those_who_belong_have_all_others() {
+fn a_revocation_fits_even_if_members_fill_all_other_slots() {
     let limits = Limits { records: 64, ..Limits::default() };
     let mut records = governed(limits);
     for who in 10..110 {
@@ -245,7 +245,7 @@ fn a_revocation_finds_a_place_also_where_those_who_belong_have_all_others() {
 }
 
 #[test]
-fn a_revocation_finds_a_place_where_nothing_else_does() {
+fn a_revocation_fits_when_no_other_record_does() {
     let limits = Limits { records: 64, ..Limits::default() };
     let mut records = governed(limits);
     for app in 0..100 {

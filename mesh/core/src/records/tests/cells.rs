@@ -28,7 +28,7 @@ fn told(records: &mut Records, heard: Record, by: Time) -> Vec<NodeId> {
 }
 
 #[test]
-fn news_go_to_peers_here_and_to_peers_as_well() {
+fn changes_go_to_both_local_and_remote_peers() {
     let mut records = empty(Limits::default());
     let mut out = Vec::new();
     for near in 10..60 {
@@ -49,7 +49,7 @@ fn news_go_to_peers_here_and_to_peers_as_well() {
 }
 
 #[test]
-fn peers_are_compared_with_now_and_then() {
+fn records_are_compared_with_peers_periodically() {
     let mut records = holding(0, [record(1, 1, 0)]);
     let mut out = Vec::new();
     for near in 10..60 {
@@ -70,7 +70,7 @@ fn peers_are_compared_with_now_and_then() {
 }
 
 #[test]
-fn a_summary_is_offered_and_travels_to_who_lacks_it() {
+fn a_summary_is_offered_and_sent_to_peers_that_lack_it() {
     let mut records = empty(Limits::default());
     records.peer_up(Time::ZERO, node(8), &mut Vec::new());
     let out = hear(&mut records, push(vec![summary(1, 0)]));
@@ -92,7 +92,7 @@ fn a_summary_is_offered_and_travels_to_who_lacks_it() {
 }
 
 #[test]
-fn a_summary_that_loses_leaves_no_history() {
+fn a_superseded_summary_leaves_no_history() {
     let mut records = empty(Limits::default());
     hear(&mut records, push(vec![summary(1, 0)]));
     // Concurrent writes by nodes that did not know it.

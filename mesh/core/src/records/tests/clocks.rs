@@ -94,7 +94,7 @@ fn verified(record: &Record) -> Stored {
 }
 
 #[test]
-fn a_change_by_a_clock_that_was_ahead_spreads_once_that_is_right_and_never_comes_back() {
+fn a_change_by_a_fast_clock_spreads_after_the_correction_and_never_returns() {
     let mut world = World::new(2);
     world.machines[0].offset = 2 * HOUR as i64;
     world.write(0, true, (config(0), value(1)));

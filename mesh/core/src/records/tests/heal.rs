@@ -30,7 +30,7 @@ fn said_until(records: &mut Records, end: Time) -> usize {
 }
 
 #[test]
-fn of_a_few_peers_the_first_is_greeted_at_once_and_of_many_none() {
+fn the_first_of_few_peers_is_synced_immediately_and_none_of_many() {
     assert_eq!(sent(&with_peers(5).1).len(), 1);
     let (_, out) = with_peers(100);
     assert_eq!(sent(&out).len(), 1, "while it had few");
@@ -42,7 +42,7 @@ fn of_a_few_peers_the_first_is_greeted_at_once_and_of_many_none() {
 }
 
 #[test]
-fn however_much_comes_in_after_a_cut_a_node_says_little_by_itself() {
+fn a_node_sends_little_unprompted_however_much_arrives_after_a_partition() {
     let (mut records, _) = with_peers(100);
     let mut out = Vec::new();
     // Thirty peers each send a different record within a second.
@@ -60,7 +60,7 @@ fn however_much_comes_in_after_a_cut_a_node_says_little_by_itself() {
 }
 
 #[test]
-fn who_knows_something_else_is_given_what_was_heard_lately() {
+fn a_peer_with_a_different_root_gets_the_recent_records() {
     let (mut records, _) = with_peers(9);
     records.fresh.clear();
     hear(&mut records, push(vec![record(1, 1, 0)]));
@@ -75,7 +75,7 @@ fn who_knows_something_else_is_given_what_was_heard_lately() {
 }
 
 #[test]
-fn what_is_little_is_sent_with_the_answer_to_tags() {
+fn small_differences_are_sent_with_the_response_to_tags() {
     let (mut here, mut there) = (holding(1, [record(1, 1, 0)]), holding(2, [record(1, 2, 0)]));
     let root = here.root();
     let mut out = Vec::new();

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_change_that_lost_against_one_made_at_the_same_time_is_kept_and_one_that_was_replaced_is_not() {
+fn the_history_keeps_a_concurrent_losing_change_but_not_a_replaced_one() {
     let first = record(1, 1, 0);
     let replaces = |writer, millis, previous: &Record| {
         let at = Hlc { millis: WALL.0 + millis, counter: 0 };

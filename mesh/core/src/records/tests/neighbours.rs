@@ -16,7 +16,7 @@ fn says(records: &mut Records, from: u8, now: Time, message: RecordMessage) -> V
 }
 
 #[test]
-fn who_sends_many_bad_records_is_not_listened_to_for_a_while_and_others_are() {
+fn a_peer_that_sends_many_bad_records_is_ignored_for_a_while_and_others_are_not() {
     let mut records = empty(Limits::default());
     let flood: Vec<Record> = (0..MAX_FAULTS as u16).map(forged).collect();
     let out = says(&mut records, 7, Time::ZERO, push(flood));
@@ -32,7 +32,7 @@ fn who_sends_many_bad_records_is_not_listened_to_for_a_while_and_others_are() {
 }
 
 #[test]
-fn frames_of_yesterday_change_nothing_and_are_not_checked_again() {
+fn replayed_frames_change_nothing_and_are_not_verified_again() {
     let mut records = empty(Limits::default());
     let old: Vec<Record> = (0..50).map(|app| record(1, app, 0)).collect();
     let new: Vec<Record> = (0..50).map(|app| record(1, app, 8)).collect();
@@ -71,7 +71,7 @@ fn a_record_that_is_too_large_is_refused() {
 }
 
 #[test]
-fn false_histories_are_bounded_and_change_nothing_that_holds() {
+fn forged_histories_are_bounded_and_change_no_current_record() {
     let limits = Limits { history: 20, history_per_key: 5, ..Limits::default() };
     let mut records = empty(limits);
     hear(&mut records, push((0..10).map(|app| record(1, app, 400)).collect()));
@@ -89,7 +89,7 @@ fn false_histories_are_bounded_and_change_nothing_that_holds() {
 }
 
 #[test]
-fn a_peer_that_wants_everything_again_and_again_gets_one_bounded_answer_each_time() {
+fn a_peer_that_repeatedly_requests_everything_gets_one_bounded_response_each_time() {
     let limits = Limits { message_bytes: 2_000, answer_bytes: 5_000, ..Limits::default() };
     let ours = (0..150).map(|app| stored(record(1, app, 0)));
     let mut records = Records::load(node(0), limits, ours, &mut Vec::new());

@@ -147,7 +147,7 @@ fn tell_all(from: &Records, to: &mut Records) {
 }
 
 #[test]
-fn a_record_beyond_its_writers_right_is_not_taken_and_is_no_fault_of_who_brings_it() {
+fn an_unauthorised_record_is_refused_without_blaming_the_relaying_peer() {
     let mut records = governed();
     hear(&mut records, push(vec![charter(AUTHORITY, 1), operator_of(AUTHORITY, 1, 2, 7)]));
     let out = hear(&mut records, push(vec![record(2, 8, 4), record(3, 7, 4)]));
@@ -164,7 +164,7 @@ fn a_record_beyond_its_writers_right_is_not_taken_and_is_no_fault_of_who_brings_
 }
 
 #[test]
-fn what_comes_before_its_right_in_one_message_is_taken_after_it() {
+fn a_record_that_precedes_its_authorisation_in_one_message_is_accepted() {
     let mut records = governed();
     let all = vec![record(3, 7, 8), operator_of(2, 3, 3, 7), charter(1, 1), admin(1, 1, 2)];
     hear(&mut records, push(all));
@@ -172,7 +172,7 @@ fn what_comes_before_its_right_in_one_message_is_taken_after_it() {
 }
 
 #[test]
-fn what_a_key_wrote_is_dropped_from_set_and_disk_when_it_turns_out_to_be_revoked() {
+fn the_records_of_a_revoked_key_are_dropped_from_memory_and_disk() {
     let mut records = governed();
     let honest = record(2, 7, 4);
     let (charter, made) = (charter(AUTHORITY, 1), operator_of(AUTHORITY, 1, 2, 7));
@@ -200,7 +200,7 @@ fn what_a_key_wrote_is_dropped_from_set_and_disk_when_it_turns_out_to_be_revoked
 }
 
 #[test]
-fn what_had_lost_against_a_thiefs_change_counts_again() {
+fn a_record_superseded_by_a_stolen_key_becomes_current_again() {
     let mut records = governed();
     let honest = record(3, 7, 4);
     let made = [charter(1, 1), operator_of(1, 1, 2, 7), operator_of(1, 1, 3, 7), honest.clone()];
@@ -218,7 +218,7 @@ fn what_had_lost_against_a_thiefs_change_counts_again() {
 }
 
 #[test]
-fn a_revocation_can_not_be_deleted_nor_taken_back_by_who_has_no_right() {
+fn a_revocation_cannot_be_deleted_or_undone_without_the_right() {
     let what = Revoked::Operator(operator(2));
     let at = Hlc { millis: WALL.0 + 30, counter: 0 };
     let key_of = RecordKey::Revocation(what);
@@ -233,7 +233,7 @@ fn a_revocation_can_not_be_deleted_nor_taken_back_by_who_has_no_right() {
 }
 
 #[test]
-fn a_certificate_by_an_invitation_has_a_place_as_long_as_its_node_has_one_there() {
+fn an_invited_certificate_is_kept_only_while_its_node_holds_a_use_of_the_invitation() {
     let mut records = governed();
     let certificate_of = |who| renewed(1, 5, who, true);
     let out = hear(&mut records, push(vec![certificate_of(2)]));
@@ -329,7 +329,7 @@ proptest! {
     /// For any writes, order and batching, nodes that have exchanged everything hold the same
     /// records, and no unauthorized ones.
     #[test]
-    fn nodes_agree_on_what_counts_in_whatever_order_they_hear_it(
+    fn nodes_agree_on_the_valid_records_in_any_delivery_order(
         steps in prop::collection::vec(step(), 1..25),
         orders in prop::collection::vec(prop::collection::vec(any::<prop::sample::Index>(), 25), 3),
         heard in prop::collection::vec(any::<bool>(), 75),

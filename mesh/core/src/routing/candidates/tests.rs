@@ -56,7 +56,7 @@ proptest! {
     }
 
     #[test]
-    fn this_node_answers_unless_the_link_wants_another_one_that_can(
+    fn the_local_node_serves_unless_the_link_prefers_another_available_one(
         nodes in nodes(),
         options in options(),
         own in prop::option::of(labels()),

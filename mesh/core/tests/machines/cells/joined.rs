@@ -109,7 +109,7 @@ proptest! {
 
     /// If only one node of each of two cells can reach the other, they find each other.
     #[test]
-    fn the_only_way_is_found_and_kept(
+    fn the_only_working_path_between_two_cells_is_found_and_kept(
         ours in 1usize..7,
         theirs in 1usize..7,
         pick in any::<(prop::sample::Index, prop::sample::Index)>(),

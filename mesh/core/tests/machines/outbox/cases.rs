@@ -45,7 +45,7 @@ fn answered(outbox: &mut Outbox, now: u64, sent: &Sending, reply: DeliveryReply)
 }
 
 #[test]
-fn a_full_outbox_says_so_and_keeps_nothing_of_the_message() {
+fn a_full_outbox_returns_an_error_and_stores_nothing() {
     let config = Config { max_messages: 2, ..Config::default() };
     let mut outbox = Outbox::new(config, 1, [], []);
     published(&mut outbox, "a");
@@ -92,7 +92,7 @@ fn a_message_that_fails_too_often_is_parked_and_the_next_one_goes() {
 }
 
 #[test]
-fn what_is_too_old_is_given_up_and_counted() {
+fn expired_messages_are_dropped_and_counted() {
     let config = Config { max_age: Duration::from_secs(10), ..Config::default() };
     let mut outbox = Outbox::new(config, 1, [], []);
     let sequence = published(&mut outbox, "a");
@@ -150,7 +150,7 @@ fn restarted(count: u64, subjects: u64, config: Config) -> Outbox {
 }
 
 #[test]
-fn a_long_queue_in_doubt_leaves_a_node_that_keeps_saying_the_component_is_not_there() {
+fn a_long_queue_in_doubt_leaves_a_node_that_keeps_reporting_the_component_missing() {
     // With one subject and more messages than fit into a batch, the last ones stay in doubt. With
     // many subjects, all are sent, and nothing stays in doubt.
     for (count, subjects, earliest) in [(70, 1, 30_000), (300, 1, 30_000), (300, 100, 0)] {
@@ -189,7 +189,7 @@ fn a_long_queue_in_doubt_leaves_a_node_that_keeps_saying_the_component_is_not_th
 }
 
 #[test]
-fn what_is_in_doubt_does_not_move_while_its_node_still_handles_some() {
+fn messages_in_doubt_do_not_move_while_their_node_still_handles_some() {
     let [one, two] = RECEIVERS;
     let mut outbox = restarted(300, 1, Config::default());
     let roads = roads(&[one, two], &[two]);
@@ -207,7 +207,7 @@ fn what_is_in_doubt_does_not_move_while_its_node_still_handles_some() {
 }
 
 #[test]
-fn what_is_parked_is_taken_up_once() {
+fn a_parked_message_is_requeued_once() {
     let mut outbox = Outbox::new(Config { tries: 1, ..Config::default() }, 1, [], []);
     let first = published(&mut outbox, "a");
     let roads = roads(&RECEIVERS[..1], &RECEIVERS[..1]);
@@ -245,7 +245,7 @@ fn what_is_parked_is_taken_up_once() {
 }
 
 #[test]
-fn a_long_queue_becomes_too_old_in_parts() {
+fn a_long_queue_expires_in_batches() {
     let config = Config { max_age: Duration::from_secs(10), ..Config::default() };
     let mut outbox = restarted(2500, 3, config);
     let mut parts = Vec::new();
@@ -294,7 +294,7 @@ fn a_subject_whose_handler_fails_does_not_hold_up_another() {
 }
 
 #[test]
-fn nothing_becomes_old_when_the_wall_clock_is_put_right_or_while_the_machine_is_off() {
+fn nothing_expires_through_a_clock_correction_or_while_the_machine_is_off() {
     let machine = |boot: &str, seconds: u64| BootTime {
         boot: Some(boot.into()),
         elapsed: Duration::from_secs(seconds),

@@ -82,7 +82,7 @@ proptest! {
 }
 
 #[test]
-fn a_delivery_that_takes_long_ends_after_a_message_and_its_rest_may_come_again() {
+fn a_slow_delivery_ends_after_a_message_and_the_rest_may_be_redelivered() {
     let mut inbox = Inbox::default();
     let mut handling = begun(&mut inbox, [1, 2]);
     let late = at(0).plus(2 * DELIVERY_TIME_SLICE);
@@ -118,7 +118,7 @@ fn the_publisher_learns_why_a_message_was_not_handled() {
 }
 
 #[test]
-fn a_node_that_stops_begins_nothing_and_acknowledges_what_it_handled_before() {
+fn a_stopping_node_starts_nothing_and_acknowledges_handled_messages() {
     let mut inbox = Inbox::default();
     inbox.load(group(), PUBLISHER, 0, [1].into());
     let mut handling = begun(&mut inbox, [1, 2]);

@@ -403,11 +403,11 @@ fn schedules(name: &str, receivers: usize) {
 }
 
 #[test]
-fn nothing_kept_is_lost_doubled_or_out_of_order_at_one_receiver() {
-    schedules("nothing_kept_is_lost_doubled_or_out_of_order_at_one_receiver", 1);
+fn no_durable_message_is_lost_duplicated_or_reordered_at_one_receiver() {
+    schedules("no_durable_message_is_lost_duplicated_or_reordered_at_one_receiver", 1);
 }
 
 #[test]
-fn nothing_kept_is_lost_or_out_of_order_where_it_moves_between_receivers() {
-    schedules("nothing_kept_is_lost_or_out_of_order_where_it_moves_between_receivers", 2);
+fn no_durable_message_is_lost_or_reordered_when_it_moves_between_receivers() {
+    schedules("no_durable_message_is_lost_or_reordered_when_it_moves_between_receivers", 2);
 }

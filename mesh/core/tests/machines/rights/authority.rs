@@ -38,7 +38,7 @@ fn rotated(keys: &[u8], millis: u64, retained: &BTreeSet<Fingerprint>) -> Record
 }
 
 #[test]
-fn the_new_key_is_the_authority_and_of_the_old_one_stays_what_is_listed() {
+fn the_new_key_is_the_authority_and_only_retained_records_of_the_old_key_stay() {
     let (operators_only, made) = (operators_only(AUTHORITY, 1, &[]), admin(AUTHORITY, 1, ADMIN));
     let unlisted = admin(AUTHORITY, 2, OTHER);
     let rotation = rotated(&[NEXT], 5, &fingerprints(&[&operators_only, &made]));
@@ -69,7 +69,7 @@ fn the_new_key_is_the_authority_and_of_the_old_one_stays_what_is_listed() {
 }
 
 #[test]
-fn the_first_rotation_that_is_known_stands_and_a_thief_comes_too_late() {
+fn the_first_known_rotation_wins_over_a_later_one_with_a_stolen_key() {
     let none = BTreeSet::new();
     let (true_one, theft) = (rotated(&[NEXT], 5, &none), rotated(&[THIEF], 3, &none));
     let all = rights(&[&true_one]);
@@ -90,7 +90,7 @@ fn the_first_rotation_that_is_known_stands_and_a_thief_comes_too_late() {
 }
 
 #[test]
-fn a_second_rotation_follows_the_first_in_whatever_order_they_are_heard_of() {
+fn a_second_rotation_follows_the_first_in_any_delivery_order() {
     let none = BTreeSet::new();
     let made = admin(NEXT, 6, ADMIN);
     let (first, second) =
@@ -116,7 +116,7 @@ fn a_second_rotation_follows_the_first_in_whatever_order_they_are_heard_of() {
 }
 
 #[test]
-fn certificates_by_the_old_key_are_taken_for_a_while_and_those_by_the_new_one_for_good() {
+fn certificates_by_the_old_key_are_accepted_temporarily_and_by_the_new_key_always() {
     let none = BTreeSet::new();
     let by = Invitation::sign(&key(AUTHORITY), invitation(Invited::Node, 5).body).unwrap();
     let invited = NodeCertificate::by_invitation(by, &key(INVITE), &key(NODE), NOW).unwrap();
@@ -165,7 +165,7 @@ fn certificates_by_the_old_key_are_taken_for_a_while_and_those_by_the_new_one_fo
 }
 
 #[test]
-fn who_was_invited_by_the_old_key_goes_on_and_who_says_so_afterwards_does_not() {
+fn invitations_by_the_old_key_count_only_if_accepted_before_the_rotation() {
     let invited = Invited::Operator(["shop".parse().unwrap()].into());
     let by = Invitation::sign(&key(AUTHORITY), invitation(invited, 5).body).unwrap();
     let accept = |millis, who| {
@@ -186,7 +186,7 @@ fn who_was_invited_by_the_old_key_goes_on_and_who_says_so_afterwards_does_not() 
 }
 
 #[test]
-fn whoever_has_two_old_keys_writes_no_other_list_of_what_stays() {
+fn a_holder_of_two_old_keys_cannot_rewrite_the_retained_list() {
     let none = BTreeSet::new();
     let first = rotated(&[NEXT], 5, &none);
     let second = rotated(&[NEXT, THIRD], 7, &fingerprints(&[&first]));
@@ -200,7 +200,7 @@ fn whoever_has_two_old_keys_writes_no_other_list_of_what_stays() {
 }
 
 #[test]
-fn no_certificate_takes_the_place_of_one_by_the_present_key_but_by_that() {
+fn only_the_current_key_can_supersede_a_certificate_by_the_current_key() {
     let none = BTreeSet::new();
     let (new, rogue) = (after(&[NEXT], &none), after(&[THIEF, THIRD], &none));
     let all = rights(&[&rotated(&[NEXT], 5, &none)]);
@@ -221,7 +221,7 @@ fn no_certificate_takes_the_place_of_one_by_the_present_key_but_by_that() {
 }
 
 #[test]
-fn a_newcomer_knows_by_its_own_certificate_to_whom_the_mesh_was_handed_over() {
+fn a_new_node_learns_the_current_authority_from_its_own_certificate() {
     let none = BTreeSet::new();
     let known_rotations = after(&[NEXT], &none).key_rotations().clone();
     let theft = rotated(&[THIEF], 3, &none);

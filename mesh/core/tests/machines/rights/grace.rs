@@ -48,7 +48,7 @@ fn the_grace_period_runs_only_while_a_renewer_is_reached() {
 }
 
 #[test]
-fn a_cut_off_site_refuses_strangers_and_machines_that_were_lost_long_before() {
+fn a_partitioned_site_refuses_strangers_and_machines_that_were_lost_long_before() {
     let rights = rights_with(true);
     assert!(accepts(&rights, OPERATOR, 60, false, 89));
     assert!(!accepts(&rights, OPERATOR, 60, false, 91));

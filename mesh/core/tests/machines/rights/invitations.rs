@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_first_to_be_written_down_came_by_an_invitation_and_no_more_than_it_has_uses() {
+fn an_invitation_admits_the_first_recorded_nodes_up_to_its_number_of_uses() {
     let invitation = invitation(Invited::Node, 2);
     let certificate = |who| {
         NodeCertificate::by_invitation(invitation.clone(), &key(INVITE), &key(who), NOW).unwrap()
@@ -51,7 +51,7 @@ fn the_first_to_be_written_down_came_by_an_invitation_and_no_more_than_it_has_us
 }
 
 #[test]
-fn a_revoked_invitation_lets_stay_who_is_listed_and_a_revoked_node_nobody() {
+fn revoking_an_invitation_keeps_retained_nodes_and_revoking_a_node_keeps_none() {
     let invitation = invitation(Invited::Node, 5);
     let certificate = |who| {
         NodeCertificate::by_invitation(invitation.clone(), &key(INVITE), &key(who), NOW).unwrap()
@@ -68,7 +68,7 @@ fn a_revoked_invitation_lets_stay_who_is_listed_and_a_revoked_node_nobody() {
 }
 
 #[test]
-fn an_operator_comes_by_an_invitation_for_its_apps_alone() {
+fn an_invited_operator_gets_only_the_apps_of_the_invitation() {
     let apps = BTreeSet::from(["shop".parse().unwrap()]);
     let invitation = invitation(Invited::Operator(apps.clone()), 1);
     let accept = |writer, who, millis, apps: &BTreeSet<AppName>| {
@@ -109,7 +109,7 @@ fn a_forged_certificate_in_a_record_proves_nothing() {
 }
 
 #[test]
-fn whoever_has_an_operators_invitation_names_nobody_who_has_not_accepted_it() {
+fn an_operator_invitation_cannot_name_a_key_that_has_not_accepted_it() {
     let invitation = invitation(Invited::Operator(BTreeSet::new()), 1);
     let named = |who, millis, accepted: Accepted| {
         let body = Operator {

@@ -33,7 +33,7 @@ fn certificate_of(keys: &[u8]) -> NodeCertificate {
 }
 
 #[test]
-fn the_old_key_is_worth_nothing_and_the_new_one_is_the_node() {
+fn the_new_key_replaces_the_old_one_as_the_identity_of_the_node() {
     let invitation = invitation(Invited::Node, 1);
     let invited =
         NodeCertificate::by_invitation(invitation, &key(INVITE), &key(NODE), NOW).unwrap();
@@ -59,7 +59,7 @@ fn the_old_key_is_worth_nothing_and_the_new_one_is_the_node() {
 }
 
 #[test]
-fn of_two_that_follow_one_key_the_first_that_is_known_stands_until_it_is_revoked() {
+fn the_first_known_successor_of_a_key_wins_until_it_is_revoked() {
     let (true_one, theft) =
         (replace_key(NODE, NEXT, 5, BTreeSet::new()), replace_key(NODE, THIEF, 9, BTreeSet::new()));
     let all = rights(&[&true_one]);
@@ -78,7 +78,7 @@ fn of_two_that_follow_one_key_the_first_that_is_known_stands_until_it_is_revoked
 }
 
 #[test]
-fn a_revoked_node_is_followed_by_nobody_and_revoked_afterwards_by_whom_the_revocation_names() {
+fn a_revoked_node_has_no_successor_and_a_later_revocation_covers_the_listed_keys() {
     let rotation = replace_key(NODE, NEXT, 5, BTreeSet::new());
     let certificate = certificate_of(&[NODE, NEXT]);
     let revoked = revoke(AUTHORITY, 4, Revoked::Node(node(NODE)), &[]);
@@ -101,7 +101,7 @@ fn kept_of(record: &Record) -> [Fingerprint; 1] {
 }
 
 #[test]
-fn keys_can_not_follow_each_other_in_circles_nor_one_key_two() {
+fn key_rotations_cannot_form_cycles_or_merge_two_keys() {
     let (one, two) = (replace_key(4, 5, 1, BTreeSet::new()), replace_key(5, 6, 2, BTreeSet::new()));
     let retained: BTreeSet<Fingerprint> = kept_of(&one).into();
     let two_keeping = replace_key(5, 6, 2, retained);
@@ -121,7 +121,7 @@ fn keys_can_not_follow_each_other_in_circles_nor_one_key_two() {
 }
 
 #[test]
-fn the_renewals_of_the_old_key_stay_where_they_are_listed_and_its_right_ends() {
+fn renewals_by_the_old_key_stay_if_retained_and_its_right_to_renew_ends() {
     let (_, listed) = renewed(NODE, 5, 10);
     let (_, later) = renewed(NODE, 6, 10);
     let retained = listed.renewal_fingerprint().unwrap().into_iter().collect();

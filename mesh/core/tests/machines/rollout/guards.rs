@@ -183,7 +183,7 @@ fn a_renamed_component_gets_its_route_in_waves_after_its_probe() {
 }
 
 #[test]
-fn a_pause_stays_with_its_canary_whichever_node_is_away() {
+fn a_pause_stays_with_its_canary_whichever_node_is_unreachable() {
     let (mut canary, mut other) = (Node::new(0), Node::new(1));
     let app = canary.declare(RecordBody::of_app(shop(1, "a")), shop(2, "a"), &probing(), true);
     other.placed.insert(name("web"), vec![1]);

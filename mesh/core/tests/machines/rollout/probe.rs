@@ -20,7 +20,7 @@ fn a_component_is_probed_by_a_request_if_a_route_leads_to_it() {
 }
 
 #[test]
-fn what_the_component_did_wrong_is_told_and_what_it_did_not_is_no_failure() {
+fn only_errors_caused_by_the_component_fail_the_probe() {
     let request = ProbeRequest { host: "h".into(), path: "/health".into() };
     assert_eq!(request.judge(Ok(302_u16)), Ok(()));
     let why = request.judge(Ok(503_u16)).unwrap_err().to_string();

@@ -64,7 +64,7 @@ fn an_honest_message_passes_and_is_one_that_chitchat_reads() {
 }
 
 #[test]
-fn ids_that_can_not_be_right_are_refused() {
+fn invalid_ids_are_refused() {
     let mut elsewhere = id(1, 1);
     elsewhere.gossip_advertise_addr = "10.0.0.1:80".parse().unwrap();
     assert!(filter().pass(&syn(&[elsewhere])).is_err());
@@ -78,7 +78,7 @@ fn seen(filter: &GossipFilter, ids: &[ChitchatId]) -> Vec<ChitchatId> {
 }
 
 #[test]
-fn the_table_is_bounded_and_what_has_no_place_is_left_out() {
+fn the_table_is_bounded_and_the_overflow_is_dropped() {
     let filter = filter();
     for node in 0..100 {
         assert_eq!(seen(&filter, &[id(node, 1)]), [id(node, 1)]);
@@ -89,7 +89,7 @@ fn the_table_is_bounded_and_what_has_no_place_is_left_out() {
 }
 
 #[test]
-fn many_generations_of_some_leave_places_for_the_first_of_others() {
+fn many_generations_of_some_nodes_leave_slots_for_the_first_of_others() {
     let filter = GossipFilter::new(NodeId::from_bytes([0; 32]), 400);
     for node in 1..=10 {
         let admitted =
@@ -102,7 +102,7 @@ fn many_generations_of_some_leave_places_for_the_first_of_others() {
 }
 
 #[test]
-fn who_does_not_belong_is_nobody() {
+fn non_members_are_filtered_out() {
     let stranger = NodeId::from_bytes([2; 32]);
     let filter = filter().among(move |node| node != stranger);
     assert_eq!(seen(&filter, &[id(1, 1), id(2, 1), id(3, 1)]), [id(1, 1), id(3, 1)]);
@@ -119,7 +119,7 @@ fn says(of: &ChitchatId, numbers: [u64; 3]) -> Vec<u8> {
 }
 
 #[test]
-fn numbers_that_nobody_has_are_left_out_of_a_digest() {
+fn impossible_numbers_are_dropped_from_a_digest() {
     let filter = filter();
     assert_eq!(named(&filter.pass(&says(&id(1, 1), [5, 0, 9])).unwrap()).len(), 1);
     for wrong in [[5, 1, 9], [5, 0, u64::MAX]] {
@@ -128,7 +128,7 @@ fn numbers_that_nobody_has_are_left_out_of_a_digest() {
 }
 
 #[test]
-fn a_node_sees_that_more_is_said_of_it_than_it_has_said() {
+fn a_node_detects_inflated_claims_about_itself() {
     let (filter, own) = (filter(), id(0, 7));
     let refresh = |beats, version| {
         filter.refresh([own.clone()].into_iter(), [].into_iter(), Some((&own, beats, version)));
@@ -167,7 +167,7 @@ fn named(message: &[u8]) -> BTreeMap<ChitchatId, u64> {
 }
 
 #[test]
-fn who_does_not_name_the_dead_is_not_told_of_them() {
+fn dead_nodes_are_not_sent_to_a_peer_that_does_not_list_them() {
     let filter = filter();
     let question = syn(&[id(1, 1), id(2, 1)]);
     assert!(matches!(filter.pass(&question).unwrap(), Cow::Borrowed(_)), "nobody is dead");
@@ -183,7 +183,7 @@ fn who_does_not_name_the_dead_is_not_told_of_them() {
 }
 
 #[test]
-fn no_bytes_make_the_check_panic() {
+fn checking_arbitrary_bytes_does_not_panic() {
     let message = syn(&[id(1, 1), id(2, 1)]);
     let filter = filter();
     filter.refresh([id(3, 1)].into_iter(), [(id(3, 1), 1)].into_iter(), None);

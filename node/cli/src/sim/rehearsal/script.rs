@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_safe_comes_with_a_command_that_does_the_same_again() {
+    fn an_unsafe_result_comes_with_a_command_that_reproduces_it() {
         let files = ["nowhere/old.wasm", "nowhere/new.wasm"];
         let said = script(&expected(), files, "").rehearse(Some(2)).unwrap().to_string();
         let verdict = "inconclusive: none of the app's code ran\nin 2 rehearsals, each with a ";

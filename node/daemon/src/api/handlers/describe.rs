@@ -385,7 +385,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_failed_as_it_was_declared_before_is_not_told_of_what_is_declared_now() {
+    fn a_failure_of_an_earlier_declaration_is_not_reported_for_the_current_one() {
         let id: ComponentId = "shop/basket".parse().unwrap();
         let declared = |millis| {
             let key = SigningKey::from_seed([1; 32]).unwrap();

@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_sentence_says_which_machine_must_not_fail_and_why() {
+    fn the_first_sentence_names_the_machine_that_must_not_fail_and_why() {
         let [one, other, third] = [1, 2, 3].map(|byte| NodeId::from_bytes([byte; 32]));
         let names: Names = [(one, "db-1".to_owned())].into_iter().collect();
         let (db, short) = (names.short(one), names.short(other));

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_operator_does_not_take_all_places() {
+    async fn one_operator_cannot_take_all_slots() {
         let limiter = Arc::new(ConnectionLimiter::new());
         let come = |port: usize, who| {
             let slot = limiter.check(at(&format!("192.0.2.{port}:1"))).unwrap();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn strangers_take_only_some_places_and_leave_those_inside_alone() {
+    async fn strangers_get_limited_slots_and_do_not_displace_authenticated_clients() {
         let limiter = Arc::new(ConnectionLimiter::new());
         let known = limiter.check(at("192.0.2.9:1")).unwrap();
         known.mark_authenticated(BOB).unwrap();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_shows_bad_tokens_has_to_wait_and_others_have_not() {
+    async fn only_clients_with_bad_tokens_are_throttled() {
         let limiter = Arc::new(ConnectionLimiter::new());
         let (liar, other) =
             (limiter.check(at("192.0.2.1:1")).unwrap(), limiter.check(at("192.0.2.2:1")).unwrap());

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_with_two_meanings_is_told_by_its_number_alone() {
+    fn an_ambiguous_line_is_reported_only_by_its_number() {
         for (text, part) in [
             ("A=1\nDB_HOST=hush # mine", "line 2: does `#`"),
             ("A='1\n2'\n\nhush", "line 4: expected NAME=VALUE"),
@@ -148,7 +148,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_value_in_quotes_comes_back_and_no_text_panics(text in "(?s).{0,30}", lines in "[DB_HOST=\"'\\\\\n# x]{0,40}") {
+        fn a_quoted_value_round_trips_and_arbitrary_text_does_not_panic(text in "(?s).{0,30}", lines in "[DB_HOST=\"'\\\\\n# x]{0,40}") {
             let written = text.replace('\\', "\\\\").replace('"', "\\\"");
             let read = value(&format!("A=1\nDB_HOST=\"{written}\"\nB=2\n"));
             prop_assert_eq!(read.unwrap(), Some(text));

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_what_was_meant_however_it_was_saved() {
+    fn a_value_is_read_the_same_however_it_was_saved() {
         let utf16 = |bytes: fn(u16) -> [u8; 2]| {
             "\u{feff}größe\r\n".encode_utf16().flat_map(bytes).collect::<Vec<u8>>()
         };
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_no_text_is_told_without_it() {
+    fn a_value_that_is_not_text_is_reported_without_its_content() {
         assert_eq!(text("größe\n".as_bytes()).unwrap(), "größe\n");
         // Scripts that look like a binary key, and editors that write no byte order mark.
         let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_app_reads_what_it_is_named_for_and_no_other_does() {
+    fn only_the_named_apps_read_a_value() {
         let may = |readers: &str, app: &str, name: &str| {
             let readers: Readers = readers.parse().unwrap();
             readers.cover(&app.parse().unwrap(), &name.parse().unwrap())

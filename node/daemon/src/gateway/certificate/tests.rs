@@ -9,7 +9,7 @@ fn load(files: &CertificateFiles) -> Result<Certificate, String> {
 }
 
 #[test]
-fn keys_are_taken_as_every_tool_writes_them() {
+fn keys_are_accepted_in_every_common_format() {
     let folder = tempfile::tempdir().unwrap();
     let files = Pair::new("shop.example").write(folder.path());
     load(&files).unwrap();
@@ -28,7 +28,7 @@ fn keys_are_taken_as_every_tool_writes_them() {
 }
 
 #[test]
-fn what_cannot_be_served_is_refused_with_the_cause() {
+fn an_unusable_certificate_is_refused_with_the_cause() {
     let folder = tempfile::tempdir().unwrap();
     let pair = Pair::new("shop.example");
     let files = pair.write(folder.path());

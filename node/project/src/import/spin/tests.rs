@@ -30,7 +30,7 @@ fn two_routes_that_become_one_are_kept_with_a_note() {
 }
 
 #[test]
-fn an_app_becomes_a_manifest_and_what_has_no_match_is_told() {
+fn an_app_becomes_a_manifest_and_unsupported_parts_are_reported() {
     let imported = imported(
         r#"
 spin_manifest_version = 2
@@ -194,7 +194,7 @@ text = "{{ greeting }}"
 }
 
 #[test]
-fn a_component_may_stand_where_it_is_triggered() {
+fn a_component_may_be_declared_inline_in_its_trigger() {
     let imported = imported(
         "spin_manifest_version = 2\n[application]\nname = \"a\"\n[[trigger.http]]\nid = \"web\"\n\
          route = { private = true }\ncomponent = { source = \"web.wasm\" }\n",
@@ -204,7 +204,7 @@ fn a_component_may_stand_where_it_is_triggered() {
 }
 
 #[test]
-fn what_is_no_manifest_of_spin_is_refused_at_its_place() {
+fn an_invalid_spin_manifest_is_refused_with_the_position() {
     let error = |text: &str| import("spin.toml", text.as_bytes()).unwrap_err().to_string();
     assert!(error("app = \"shop\"\n").contains("spin_manifest_version"));
     assert!(error("spin_manifest_version = 2\nname =\n").starts_with("spin.toml:2:"));

@@ -1,7 +1,7 @@
 use crate::import;
 
 #[test]
-fn an_application_becomes_a_manifest_and_what_has_no_match_is_told() {
+fn an_application_becomes_a_manifest_and_unsupported_parts_are_reported() {
     let text = r#"
 apiVersion: core.oam.dev/v1beta1
 kind: Application
@@ -215,7 +215,7 @@ group = "counter"
 }
 
 #[test]
-fn what_is_no_application_is_refused() {
+fn a_file_that_is_not_an_application_is_refused() {
     let error = |text: &str| import("wadm.yaml", text.as_bytes()).unwrap_err().to_string();
     assert!(error("kind: Deployment\nspec: {}\n").contains("not a wasmCloud 1 application"));
     assert!(error("kind: [\n").starts_with("wadm.yaml:"));

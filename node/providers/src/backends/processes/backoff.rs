@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_ends_again_and_again_waits_longer_up_to_a_limit() {
+    fn repeated_exits_increase_the_backoff_up_to_a_limit() {
         let mut backoff = Backoff::new();
         let waits: Vec<Duration> = (0..20).map(|_| backoff.after(Duration::ZERO)).collect();
         assert!(waits.is_sorted() && waits[0] == FIRST && waits[1] == FIRST * 2);

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_find_their_requests_in_any_order_and_an_end_is_told_to_all() {
+    async fn responses_match_their_requests_in_any_order_and_a_close_fails_all_pending() {
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         let (reader, writer) = tokio::io::split(ours);
         let (connection, mut frames) = Connection::new(8);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_error_is_cut_to_the_limit() {
+    async fn a_long_error_is_truncated_to_the_limit() {
         let (connection, _frames) = Connection::new(1);
         let error = Some("é".repeat(1 << 20));
         let frame = protocol::frame(&Answer { id: 1, error, ..Answer::default() }, &[]).unwrap();

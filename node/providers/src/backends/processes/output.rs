@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lines_are_cut_and_a_flood_of_them_is_left_out() {
+    async fn long_lines_are_truncated_and_a_flood_is_dropped() {
         let logged = Arc::<Mutex<Vec<String>>>::default();
         let into = Arc::clone(&logged);
         let log: Log =

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_is_read_as_it_was_written_and_nothing_else_is() {
+    fn a_header_round_trips_and_an_invalid_one_is_refused() {
         let header = Header { name: "a/é".into(), created_at: 258 };
         let bytes = header.encode();
         assert_eq!(bytes.len() as u64, header.size());

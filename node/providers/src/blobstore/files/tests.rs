@@ -46,7 +46,7 @@ async fn an_object_of_a_container_that_was_deleted_meanwhile_does_not_bring_it_b
 }
 
 #[test]
-fn what_a_crash_has_left_goes_and_what_is_being_written_stays() {
+fn crash_leftovers_are_removed_and_writes_in_progress_are_kept() {
     let folder = tempfile::tempdir().unwrap();
     let drafts = folder.path().join(DRAFTS);
     let target = folder.path().join("target");

@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_says_what_the_server_says_and_no_secret() {
+    fn a_refusal_includes_the_server_message_and_no_secret() {
         let credentials = Credentials::new_with_token("id", "s3cr3t", "t0ken");
         let tls = http_pool::tls_for("http", &Default::default()).unwrap();
         let client = S3Client::new(credentials, "s3.example".into(), tls);

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_missing_are_secrets_to_be_put() {
+    fn missing_keys_are_reported_as_secrets_to_set() {
         for (set, missing) in [
             (&[(ACCESS_KEY, "id")][..], SECRET_KEY),
             (&[(ACCESS_KEY, "id"), (SECRET_KEY, ""), (SESSION_TOKEN, "token")], SECRET_KEY),

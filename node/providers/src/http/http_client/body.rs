@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_sent_with_any_method_and_none_is_made_up() {
+    async fn a_body_is_sent_with_any_method_and_an_absent_one_stays_absent() {
         for method in ["GET", "POST"] {
             let request = |body| Request::builder().method(method).body(body).unwrap();
             let sent = with_length(request(written(&["que", "ry"]))).await;
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_stops_coming_breaks_off() {
+    async fn a_stalled_body_is_aborted() {
         let silent = stream::pending::<Result<Frame<Bytes>, Infallible>>();
         let body = written(&["a"]);
         let body = HttpBody::new(StreamBody::new(

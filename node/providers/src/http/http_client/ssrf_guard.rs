@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_does_not_lead_inside_whatever_else_it_leads_to() {
+    fn a_name_never_resolves_to_an_internal_address_whatever_its_other_addresses() {
         let at = |text: &str| SocketAddr::new(text.parse().unwrap(), 0);
         let found = vec![at("127.0.0.1"), at("192.0.2.1"), at("::1")];
         assert_eq!(allowed_addresses("a.example", found), Ok(vec![at("192.0.2.1")]));

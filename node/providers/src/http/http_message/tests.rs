@@ -52,7 +52,7 @@ async fn a_request_and_its_response_keep_their_trailers_between_newer_nodes() {
 }
 
 #[tokio::test]
-async fn nodes_of_version_0_1_are_sent_what_they_read_and_are_read() {
+async fn messages_interoperate_with_nodes_of_version_0_1() {
     let sent = request_out(request(with_trailer("body")), &options()).unwrap();
     let head: HttpRequestHead = wire::decode(&sent.older.payload().unwrap()).unwrap();
     assert_eq!(head, http_heads::request_head(&request(HttpBody::empty())));
@@ -86,7 +86,7 @@ fn a_direct_client_travels_as_its_address_and_a_component_reads_the_same() {
 }
 
 #[test]
-fn the_error_of_a_host_outside_travels_in_both_versions() {
+fn an_upstream_error_is_carried_in_both_versions() {
     let provider: ComponentId = "shop/web".parse().unwrap();
     let sent = request_out(request(HttpBody::empty()), &options()).unwrap();
     let (_, answer) = request_in(&sent.payload, None).unwrap();
@@ -110,7 +110,7 @@ fn the_error_of_a_host_outside_travels_in_both_versions() {
 }
 
 #[tokio::test]
-async fn a_request_is_read_on_after_its_response_is_complete() {
+async fn a_request_is_still_read_after_its_response_is_complete() {
     let (mut more, pieces) = BodyStream::channel(1);
     let sent = request_out(request(plain_in(Some(pieces))), &options()).unwrap();
     let (read_there, answer) = request_in(&sent.payload, sent.body).unwrap();
@@ -152,7 +152,7 @@ fn a_bad_head_is_an_error() {
 }
 
 #[test]
-fn an_error_is_told_with_its_kind() {
+fn an_error_is_reported_with_its_kind() {
     let response = error_response(&CallError::new(ErrorKind::Deadline, "too late"));
     assert_eq!(response.status(), 504);
     assert_eq!(response.headers()["wattle-error"], "deadline");

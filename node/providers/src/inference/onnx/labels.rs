@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scores_are_shares_of_one_where_labels_exclude_each_other() {
+    fn scores_sum_to_one_for_mutually_exclusive_labels() {
         let names = BTreeMap::from([("0".into(), "bad".into()), ("1".into(), "good".into())]);
         let scores = |are_exclusive, logits: &[f32]| -> Vec<(String, i32)> {
             let labels = Labels::new(names.clone(), are_exclusive).scores(logits);

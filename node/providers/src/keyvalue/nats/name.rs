@@ -76,7 +76,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_key_that_can_be_read_again(bucket in any::<String>(), key in "[.=%a-c>* é]{0,12}") {
+        fn any_key_round_trips(bucket in any::<String>(), key in "[.=%a-c>* é]{0,12}") {
             let name = of_key(&bucket, &key);
             prop_assert_eq!(read(&name), Some((bucket, key)));
             prop_assert!(name.split('.').all(|token| !token.is_empty()));

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_of_all_buckets_goes_on_behind_its_last_row() {
+    fn a_listing_of_all_buckets_resumes_after_its_last_row() {
         let hashes: Vec<_> = (0..1_000_u16).map(u16::to_be_bytes).collect();
         let rows: Vec<_> =
             hashes.iter().map(|hash| (&b"b"[..], (&hash[..], Some(&b"a"[..])))).collect();

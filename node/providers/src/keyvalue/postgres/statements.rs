@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_table_stays_a_name() {
+    fn a_table_name_is_quoted_as_an_identifier() {
         assert_eq!(quoted("wattle_keyvalue").unwrap(), "\"wattle_keyvalue\"");
         assert_eq!(quoted("Shop.my carts; --").unwrap(), "\"Shop\".\"my carts; --\"");
         for no_name in ["", ".", "a.", "a.b.c", "a\"; DROP TABLE b; --", "a\0", &"a".repeat(64)] {

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_that_would_not_do_what_it_says_is_refused() {
+    fn a_misleading_url_is_refused() {
         for (url, part) in [
             ("redis+sentinel://a:26379,b:26379/main", "Redis Sentinel"),
             ("rediss-sentinel://:hunter2@a", "Redis Sentinel"),

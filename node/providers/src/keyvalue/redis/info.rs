@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_age_counts_from_the_last_word_of_the_server_that_is_followed() {
+    fn the_age_counts_from_the_last_contact_with_the_primary() {
         let up = "# Replication\r\nrole:slave\r\nmaster_link_status:up\r\nmaster_last_io_seconds_ago:4\r\n\
                   master_sync_in_progress:0\r\n";
         let down = "role:slave\r\nmaster_link_status:down\r\nmaster_last_io_seconds_ago:-1\r\n\

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_no_pattern() {
+    fn a_prefix_is_not_treated_as_a_pattern() {
         assert_eq!(escaped("a*[b]?"), "a\\*\\[b\\]\\?");
     }
 
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_nothing_ends_a_buckets_name_the_operator_is_told_what_to_set() {
+    async fn a_missing_bucket_separator_is_reported_with_the_setting_to_use() {
         for prefix in ["", "all:", "{bucket}", "{bucket}x:", "{bucket}{bucket}/"] {
             let why = redis(prefix).around_bucket().unwrap_err().to_string();
             assert!(why.contains("the setting `prefix`"), "{prefix}: {why}");

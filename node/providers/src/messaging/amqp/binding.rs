@@ -13,7 +13,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_a_binding_key_with_another_sign_for_the_rest() {
+    fn a_pattern_becomes_a_binding_key_with_a_different_tail_wildcard() {
         for (pattern, expected) in [("a.*.>", "a.*.#"), (">", "#"), ("*", "*"), ("a.b_-", "a.b_-")]
         {
             assert_eq!(key(&pattern.parse().unwrap()), expected);

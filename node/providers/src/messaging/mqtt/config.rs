@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_that_would_not_do_what_they_say_are_refused() {
+    fn misleading_settings_are_refused() {
         for (name, value, part) in [
             (PASSWORD, "hunter2", "anonymously"),
             (USERNAME, "", "anonymously"),

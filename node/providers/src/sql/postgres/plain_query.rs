@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_may_change_something_is_not() {
+    fn statements_that_may_write_are_not_plain() {
         for text in [
             "",
             "INSERT INTO goods VALUES (1) RETURNING id",

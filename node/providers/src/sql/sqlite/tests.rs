@@ -97,7 +97,7 @@ async fn columns_have_their_names_and_types_also_where_there_is_no_row() {
 }
 
 #[tokio::test]
-async fn nothing_temporary_is_left_for_the_next_one() {
+async fn no_temporary_state_is_left_for_the_next_caller() {
     let folder = tempfile::tempdir().unwrap();
     let databases = open(folder.path());
     databases.run(DEFAULT, execute("CREATE TEMP TABLE mine (a)", &[])).await.unwrap();
@@ -137,7 +137,7 @@ async fn writers_wait_for_each_other_and_readers_for_nobody() {
 }
 
 #[tokio::test]
-async fn a_statement_that_is_given_up_is_interrupted() {
+async fn a_cancelled_statement_is_interrupted() {
     let folder = tempfile::tempdir().unwrap();
     let databases = open(folder.path());
     let endless =
@@ -151,7 +151,7 @@ async fn a_statement_that_is_given_up_is_interrupted() {
 }
 
 #[tokio::test]
-async fn a_copy_has_what_was_there_at_one_moment() {
+async fn a_copy_is_a_consistent_snapshot() {
     let folder = tempfile::tempdir().unwrap();
     let (from, to) = (folder.path().join("from"), folder.path().join("to"));
     let databases = open(&from.join("shop/orders"));

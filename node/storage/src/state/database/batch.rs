@@ -44,7 +44,7 @@ mod tests {
     const FOR_EVER: Duration = Duration::from_secs(1_000_000);
 
     #[test]
-    fn a_write_in_no_haste_goes_with_the_next_one_or_alone_after_a_while() {
+    fn a_lazy_write_joins_the_next_batch_or_is_flushed_after_a_delay() {
         let (writes, queue) = channel();
         assert_eq!(gather((Now, 1), &queue, FOR_EVER), [1]);
         assert_eq!(gather((Soon, 1), &queue, MAX_DELAY), [1]);

@@ -58,7 +58,7 @@ async fn values_are_kept_apart_by_bucket() {
 }
 
 #[tokio::test]
-async fn increments_at_once_are_all_counted_and_none_twice() {
+async fn concurrent_increments_are_each_counted_once() {
     use KeyValueOperation as Op;
     let store = Store::new();
     let all = (0..100).map(|_| store.ask("a", Op::Increment("n".into(), 1)));
@@ -75,7 +75,7 @@ async fn increments_at_once_are_all_counted_and_none_twice() {
 }
 
 #[tokio::test]
-async fn what_is_no_number_can_not_be_incremented() {
+async fn a_value_that_is_not_a_number_cannot_be_incremented() {
     use KeyValueOperation as Op;
     let store = Store::new();
     store.ask("a", Op::Set("n".into(), b"seven".to_vec())).await;
@@ -104,7 +104,7 @@ async fn a_listing_goes_page_by_page_and_stays_in_its_bucket() {
 
 /// The same limit applies to a component that acts as a store.
 #[tokio::test]
-async fn many_values_are_answered_up_to_a_bound_and_not_read_beyond_it() {
+async fn a_batch_read_is_bounded_and_reads_nothing_beyond_the_bound() {
     use KeyValueOperation as Op;
     let store = Store::new();
     const SIZE: usize = KeyValueRequest::MAX_VALUES / 4;
@@ -130,7 +130,7 @@ async fn many_values_are_answered_up_to_a_bound_and_not_read_beyond_it() {
 }
 
 #[tokio::test]
-async fn what_is_deleted_between_two_pages_does_not_hide_other_keys() {
+async fn a_deletion_between_two_pages_does_not_hide_other_keys() {
     use KeyValueOperation as Op;
     let store = Store::new();
     store.fill("a", 0..1500, 0).await;
@@ -142,7 +142,7 @@ async fn what_is_deleted_between_two_pages_does_not_hide_other_keys() {
 
 /// A cursor of another listing, or of before a restart.
 #[tokio::test]
-async fn a_cursor_that_nobody_remembers_is_found_by_counting_within_bounds() {
+async fn a_forgotten_cursor_is_recovered_by_counting_within_bounds() {
     let store = Store::new();
     store.fill("a", 0..30, 0).await;
     store.fill("b", 0..30, 0).await;

@@ -52,7 +52,7 @@ async fn a_message_stays_until_each_group_has_settled_it() {
 }
 
 #[tokio::test]
-async fn on_a_disk_that_is_nearly_full_no_message_is_taken_and_those_there_are_settled() {
+async fn a_nearly_full_disk_refuses_new_messages_and_still_settles_stored_ones() {
     let folder = tempfile::tempdir().unwrap();
     let (disk, reserve) = TestDisk::new();
     let database = Database::open_on(&folder.path().join("db"), reserve).unwrap();
@@ -71,7 +71,7 @@ async fn on_a_disk_that_is_nearly_full_no_message_is_taken_and_those_there_are_s
 }
 
 #[tokio::test]
-async fn what_was_handled_is_kept_from_the_floor_on() {
+async fn handled_messages_are_remembered_from_the_floor_upwards() {
     let folder = tempfile::tempdir().unwrap();
     let tables = MessageTables::new(Database::open(&folder.path().join("db")).unwrap());
     let (group, node) = ("shop".parse::<Group>().unwrap(), NodeId::from_bytes([4; 32]));

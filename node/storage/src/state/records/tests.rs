@@ -37,7 +37,7 @@ fn write(path: &Path, records: &[Record]) {
 }
 
 #[test]
-fn what_was_written_is_read_and_what_lost_and_was_let_go_is_not() {
+fn written_records_are_read_back_and_discarded_ones_are_not() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("db");
     let (one, two) = (record(1), record(2));
@@ -259,7 +259,7 @@ fn a_flipped_bit_in_a_record_costs_nothing() {
 type Damage = fn(&WriteTransaction) -> Result<()>;
 
 #[test]
-fn a_damaged_number_of_the_tables_or_name_of_one_is_told_and_costs_nothing() {
+fn a_damaged_table_count_or_name_is_reported_and_loses_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let records: Vec<Record> = (0..40).map(record).collect();
     let damage: [(&str, Damage); 6] = [
@@ -307,7 +307,7 @@ fn a_damaged_number_of_the_tables_or_name_of_one_is_told_and_costs_nothing() {
 }
 
 #[test]
-fn a_table_that_is_suddenly_empty_is_told() {
+fn a_table_that_is_suddenly_empty_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("db");
     write(&path, &(0..40).map(record).collect::<Vec<_>>());
@@ -327,7 +327,7 @@ fn a_table_that_is_suddenly_empty_is_told() {
 
 /// `WATTLE_FLIPS=100000` flips one in each sixteen bytes that are not all zero.
 #[test]
-fn a_bit_flipped_in_any_region_of_the_file_is_harmless_or_told() {
+fn a_bit_flipped_in_any_region_of_the_file_is_harmless_or_reported() {
     const ROWS: usize = 30;
     let folder = tempfile::tempdir().unwrap();
     let (path, copy) = (folder.path().join("db"), folder.path().join("copy"));
@@ -359,7 +359,7 @@ fn a_bit_flipped_in_any_region_of_the_file_is_harmless_or_told() {
 }
 
 #[test]
-fn a_file_that_was_cut_short_is_refused_by_name_or_read_as_far_as_it_goes() {
+fn a_truncated_file_is_refused_by_name_or_read_up_to_its_end() {
     let folder = tempfile::tempdir().unwrap();
     let (path, copy) = (folder.path().join("db"), folder.path().join("copy"));
     let records: Vec<Record> = (0..400).map(record).collect();

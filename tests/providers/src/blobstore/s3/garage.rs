@@ -100,7 +100,7 @@ pub(crate) fn program() -> Option<PathBuf> {
 }
 
 #[tokio::test]
-async fn garage_answers_as_every_blob_store_does_with_buckets_and_within_one() {
+async fn garage_passes_the_conformance_suite_with_buckets_and_within_one() {
     let Some(program) = program() else {
         return left_out("blob stores on a real server of S3", "this machine has no garage");
     };

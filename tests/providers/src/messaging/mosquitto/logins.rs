@@ -104,7 +104,7 @@ async fn without_the_setting_protocol_mqtt_3_1_1_is_used_only_if_the_broker_lack
 }
 
 #[tokio::test]
-async fn an_mqtt_server_that_is_down_is_passed_over() {
+async fn an_mqtt_server_that_is_down_is_skipped() {
     let Some(server) = Mosquitto::anonymous("").await else { return };
     let down = crate::fault_proxy::FaultProxy::start(server.server.port);
     down.refuse().await;

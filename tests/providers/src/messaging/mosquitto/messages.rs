@@ -130,7 +130,7 @@ async fn an_oversized_mqtt_message_is_counted_and_does_not_come_again() {
 }
 
 #[tokio::test]
-async fn an_mqtt_flood_beyond_the_buffer_loses_no_durable_message_and_does_not_block_publishing() {
+async fn an_mqtt_flood_loses_no_durable_message_and_does_not_block_publishing() {
     // Each is more than the buffer has room for.
     const LIVE: u8 = 70;
     const DURABLE: u8 = 70;

@@ -64,7 +64,7 @@ async fn copy(from: &Embedded, to: &Embedded, deletes: bool) -> CopyCount {
 }
 
 #[tokio::test]
-async fn a_second_copy_writes_what_has_changed_and_no_more() {
+async fn a_second_copy_writes_only_the_changes() {
     let folder = tempfile::tempdir().unwrap();
     let tables = KeyValueTables::new(Database::open(&folder.path().join("db")).unwrap());
     let [from, to] =
@@ -131,7 +131,7 @@ async fn two_buckets_are_not_copied_into_a_store_that_merges_them() {
 }
 
 #[test]
-fn where_it_is_not_known_what_is_there_everything_is_written() {
+fn everything_is_written_if_the_content_of_the_target_is_unknown() {
     let keys = || vec!["a".to_owned(), "b".to_owned()];
     let values = || vec![Some(("a".to_owned(), vec![1])), None];
     let all = (vec![("a".to_owned(), vec![1])], vec!["b".to_owned()]);

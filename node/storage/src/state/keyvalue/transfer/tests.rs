@@ -66,7 +66,7 @@ impl Host {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_is_written_to_arrives_with_every_write_that_was_acknowledged() {
+async fn a_store_that_moves_under_writes_keeps_every_acknowledged_write() {
     let (old, new) = (Host::new(), Host::new());
     let old = std::sync::Arc::new(old);
     for key in 0..300 {
@@ -134,7 +134,7 @@ async fn a_move_that_ends_early_leaves_a_store_and_no_copy() {
 }
 
 #[tokio::test]
-async fn a_write_that_waits_for_a_switch_is_one_of_the_other_store_and_a_restart_changes_nothing() {
+async fn a_write_waiting_for_a_switch_goes_to_the_new_store_even_across_a_restart() {
     let mut host = Host::new();
     host.ask(Op::Set("k".into(), b"1".to_vec())).await.unwrap();
     let departure = host.tables.depart(NAME).unwrap();
@@ -161,7 +161,7 @@ async fn a_write_that_waits_for_a_switch_is_one_of_the_other_store_and_a_restart
 }
 
 #[tokio::test]
-async fn a_key_without_a_name_in_a_bucket_without_one_is_read_once() {
+async fn an_empty_key_in_an_unnamed_bucket_is_read_once() {
     let host = Host::new();
     let unnamed = |operation| KeyValueRequest { bucket: String::new(), operation };
     let set = unnamed(Op::Set(String::new(), b"1".to_vec()));
@@ -174,7 +174,7 @@ async fn a_key_without_a_name_in_a_bucket_without_one_is_read_once() {
 }
 
 #[tokio::test]
-async fn a_copy_takes_no_more_than_the_disk_has_and_no_place_of_other_data() {
+async fn a_copy_neither_exceeds_the_disk_nor_overwrites_other_data() {
     let new = Host::new();
     let size = StoreSize { entries: 1, bytes: 10 << 30 };
     new.disk.set_free(1 << 30);

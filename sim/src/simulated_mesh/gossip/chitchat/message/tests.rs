@@ -56,7 +56,7 @@ fn answer(nodes: u8, bytes: usize, seed: u64) -> (Vec<u8>, usize) {
 }
 
 #[test]
-fn what_chitchat_draws_does_not_show_in_what_fits() {
+fn the_randomness_of_chitchat_does_not_affect_a_message_that_fits() {
     let (one, known) = answer(30, 200, 1);
     // All thirty, the server's own node, and the requester.
     assert_eq!(known, 32);
@@ -66,7 +66,7 @@ fn what_chitchat_draws_does_not_show_in_what_fits() {
 }
 
 #[test]
-fn of_what_does_not_fit_the_seed_draws_a_part() {
+fn the_seed_selects_the_part_of_an_oversized_message_that_is_sent() {
     let (one, known) = answer(40, 4000, 1);
     assert!((12..20).contains(&known), "{known}");
     for _ in 0..5 {
@@ -76,7 +76,7 @@ fn of_what_does_not_fit_the_seed_draws_a_part() {
 }
 
 #[test]
-fn one_node_that_alone_is_too_much_is_not_left_out() {
+fn a_single_oversized_node_is_not_omitted() {
     let (answer, known) = answer(1, 60_000, 1);
     assert!(answer.len() < MAX_MESSAGE && known >= 2);
 }
@@ -100,7 +100,7 @@ fn a_decompressed_message_means_the_same() {
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..4) {
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..4) {
         let message = [&[0x53, 0xb0, 0, kind], bytes.as_slice()].concat();
         let _ = straighten(message.clone());
         let _ = decompressed(&message);
