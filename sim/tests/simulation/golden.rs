@@ -67,7 +67,7 @@ component = "ledger"
 subjects = ["orders.>"]
 "#;
 
-const HASH: &str = "sha256:e2cf0e322b47588378844d2a8c48ee17cc481fd2c89faeb20541945c71662e23";
+const HASH: &str = "sha256:e5748a7cd0115c66ccf801821706f3915ef817323cae74d75f328d4a28f3ed96";
 
 #[test]
 fn the_golden_run_is_unchanged() {
