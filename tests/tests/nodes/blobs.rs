@@ -126,10 +126,11 @@ async fn a_long_object_streams_to_another_node_and_back_without_being_buffered()
 #[tokio::test]
 async fn a_rehearsal_fails_a_version_whose_link_no_longer_grants_its_container() {
     let mesh = TestMesh::new().await;
-    let node = mesh.node("a").http().start().await;
-    let first = ManifestText::of_example("album").write(&mesh, "1.toml").await;
-    node.run(&first, "album/album", &node).await;
-    let next = ManifestText::of_example("album")
+    let [node, other] = Up::start_all([mesh.node("a").http(), mesh.node("b")]).await;
+    meet(&[&node, &other], PATIENCE).await;
+    let first = ManifestText::of_example("album").on("component.album", "a");
+    node.run(&first.clone().write(&mesh, "1.toml").await, "album/album", &node).await;
+    let next = first
         .with("[component.album]", "[component.album]\nconfig = { version = \"2\" }")
         .and("\n[update]\nprobe = \"/\"\n");
     let narrowed = next.clone().with("[\"photos\"]", "[\"other\"]");
