@@ -262,7 +262,9 @@ mod tests {
         }
         let range = |start, end| BlobOperation::GetData { object: "a".into(), start, end };
         request("a", range(3, 3)).check().unwrap();
-        assert!(request("a", range(3, 2)).check().unwrap_err().to_string().contains("from 3 to 2"));
+        assert!(
+            request("a", range(3, 2)).check().unwrap_err().to_string().contains("range 3 to 2")
+        );
         let many = |count| BlobOperation::DeleteObjects(vec!["a".into(); count]);
         request("a", many(BlobRequest::MAX_OBJECTS)).check().unwrap();
         request("a", many(BlobRequest::MAX_OBJECTS + 1)).check().unwrap_err();

@@ -237,7 +237,7 @@ async fn an_app_is_planned_and_reverted_also_on_a_node_that_joined_later() {
     let status = b.verb(["status", "counter"]).await.ok();
     says(&status, &["counter: version 3, declared ", "runs on 1 of 1 node", "runs since "]);
     let survive = b.verb(["survive"]).await.ok();
-    says(&survive, &["Any one machine may fail, except a ", "counter's store counts is there"]);
+    says(&survive, &["Any one machine may fail, except a ", "counter's store counts is on it"]);
 
     // This also works after a removal, and with operator signatures: adding the first operator retains this
     // node's records.

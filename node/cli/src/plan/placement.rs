@@ -276,7 +276,7 @@ mod tests {
         let [notes] = steps.as_slice() else { panic!("{steps:?}") };
         assert_eq!((notes.action, notes.node), (Action::Hold, node(1)));
         let [till, carts] = unplaced.as_slice() else { panic!("{unplaced:?}") };
-        assert!(till.why.contains("no live node has the labels role=moon"), "{}", till.why);
+        assert!(till.why.contains("no node that is alive carries role=moon"), "{}", till.why);
         assert!(carts.why.contains("role=moon"), "{}", carts.why);
     }
 }

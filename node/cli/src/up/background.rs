@@ -178,7 +178,9 @@ impl Background {
                         .into(),
                 }
             }
-            Self::Process(_) => "until this machine restarts; then: wattle up -d".into(),
+            Self::Process(_) => {
+                "until this machine restarts; after that, repeat this command".into()
+            }
         }
     }
 

@@ -112,7 +112,7 @@ fn summary(tolerance: &FaultTolerance, machines: usize, names: &Names) -> String
             let named = single
                 .iter()
                 .take(MAX_NAMED)
-                .map(|(node, needs)| format!("{}: {}", names.short(*node), first(needs, "there")));
+                .map(|(node, needs)| format!("{}: {}", names.short(*node), first(needs, "on it")));
             let named = named.collect::<Vec<_>>().join("; ");
             let all = match (machines, count) {
                 (1, _) => "The only machine may not fail",
@@ -191,7 +191,7 @@ mod tests {
         tolerance.single.insert(one, store.clone());
         assert_eq!(
             said(&tolerance, 4),
-            format!("Any one machine may fail, except {db}: shop's store carts is there")
+            format!("Any one machine may fail, except {db}: shop's store carts is on it")
         );
         assert!(said(&tolerance, 1).starts_with("The only machine may not fail: db-1 "));
         tolerance.single.extend([(other, web.clone()), (third, web.clone())]);

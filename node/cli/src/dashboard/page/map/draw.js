@@ -175,7 +175,7 @@ function point(summary, id, runs, { x, y, isUp }, isLabelled, radius) {
     node?.seen === "here" && s("circle", { class: "ring", cx: x, cy: y, r: radius + 4 }),
     s("circle", { cx: x, cy: y, r: radius }),
     isLabelled && s("text", { x, y: first }, short(called)),
-    isLabelled && s("text", { class: "runs", x, y: second }, runs === 0 ? "idle" : `runs ${runs}`));
+    isLabelled && s("text", { class: "runs", x, y: second }, runs === 0 ? "runs none" : `runs ${runs}`));
 }
 
 /** @param {string} name */
