@@ -123,7 +123,7 @@ impl Invite {
         }
         // On standard error, so that the token alone can be piped.
         eprintln!(
-            "{id} can be used {uses} time(s), until {}; to use it: {verb}\n\
+            "{id}: valid for {uses} use(s), until {}; to use it: {verb}\n\
              anyone who has this token can use it; to revoke it: wattle revoke {id}",
             rfc3339(expires.0)
         );
