@@ -29,7 +29,7 @@ pub use self::answer::RowCollector;
 pub use self::component::ComponentDatabases;
 pub use self::managed::Managed;
 pub use self::routed::{DatabaseLink, RoutedDatabase};
-pub use self::serving::ServedDatabases;
+pub use self::serving::{MAX_TRANSACTION_TIME, ServedDatabases};
 #[cfg(feature = "sqlite")]
 pub use self::sqlite::{MemoryDatabases, SqlEnvironment};
 pub use self::transactions::{Owner, Transactions, is_over};

@@ -13,7 +13,7 @@ use super::{ComponentDatabases, Databases, Managed, Owner, Transactions};
 use crate::backends::{BackendSource, LocalProvider, Service};
 
 /// Maximum duration of a transaction, whose locks block others.
-const MAX_TRANSACTION_TIME: Duration = Duration::from_secs(30);
+pub const MAX_TRANSACTION_TIME: Duration = Duration::from_secs(30);
 
 /// The databases of all providers that a node serves.
 pub struct ServedDatabases<'a, B> {

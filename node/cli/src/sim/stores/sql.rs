@@ -1,7 +1,6 @@
 //! A simulated SQL provider: SQLite in memory, and its open transactions in virtual time.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use wattle_contracts::id::{ComponentId, NodeId};
@@ -10,14 +9,12 @@ use wattle_contracts::provider::{
 };
 use wattle_mesh_core::time::Time;
 use wattle_node_providers::sql::{
-    Databases as _, Managed, MemoryDatabases, SqlEnvironment, Transaction, is_over,
+    Databases as _, MAX_TRANSACTION_TIME, Managed, MemoryDatabases, SqlEnvironment, Transaction,
+    is_over,
 };
 use wattle_sim::wasm::{
     SimulatedStore, StoreCall, StoreContext, StoreReply, StoreRequest, StoreResponse,
 };
-
-/// Maximum duration of a transaction, as on a real node.
-const MAX_TRANSACTION_TIME: Duration = Duration::from_secs(30);
 
 /// The databases of one provider.
 #[derive(Default)]
@@ -108,6 +105,8 @@ impl SimulatedStore for SimulatedSql {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use wattle_contracts::provider::{SqlStatement, SqlValue};
 
     use super::*;
