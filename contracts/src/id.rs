@@ -8,6 +8,7 @@ mod fingerprint;
 mod hash;
 mod name;
 mod node_value;
+mod selector;
 mod subject;
 pub mod topic_level;
 
@@ -17,6 +18,7 @@ pub use fingerprint::Fingerprint;
 pub use hash::{AuthorityKey, Digest, InviteKey, MeshId, NodeId, OperatorKey, PublisherKey};
 pub use name::{AppName, CellName, ComponentId, LinkName, LocalName};
 pub use node_value::NodeValueName;
+pub use selector::{LabelCondition, LabelSelector, split_selector};
 pub use subject::{Subject, SubjectPattern};
 
 /// Key-value labels that nodes carry and placement selects by: `region = "north"`.

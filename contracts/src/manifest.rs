@@ -30,7 +30,7 @@ pub use process::{Process, ProcessContract, ProcessError};
 pub use write::{quoted, quoted_pairs};
 pub use written::{MAX_TEXT_FILE, as_toml, decode, read_limited, too_large, with_hint};
 
-use crate::id::{AppName, Labels, LocalName, SubjectPattern};
+use crate::id::{AppName, LabelSelector, LocalName, SubjectPattern};
 use crate::record::{
     BridgeSpec, FromNode, HttpRoute, LimitSpec, LinkSpec, ProviderKind, ReplicaRange,
     SubscriptionSpec, TimerSpec, UpdatePolicy,
@@ -83,7 +83,9 @@ pub struct ManifestComponent {
     /// The label whose value should differ between the replicas' nodes.
     pub spread: Option<String>,
     /// The labels that a node must carry.
-    pub on: Labels,
+    pub on: LabelSelector,
+    /// The label for each of whose values there is an independent instance.
+    pub per: Option<String>,
     /// Its `wasi:config` values.
     pub config: BTreeMap<String, String>,
     /// The values that it reads from the node that it runs on.
@@ -100,7 +102,16 @@ pub struct ManifestProvider {
     /// The 1-based line and column of its contract, for errors that a node detects.
     pub position: (usize, usize),
     /// The labels that a node must carry.
-    pub on: Labels,
+    pub on: LabelSelector,
+    /// The label for each of whose values there is an independent instance.
+    pub per: Option<String>,
+}
+
+impl ManifestProvider {
+    /// A provider of this kind that any node may serve, and that no file declares.
+    pub fn new(kind: ProviderKind) -> Self {
+        Self { kind, position: (0, 0), on: LabelSelector::new(), per: None }
+    }
 }
 
 impl Manifest {

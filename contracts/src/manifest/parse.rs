@@ -8,12 +8,14 @@ use toml::Spanned;
 
 use super::position::{ManifestError, Text};
 use super::quantities::{millis, size};
-use super::raw::{RawComponent, RawLimits, RawLink, RawManifest, RawProvider, RawRoute};
+use super::raw::{
+    RawComponent, RawLimits, RawLink, RawManifest, RawProvider, RawRoute, RawSelector,
+};
 use super::{Manifest, ManifestComponent, ManifestProvider};
 use super::{
     as_toml, backend, bridge, grant, messaging, replicas, route, timer, update, values, with_hint,
 };
-use crate::id::{ContractId, Labels, LinkName, LocalName};
+use crate::id::{ContractId, LabelSelector, Labels, LinkName, LocalName};
 use crate::record::{HttpRoute, LimitSpec, LinkOptions, LinkSpec, ProviderKind};
 
 /// The longest label, in bytes.
@@ -105,7 +107,8 @@ fn component(at: Text<'_>, raw: &RawComponent) -> Result<ManifestComponent, Mani
         replicas,
         range,
         spread: raw.spread.as_ref().map(|key| label(at, key)).transpose()?,
-        on: labels(at, &raw.on)?,
+        on: selector(at, &raw.on)?,
+        per: raw.per.as_ref().map(|key| label(at, key)).transpose()?,
         config,
         from_node,
         limits: limits(at, &raw.limits)?,
@@ -117,6 +120,30 @@ fn labels(
     raw: &BTreeMap<Spanned<String>, Spanned<String>>,
 ) -> Result<Labels, ManifestError> {
     raw.iter().map(|(key, value)| Ok((label(at, key)?, label(at, value)?))).collect()
+}
+
+/// Parses labels that each have a value or a list of values.
+pub(super) fn selector(at: Text<'_>, raw: &RawSelector) -> Result<LabelSelector, ManifestError> {
+    let mut selector = LabelSelector::new();
+    for (key, listed) in raw {
+        let values = match listed.get_ref() {
+            toml::Value::Array(values) if values.is_empty() => {
+                return Err(at.error(listed.span(), "expected at least one value"));
+            }
+            toml::Value::Array(values) => values.as_slice(),
+            value => std::slice::from_ref(value),
+        };
+        let value = |value: &toml::Value| match value.as_str() {
+            Some(text) => label(at, &Spanned::new(listed.span(), text.into())),
+            None => {
+                let found = value.type_str();
+                let message = format!("invalid type: {found} `{value}`, expected a string");
+                Err(at.error(listed.span(), with_hint(&message)))
+            }
+        };
+        selector.set(label(at, key)?, values.iter().map(value).collect::<Result<Vec<_>, _>>()?);
+    }
+    Ok(selector)
 }
 
 /// The name of a label, or its value.
@@ -153,7 +180,8 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
         None => embedded(at, raw, &contract)?,
     };
     let position = at.place(raw.contract.span().start);
-    Ok(ManifestProvider { kind, position, on: labels(at, &raw.on)? })
+    let per = raw.per.as_ref().map(|key| label(at, key)).transpose()?;
+    Ok(ManifestProvider { kind, position, on: selector(at, &raw.on)?, per })
 }
 
 /// Parses a provider that is embedded in every node.
@@ -296,7 +324,7 @@ impl Names<'_> {
         let component = self.component(&raw.component)?;
         let path = raw.path.as_ref().map_or(Ok("/".into()), |path| route::path(self.at, path))?;
         let host = raw.host.as_ref().map_or(Ok(None), |host| route::host(self.at, host))?;
-        Ok(HttpRoute { host, path, component })
+        Ok(HttpRoute { host, path, component, on: selector(self.at, &raw.on)? })
     }
 }
 

@@ -7,6 +7,9 @@ use toml::Spanned;
 
 pub(super) type Text = Spanned<String>;
 
+/// Labels, each with a value or a list of values.
+pub(super) type RawSelector = BTreeMap<Text, Spanned<toml::Value>>;
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawManifest {
@@ -42,7 +45,8 @@ pub(super) struct RawComponent {
     pub(super) scaling: Option<Spanned<RawScaling>>,
     pub(super) spread: Option<Text>,
     #[serde(default)]
-    pub(super) on: BTreeMap<Text, Text>,
+    pub(super) on: RawSelector,
+    pub(super) per: Option<Text>,
     #[serde(default)]
     pub(super) config: BTreeMap<Text, Spanned<toml::Value>>,
     #[serde(default)]
@@ -78,7 +82,8 @@ pub(super) struct RawProvider {
     #[serde(default)]
     pub(super) secrets: BTreeMap<Text, Spanned<toml::Value>>,
     #[serde(default)]
-    pub(super) on: BTreeMap<Text, Text>,
+    pub(super) on: RawSelector,
+    pub(super) per: Option<Text>,
     pub(super) hosts: Option<Spanned<Vec<Text>>>,
     pub(super) subjects: Option<Spanned<Vec<Text>>>,
 }
@@ -117,6 +122,8 @@ pub(super) struct RawRoute {
     pub(super) component: Text,
     pub(super) host: Option<Text>,
     pub(super) path: Option<Text>,
+    #[serde(default)]
+    pub(super) on: RawSelector,
 }
 
 #[derive(Deserialize)]

@@ -42,7 +42,7 @@ fn a_whole_manifest_is_read() {
     let manifest = parse(COUNTER).unwrap();
     let counter = &manifest.components[&"counter".parse().unwrap()];
     assert_eq!(counter.replicas, 2);
-    assert_eq!(counter.on["role"], "compute");
+    assert_eq!(counter.on.example()["role"], "compute");
     assert_eq!(counter.position, (4, 8));
     assert_eq!(counter.limits.memory_bytes, Some(64 << 20));
     assert_eq!(counter.limits.time, Some(Duration::from_secs(10)));

@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Write as _};
 use std::time::Duration;
 
 use super::{Manifest, replicas, timer, update, values};
-use crate::id::{Labels, LinkName};
+use crate::id::{LabelSelector, Labels, LinkName};
 use crate::record::{BridgeDirection, BridgeSpec, Grant, LimitSpec, LinkOptions, ProviderKind};
 
 /// Quotes a string for TOML (TOML 1.0, "basic strings").
@@ -66,7 +66,8 @@ impl Manifest {
                 writeln!(out, "files = {}", quoted(&files.display().to_string()))?;
             }
             replicas::write(out, component)?;
-            labels(out, "on", &component.on)?;
+            selector(out, "on", &component.on)?;
+            per(out, component.per.as_deref())?;
             for line in values::lines(&component.config, &component.from_node) {
                 writeln!(out, "{line}")?;
             }
@@ -92,7 +93,8 @@ impl Manifest {
                     }
                 }
             }
-            labels(out, "on", &provider.on)?;
+            selector(out, "on", &provider.on)?;
+            per(out, provider.per.as_deref())?;
         }
         for link in &self.links {
             writeln!(out, "\n[[link]]\nfrom = {}", quoted(link.from.as_str()))?;
@@ -109,6 +111,7 @@ impl Manifest {
                 writeln!(out, "host = {}", quoted(host))?;
             }
             writeln!(out, "path = {}", quoted(&route.path))?;
+            selector(out, "on", &route.on)?;
         }
         for subscription in &self.subscriptions {
             writeln!(
@@ -139,6 +142,20 @@ impl Manifest {
 
 fn labels(out: &mut String, key: &str, labels: &Labels) -> fmt::Result {
     if labels.is_empty() { Ok(()) } else { writeln!(out, "{key} = {}", quoted_pairs(labels)) }
+}
+
+pub(super) fn selector(out: &mut String, key: &str, selector: &LabelSelector) -> fmt::Result {
+    if selector.is_plain() {
+        return labels(out, key, &selector.example());
+    }
+    let pair = |(label, values)| format!("{} = {}", quoted(label), list(values));
+    let pairs: Vec<String> =
+        selector.iter().map(|(label, values)| pair((label.as_str(), values))).collect();
+    writeln!(out, "{key} = {{ {} }}", pairs.join(", "))
+}
+
+fn per(out: &mut String, label: Option<&str>) -> fmt::Result {
+    label.map_or(Ok(()), |label| writeln!(out, "per = {}", quoted(label)))
 }
 
 fn limits(out: &mut String, limits: &LimitSpec) -> fmt::Result {
@@ -279,7 +296,7 @@ mod tests {
                     replicas,
                     range,
                     spread,
-                    on,
+                    on: on.into(),
                     config,
                     from_node,
                     limits: LimitSpec {
@@ -288,6 +305,7 @@ mod tests {
                         concurrency,
                         reuse,
                     },
+                    per: None,
                 }
             },
         )
@@ -353,7 +371,7 @@ mod tests {
                         secrets: BTreeMap::new(),
                     }))),
                 ]
-                .map(|(name, kind)| (name, ManifestProvider { kind, position: (0, 0), on: on.clone() }))
+                .map(|(name, kind)| (name, ManifestProvider { kind, position: (0, 0), on: on.clone().into(), per: None}))
                 .into(),
                 links: vec![
                     LinkSpec {
@@ -426,7 +444,7 @@ mod tests {
                         },
                     },
                 ],
-                http: vec![HttpRoute { host, path, component: name("web") }],
+                http: vec![HttpRoute { host, path, component: name("web"), on: Default::default()}],
                 subscriptions: vec![SubscriptionSpec {
                     component: name("back"),
                     subjects: vec!["a.>".parse().unwrap()],

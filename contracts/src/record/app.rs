@@ -9,7 +9,7 @@ use super::{
     AdapterSpec, Backend, BridgeSpec, FromNode, LinkOptions, ReplicaRange, TimerSpec, Update,
 };
 use crate::id::{
-    AppName, ContractId, Digest, Labels, LinkName, LocalName, NodeId, PublisherKey, Subject,
+    AppName, ContractId, Digest, LabelSelector, LinkName, LocalName, NodeId, PublisherKey, Subject,
     SubjectPattern,
 };
 
@@ -56,7 +56,7 @@ pub struct ComponentSpec {
     /// The number of replicas.
     pub replicas: u32,
     /// The labels that such a node must carry.
-    pub on: Labels,
+    pub on: LabelSelector,
     /// Its `wasi:config` values.
     pub config: BTreeMap<String, String>,
     /// The resource limits of one call.
@@ -76,6 +76,9 @@ pub struct ComponentSpec {
     /// the 0.1 record format.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub spread: Option<String>,
+    /// The label for each of whose values there is an independent set of replicas. Needs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub per: Option<String>,
 }
 
 /// An interface that a component imports.
@@ -115,7 +118,17 @@ pub struct ProviderSpec {
     /// fail over: a store that moved during a partition would become two stores.
     pub node: Option<NodeId>,
     /// The labels that a node must carry to serve it, if it is stateless.
-    pub on: Labels,
+    pub on: LabelSelector,
+    /// The label for each of whose values there is an independent instance. Needs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub per: Option<String>,
+}
+
+impl ProviderSpec {
+    /// A provider of this kind without a home, which any node may serve.
+    pub fn new(kind: ProviderKind) -> Self {
+        Self { kind, node: None, on: LabelSelector::new(), per: None }
+    }
 }
 
 /// The contract of key-value stores.
@@ -250,6 +263,9 @@ pub struct HttpRoute {
     pub path: String,
     /// The component that handles the requests.
     pub component: LocalName,
+    /// The labels of the gateways that serve it. Needs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "LabelSelector::is_empty", with = "super::in_text")]
+    pub on: LabelSelector,
 }
 
 /// A component's subscription to messages.
@@ -348,6 +364,7 @@ mod tests {
             host: host.map(Into::into),
             path: path.into(),
             component: "web".parse().unwrap(),
+            on: Default::default(),
         };
         assert!(route(None, "/").matches("a", "/"));
         assert!(route(None, "/").matches("a", "/x/y"));

@@ -148,7 +148,12 @@ mod tests {
     fn shop(path: &str) -> Record {
         let mut app = App::new("shop".parse().unwrap());
         let component = "web".parse().unwrap();
-        app.http.push(HttpRoute { host: None, path: path.into(), component });
+        app.http.push(HttpRoute {
+            host: None,
+            path: path.into(),
+            component,
+            on: Default::default(),
+        });
         Record::sign(&key(1), RecordKey::App(app.name.clone()), AT, RecordBody::of_app(app))
             .unwrap()
     }

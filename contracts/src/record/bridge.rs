@@ -75,7 +75,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::id::Labels;
+
     use crate::record::{Backend, ProviderKind, ProviderSpec, RecordBody, SubscriptionSpec};
 
     fn app() -> App {
@@ -88,7 +88,7 @@ mod tests {
             ("own", ProviderKind::Messaging { subjects: Vec::new() }),
         ];
         for (name, kind) in kinds {
-            let spec = ProviderSpec { kind, node: None, on: Labels::new() };
+            let spec = ProviderSpec::new(kind);
             app.providers.insert(name.parse().unwrap(), spec);
         }
         app

@@ -27,7 +27,7 @@ impl FromNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Digest, Labels, PublisherKey};
+    use crate::id::{Digest, PublisherKey};
     use crate::record::{App, ComponentSpec, LimitSpec, RecordBody};
     use crate::wire;
 
@@ -40,13 +40,14 @@ mod tests {
             exports: Vec::new(),
             imports: Vec::new(),
             replicas: 1,
-            on: Labels::new(),
+            on: Default::default(),
             config: BTreeMap::new(),
             limits: LimitSpec::default(),
             adapters: Vec::new(),
             from_node: FromNode::default(),
             range: None,
             spread: None,
+            per: None,
         };
         let mut app = App::new("shop".parse().unwrap());
         app.components.insert("till".parse().unwrap(), component.clone());

@@ -144,6 +144,15 @@ fn keep_unknown(all: &Value, known: &Value, next: &mut Value) {
 }
 
 impl App {
+    /// Whether the app uses anything that a node of version 0.2 would misread or ignore.
+    pub fn needs_release_0_3(&self) -> bool {
+        let components = self.components.values().map(|spec| (&spec.on, &spec.per));
+        let providers = self.providers.values().map(|spec| (&spec.on, &spec.per));
+        components.chain(providers).any(|(on, per)| !on.is_plain() || per.is_some())
+            || self.http.iter().any(|route| !route.on.is_empty())
+            || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
+    }
+
     /// Checks that version 0.1 can read the whole app.
     pub(super) fn check_plain(&self) -> Result<(), BoundsError> {
         let is_backend = |spec: &ProviderSpec| matches!(spec.kind, ProviderKind::Backend(_));
@@ -165,7 +174,8 @@ impl App {
             || self.subscriptions.iter().any(is_of_broker)
             || !self.bridges.is_empty()
             || !self.timers.is_empty()
-            || self.update.is_some();
+            || self.update.is_some()
+            || self.needs_release_0_3();
         if is_new { Err(BoundsError::NotPlain) } else { Ok(()) }
     }
 }
@@ -262,7 +272,10 @@ mod tests {
             let name: LocalName = format!("provider-{at}").parse().unwrap();
             let (contract, on) =
                 (kind.contract().parse().unwrap(), Labels::from([("zone".into(), "a".into())]));
-            app.providers.insert(name.clone(), ProviderSpec { kind: kind.clone(), node: None, on });
+            app.providers.insert(
+                name.clone(),
+                ProviderSpec { kind: kind.clone(), node: None, on: on.into(), per: None },
+            );
             let grant = Grant {
                 functions: vec!["get".into()],
                 buckets: vec!["carts".into()],
@@ -365,13 +378,14 @@ mod tests {
             exports: Vec::new(),
             imports: Vec::new(),
             replicas: 1,
-            on: Labels::new(),
+            on: Default::default(),
             config: BTreeMap::new(),
             limits: LimitSpec::default(),
             adapters: Vec::new(),
             from_node: Default::default(),
             range: None,
             spread: None,
+            per: None,
         };
         let signed = PublisherKey::from_bytes([2; 32]);
         let adapters = vec![

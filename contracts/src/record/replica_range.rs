@@ -81,7 +81,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::id::{Digest, Labels, PublisherKey};
+    use crate::id::{Digest, PublisherKey};
     use crate::record::{App, FromNode, LimitSpec, RecordBody};
 
     #[test]
@@ -93,13 +93,14 @@ mod tests {
             exports: Vec::new(),
             imports: Vec::new(),
             replicas: 1,
-            on: Labels::new(),
+            on: Default::default(),
             config: BTreeMap::new(),
             limits: LimitSpec::default(),
             adapters: Vec::new(),
             from_node: FromNode::default(),
             range: None,
             spread: None,
+            per: None,
         };
         let app = |component: ComponentSpec| {
             let mut app = App::new("shop".parse().unwrap());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{App, ComponentSpec, Hlc, HttpRoute};
-use crate::id::{Digest, Labels, LocalName, MeshId, NodeId};
+use crate::id::{Digest, LabelSelector, LocalName, MeshId, NodeId};
 use crate::trust::UnixMillis;
 
 /// An update of an app. Not part of the 0.1 record format.
@@ -66,7 +66,7 @@ impl App {
     /// Identifies the version of a component, with its links and regardless of its placement.
     pub fn component_version(&self, name: &LocalName) -> Option<String> {
         let spec = self.components.get(name)?;
-        let spec = ComponentSpec { replicas: 0, on: Labels::new(), ..spec.clone() };
+        let spec = ComponentSpec { replicas: 0, on: LabelSelector::new(), ..spec.clone() };
         let links: Vec<_> = self.links.iter().filter(|link| link.from == *name).collect();
         let text = serde_json::to_vec(&(name, spec, links)).ok()?;
         Some(Digest::of(&text).hex().chars().take(16).collect())
@@ -156,6 +156,7 @@ mod tests {
             host: host.map(Into::into),
             path: path.into(),
             component: component.parse().unwrap(),
+            on: Default::default(),
         };
         let routes = [route(None, "/", "web"), route(Some("*.example"), "/api/", "api")];
         let probed = |path: &str| {

@@ -63,7 +63,12 @@ fn subject(pattern: &str, subject: &str) {
 }
 
 fn route(path: &str, asked: &str) {
-    let route = HttpRoute { host: None, path: path.into(), component: "web".parse().unwrap() };
+    let route = HttpRoute {
+        host: None,
+        path: path.into(),
+        component: "web".parse().unwrap(),
+        on: Default::default(),
+    };
     if route.matches("any", asked) {
         let (path, asked) = (path.trim_end_matches('/'), asked.as_bytes());
         assert!(asked.starts_with(path.as_bytes()));

@@ -91,7 +91,7 @@ fn app() -> App {
             functions: vec!["[method]bucket.get".into()],
         }],
         replicas: 2,
-        on: Labels::from([("role".into(), "compute".into())]),
+        on: wattle_contracts::id::LabelSelector::from([("role".into(), "compute".into())]),
         config: [("bucket".to_string(), "visits".to_string())].into(),
         limits: LimitSpec {
             memory_bytes: Some(64 << 20),
@@ -103,8 +103,10 @@ fn app() -> App {
         from_node: Default::default(),
         range: None,
         spread: None,
+        per: None,
     };
-    let provider = |kind| ProviderSpec { kind, node: Some(node()), on: Labels::new() };
+    let provider =
+        |kind| ProviderSpec { kind, node: Some(node()), on: Default::default(), per: None };
     let hosts = vec!["*.example.com".to_string()];
     let subjects = vec!["orders.>".parse().unwrap()];
     App {
@@ -130,6 +132,7 @@ fn app() -> App {
             host: Some("shop.example".into()),
             path: "/api".into(),
             component: "basket".parse().unwrap(),
+            on: Default::default(),
         }],
         subscriptions: vec![SubscriptionSpec {
             component: "basket".parse().unwrap(),

@@ -147,7 +147,7 @@ mod tests {
     fn shop(millis: u64) -> Record {
         let mut app = App::new(name());
         let (path, component) = (format!("/{millis}"), "web".parse().unwrap());
-        app.http.push(HttpRoute { host: None, path, component });
+        app.http.push(HttpRoute { host: None, path, component, on: Default::default() });
         sign(RecordKey::App(name()), millis, RecordBody::of_app(app))
     }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest, Labels, NodeId};
 use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{
     App, ComponentSpec, Declaration, ProviderKind, ProviderSpec, Record, RecordBody, RecordKey,
@@ -22,6 +22,7 @@ use crate::publishers::Publishers;
 use crate::rollout::InForce;
 use crate::routes::Routes;
 use crate::routing::CallTarget;
+use crate::sites;
 use crate::time::Time;
 use replaced_links::ReplacedLinks;
 pub use settings::{ConfigOverrides, OverrideValue};
@@ -31,6 +32,8 @@ use updates::OtherVersion;
 /// Everything that is declared.
 #[derive(Debug, Default)]
 pub struct DesiredState {
+    /// The labels of the node for which it was built.
+    labels: Labels,
     /// The apps, each with the version of its record. Their components have the effective
     /// configuration, including overrides.
     apps: BTreeMap<AppName, (Arc<App>, Version)>,
@@ -56,13 +59,14 @@ pub enum Target<'a> {
 impl DesiredState {
     /// The state that `records` declare, ignoring the previous versions of apps.
     pub fn new<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
-        Self::with_updates(records, |_| None)
+        Self::with_updates(records, &Labels::new(), |_| None)
     }
 
-    /// The state that `records` declare. For an app with two versions, `in_force` returns the parts
+    /// The state that `records` declare for a node with `labels`, which define its sites. For an app with two versions, `in_force` returns the parts
     /// that apply on this node.
     pub fn with_updates<'a>(
         records: impl IntoIterator<Item = &'a Record>,
+        labels: &Labels,
         in_force: impl Fn(&App) -> Option<InForce>,
     ) -> Self {
         let (mut apps, mut links) = (BTreeMap::new(), Vec::new());
@@ -73,7 +77,7 @@ impl DesiredState {
         for record in records {
             let version = record.version;
             if let Some(app) = record.app() {
-                let app = match in_force(app) {
+                let mut app = match in_force(app) {
                     Some(in_force) => {
                         let (update, in_force) = AppUpdate::new(app, in_force);
                         updates.insert(app.name.clone(), update);
@@ -81,6 +85,7 @@ impl DesiredState {
                     }
                     None => app.clone(),
                 };
+                sites::localize(&mut app, labels);
                 apps.insert(app.name.clone(), (app, version));
                 continue;
             }
@@ -103,7 +108,7 @@ impl DesiredState {
         move_homes(&mut apps, &followed);
         let overrides = links.clone();
         let links = Links::new(apps.values().map(|(app, version)| (app, *version)), links);
-        updates.values_mut().for_each(|update| update.configure(&mut settings));
+        updates.values_mut().for_each(|update| update.configure(&mut settings, labels));
         let updates: BTreeMap<AppName, Arc<AppUpdate>> =
             updates.into_iter().map(|(name, update)| (name, Arc::new(update))).collect();
         for (app, _) in apps.values_mut() {
@@ -119,7 +124,18 @@ impl DesiredState {
         let replaced = ReplacedLinks::default();
         let shared = |(name, (app, version))| (name, (Arc::new(app), version));
         let apps = apps.into_iter().map(shared).collect();
-        Self { apps, links, settings, publishers, routes, updates, other_versions, replaced }
+        let labels = labels.clone();
+        Self {
+            labels,
+            apps,
+            links,
+            settings,
+            publishers,
+            routes,
+            updates,
+            other_versions,
+            replaced,
+        }
     }
 
     /// Makes this the successor of `before` at `now`. Calls along the links that it replaces get a grace period.
@@ -142,7 +158,7 @@ impl DesiredState {
         changed.extend(mixed.map(|(name, _)| name.clone()));
         let is_read =
             |record: &&Record| app_of(&record.key).is_none_or(|app| changed.contains(app));
-        let read = Self::with_updates(records.into_iter().filter(is_read), in_force);
+        let read = Self::with_updates(records.into_iter().filter(is_read), &self.labels, in_force);
 
         let apps = with_replaced(&self.apps, |name| changed.contains(name), read.apps);
         let links = self.links.with_replaced(&changed, read.links);
@@ -166,6 +182,11 @@ impl DesiredState {
     /// The number of links that lead to `target`.
     pub fn links_to(&self, target: &ComponentId) -> usize {
         self.links.iter().filter(|(_, _, link)| link.to == *target).count()
+    }
+
+    /// The labels of the node for which it was built, which define the sites of its per-site instances.
+    pub fn labels(&self) -> &Labels {
+        &self.labels
     }
 
     /// The declared apps, by name.

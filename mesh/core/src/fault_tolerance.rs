@@ -133,13 +133,14 @@ mod tests {
             exports: Vec::new(),
             imports: Vec::new(),
             replicas: 2,
-            on,
+            on: on.into(),
             config: BTreeMap::new(),
             limits: LimitSpec::default(),
             adapters: Vec::new(),
             from_node: Default::default(),
             range: None,
             spread: None,
+            per: None,
         }
     }
 
@@ -150,13 +151,15 @@ mod tests {
         let carts = ProviderSpec {
             kind: ProviderKind::KeyValue,
             node: Some(node(home)),
-            on: Labels::new(),
+            on: Default::default(),
+            per: None,
         };
         app.providers.insert("carts".parse().unwrap(), carts);
         app.http.push(HttpRoute {
             host: None,
             path: "/".into(),
             component: "web".parse().unwrap(),
+            on: Default::default(),
         });
         app
     }

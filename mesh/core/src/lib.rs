@@ -40,6 +40,7 @@ pub mod rollout;
 pub mod routes;
 pub mod routing;
 pub mod scaling;
+pub mod sites;
 pub mod statement;
 pub mod time;
 pub mod timers;

@@ -15,7 +15,7 @@ pub use assignment::{Assignment, Assignments, PENDING_TIMEOUT, ReplicaState};
 use std::cmp::Reverse;
 use std::fmt;
 
-use wattle_contracts::id::{ComponentId, Digest, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, Digest, LabelSelector, Labels, NodeId};
 use wattle_contracts::record::ComponentSpec;
 
 use super::routing::carries;
@@ -46,7 +46,7 @@ pub struct Placement {
 pub struct Shortfall {
     wanted: u32,
     found: u32,
-    on: Labels,
+    on: LabelSelector,
 }
 
 /// Decides where a component runs: on the nodes that carry every label of `spec.on`, by rank, and
@@ -63,7 +63,7 @@ pub fn place(
 pub fn place_replicas(
     component: &ComponentId,
     replicas: u32,
-    on: &Labels,
+    on: &LabelSelector,
     spread: Option<&str>,
     candidates: &[Candidate<'_>],
 ) -> Placement {
@@ -90,7 +90,7 @@ pub fn successors(
 /// The nodes that may run a component, in order of preference.
 fn order(
     component: &ComponentId,
-    on: &Labels,
+    on: &LabelSelector,
     spread: Option<&str>,
     candidates: &[Candidate<'_>],
 ) -> Vec<NodeId> {
@@ -105,7 +105,7 @@ fn order(
 /// written into its record: later changes of the mesh don't move it.
 pub fn choose_home(
     provider: &ComponentId,
-    on: &Labels,
+    on: &LabelSelector,
     candidates: &[Candidate<'_>],
 ) -> Option<NodeId> {
     rank(provider, on, candidates).first().copied()
@@ -114,7 +114,7 @@ pub fn choose_home(
 /// The nodes that carry the labels, highest score first; equal scores by node id.
 pub(crate) fn rank(
     component: &ComponentId,
-    on: &Labels,
+    on: &LabelSelector,
     candidates: &[Candidate<'_>],
 ) -> Vec<NodeId> {
     let mut hashed = component.to_string().into_bytes();
@@ -154,11 +154,7 @@ impl fmt::Display for Shortfall {
             (1, false) => f.write_str("only 1 node that is alive carries ")?,
             (_, false) => write!(f, "only {found} nodes that are alive carry ")?,
         }
-        for (index, (key, value)) in on.iter().enumerate() {
-            let comma = if index == 0 { "" } else { ", " };
-            write!(f, "{comma}{key}={value}")?;
-        }
-        Ok(())
+        write!(f, "{on}")
     }
 }
 
@@ -192,13 +188,14 @@ mod tests {
             exports: Vec::new(),
             imports: Vec::new(),
             replicas,
-            on,
+            on: on.into(),
             config: BTreeMap::new(),
             limits: LimitSpec::default(),
             adapters: Vec::new(),
             from_node: Default::default(),
             range: None,
             spread: None,
+            per: None,
         }
     }
 
@@ -331,7 +328,7 @@ mod tests {
             let id = candidate.node.as_bytes();
             score(&[b"app/c1\0".as_slice(), id].concat()) > expected
         });
-        let ranked = rank(&component(1), &plain, &candidates);
+        let ranked = rank(&component(1), &plain.clone().into(), &candidates);
         assert_eq!(ranked[above.count()], nodes[0]);
     }
 
@@ -339,10 +336,10 @@ mod tests {
     fn a_home_is_the_best_ranked_node_with_the_labels() {
         let mesh = Mesh::of(0..9);
         let on = labels(&[("role", "edge")]);
-        let home = choose_home(&component(3), &on, &mesh.candidates());
+        let home = choose_home(&component(3), &on.clone().into(), &mesh.candidates());
         assert_eq!(home, mesh.place(3, &spec(5, on)).nodes.first().copied());
         let nowhere = labels(&[("role", "moon")]);
-        assert_eq!(choose_home(&component(3), &nowhere, &mesh.candidates()), None);
+        assert_eq!(choose_home(&component(3), &nowhere.into(), &mesh.candidates()), None);
     }
 
     #[test]

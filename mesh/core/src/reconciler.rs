@@ -17,7 +17,7 @@ mod updates;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wattle_contracts::id::{ComponentId, Labels};
+use wattle_contracts::id::{ComponentId, LabelSelector};
 use wattle_contracts::record::ComponentSpec;
 
 use crate::desired_state::{DesiredState, Target};
@@ -78,7 +78,7 @@ pub struct ReconcileInputs<'a> {
     /// The replicas of this node.
     pub replicas: &'a ReplicaTable,
     /// Whether this node carries all of these labels.
-    pub carries: &'a dyn Fn(&Labels) -> bool,
+    pub carries: &'a dyn Fn(&LabelSelector) -> bool,
     /// Whether calls on this node use a component or wait for it.
     pub is_called: &'a dyn Fn(&ComponentId) -> bool,
     /// Whether node values with which a replica was started have been replaced since.

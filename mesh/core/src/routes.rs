@@ -46,6 +46,7 @@ mod tests {
             host: host.map(Into::into),
             path: (*path).into(),
             component: component.parse().unwrap(),
+            on: Default::default(),
         };
         app.http = routes.iter().map(route).collect();
         app

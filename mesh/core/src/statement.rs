@@ -41,6 +41,15 @@ pub struct StartFailure {
     pub why: String,
 }
 
+/// The durable messages that a node holds for one app.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Backlog {
+    /// The number of messages that wait for delivery.
+    pub waiting: u64,
+    /// The number of messages that wait for an operator.
+    pub parked: u64,
+}
+
 /// The load of a node. Changes constantly.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Load {

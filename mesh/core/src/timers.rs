@@ -30,7 +30,7 @@ mod timer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wattle_contracts::id::{AppName, ComponentId, Labels, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, LabelSelector, Labels, NodeId};
 use wattle_contracts::record::{App, TimerRun, TimerRuns};
 use wattle_contracts::trust::UnixMillis;
 
@@ -343,7 +343,7 @@ pub fn is_from_wrong_clock(time: UnixMillis, wall: UnixMillis) -> bool {
 fn first(timer: &TimerId, nodes: impl Iterator<Item = NodeId>) -> Option<NodeId> {
     let (name, labels) = (ComponentId::new(timer.app.clone(), timer.name.clone()), Labels::new());
     let nodes: Vec<Candidate<'_>> = nodes.map(|node| Candidate { node, labels: &labels }).collect();
-    rank(&name, &labels, &nodes).first().copied()
+    rank(&name, &LabelSelector::new(), &nodes).first().copied()
 }
 
 fn firing(id: &TimerId, timer: &Timer, planned: UnixMillis, attempt: u32) -> Firing {

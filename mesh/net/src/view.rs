@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use libp2p::Multiaddr;
 use wattle_contracts::audit::Head;
-use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
+use wattle_contracts::id::{AppName, CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::Declaration;
+use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::live_nodes::{LiveNode, LiveNodes};
 use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
+use wattle_mesh_core::statement::Backlog;
 
 use super::statement::{About, Load, Runs};
 pub use wattle_mesh_core::membership::NodeStatus;
@@ -149,6 +151,10 @@ pub struct NodeView {
     pub runs: Runs,
     /// Its reported load.
     pub load: Load,
+    /// The durable messages in its outbox, by the app that is to receive them.
+    pub backlog: BTreeMap<AppName, Backlog>,
+    /// The time of the last contact, by this node's clock; `None` while it is alive, or if that is unknown.
+    pub last_contact: Option<UnixMillis>,
     /// The reported head of its audit log.
     pub audit: Option<Head>,
 }

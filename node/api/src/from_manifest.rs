@@ -47,12 +47,21 @@ pub fn app(
             from_node: declared.from_node.clone(),
             range: declared.range.clone(),
             spread: declared.spread.clone(),
+            per: declared.per.clone(),
         };
         Some((name.clone(), spec))
     });
     let providers = manifest.providers.iter().map(|(name, declared)| {
         let node = homes.get(name).copied().filter(|_| declared.kind.is_stateful());
-        (name.clone(), ProviderSpec { kind: declared.kind.clone(), node, on: declared.on.clone() })
+        (
+            name.clone(),
+            ProviderSpec {
+                kind: declared.kind.clone(),
+                node,
+                on: declared.on.clone(),
+                per: declared.per.clone(),
+            },
+        )
     });
     App {
         name: manifest.app.clone(),

@@ -80,7 +80,12 @@ mod tests {
     }
 
     fn shop(path: &str) -> App {
-        let route = HttpRoute { host: None, path: path.into(), component: "web".parse().unwrap() };
+        let route = HttpRoute {
+            host: None,
+            path: path.into(),
+            component: "web".parse().unwrap(),
+            on: Default::default(),
+        };
         App { http: vec![route], ..App::new("shop".parse().unwrap()) }
     }
 

@@ -147,7 +147,7 @@ pub fn moment(causal_context: &CausalContext) -> Result<UnixMillis> {
 
 #[cfg(test)]
 mod tests {
-    use wattle_contracts::id::Labels;
+
     use wattle_contracts::record::{
         App, ConfigRecord, Hlc, HttpRoute, ProviderKind, ProviderSpec, Update, UpdatePolicy,
     };
@@ -181,7 +181,12 @@ mod tests {
         let manifest = Manifest::parse("app.toml", text).unwrap();
         let mut before = App::new("shop".parse().unwrap());
         let web = "web".parse().unwrap();
-        before.http.push(HttpRoute { host: None, path: "/web".into(), component: web });
+        before.http.push(HttpRoute {
+            host: None,
+            path: "/web".into(),
+            component: web,
+            on: Default::default(),
+        });
         let about = RecordKey::App(before.name.clone());
         let record = Record::sign(
             &key,
@@ -199,8 +204,7 @@ mod tests {
         let asked = Asked::App { manifest, files, former, is_built_in: |_| false };
         let app = |name: &str, previous: Option<&App>| {
             let mut app = App::new(name.parse().unwrap());
-            let carts =
-                ProviderSpec { kind: ProviderKind::KeyValue, node: None, on: Labels::default() };
+            let carts = ProviderSpec::new(ProviderKind::KeyValue);
             app.providers.insert("carts".parse().unwrap(), carts);
             app.update = previous.map(|previous| {
                 let (since, policy) = (Hlc::default(), UpdatePolicy::default());
@@ -217,6 +221,7 @@ mod tests {
             host: None,
             path: "/".into(),
             component: "thief".parse().unwrap(),
+            on: Default::default(),
         });
         assert!(sign_draft(app("shop", Some(&thief)), &key, &asked, &[]).is_err());
         // The previous version is stored with it.

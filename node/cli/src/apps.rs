@@ -7,7 +7,7 @@ use wattle_node_local::timestamp::rfc3339;
 
 use super::NodeArgs;
 use super::call_stats::{self, Total};
-use super::output::{labels, print, print_json, table};
+use super::output::{print, print_json, selector, table};
 use super::questions::{Asker, name_unanswered};
 
 #[derive(Args)]
@@ -48,7 +48,7 @@ fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
         [
             component.id.to_string(),
             "component".into(),
-            labels(&component.on),
+            selector(&component.on),
             runs(component),
             names.all(&component.serving()),
             count(total.calls),
@@ -65,7 +65,7 @@ fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
         [
             provider.id.to_string(),
             provider.contract.clone(),
-            labels(&provider.on),
+            selector(&provider.on),
             "-".into(),
             place,
             "-".into(),

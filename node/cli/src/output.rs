@@ -146,6 +146,11 @@ pub(super) fn labels(labels: &wattle_contracts::id::Labels) -> String {
     if pairs.is_empty() { "-".into() } else { pairs.join(",") }
 }
 
+/// The labels that select nodes, or `-` for all nodes.
+pub(super) fn selector(on: &wattle_contracts::id::LabelSelector) -> String {
+    if on.is_empty() { "-".into() } else { format!("{on:#}") }
+}
+
 /// Prints the result of a change.
 pub(super) fn changed(reply: &ChangeReply, what: &str, json: bool) -> Result<()> {
     if json {

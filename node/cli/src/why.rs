@@ -3,14 +3,14 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use serde::Serialize;
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_node_api::{
     AppsReply, CompilingInfo, ComponentInfo, MemberStatus, Names, NodeInfo, NodesReply,
     ProviderInfo, RangeInfo,
 };
 
 use super::NodeArgs;
-use super::output::{labels, print, print_json, shown};
+use super::output::{print, print_json, selector, shown};
 
 #[derive(Args)]
 pub(super) struct Why {
@@ -111,7 +111,7 @@ fn explain(
         summary: summary(component),
         nodes: reasons,
         help: component.shortfall.as_ref().map(|shortfall| {
-            let with = component.on.iter().map(|(key, value)| format!(" --label {key}={value}"));
+            let with = component.on.example().into_iter().map(|(key, value)| format!(" --label {key}={value}"));
             let with: String = with.collect();
             format!(
                 "{shortfall}. Start one more with `wattle up{with}`, or change `replicas` or `on` in the manifest"
@@ -162,10 +162,14 @@ fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State,
     if node.status != MemberStatus::Alive {
         return (State::Excluded, format!("is not eligible: it {}", absence(&node.status)));
     }
-    let missing = component.on.iter().filter(|(key, value)| node.labels.get(*key) != Some(*value));
-    let missing: Labels = missing.map(|(key, value)| (key.clone(), value.clone())).collect();
+    let mut missing = LabelSelector::new();
+    for (key, values) in component.on.iter() {
+        if node.labels.get(key).is_none_or(|own| !values.contains(own)) {
+            missing.set(key.clone(), values.iter().cloned());
+        }
+    }
     if !missing.is_empty() {
-        return (State::Excluded, format!("does not have {}", shown(&labels(&missing))));
+        return (State::Excluded, format!("does not have {}", shown(&selector(&missing))));
     }
     match (is_placed, compiles) {
         (true, _) if node.runs.contains(&component.id) => {
@@ -197,7 +201,7 @@ fn explain_provider(provider: &ProviderInfo, nodes: &[NodeInfo], names: &Names) 
     let on = if provider.on.is_empty() {
         String::new()
     } else {
-        format!(" that have {}", shown(&labels(&provider.on)))
+        format!(" that have {}", shown(&selector(&provider.on)))
     };
     let summary = match provider.home {
         None => format!("is served by all nodes{on}"),
@@ -347,7 +351,7 @@ mod tests {
             id: "shop/carts".parse().unwrap(),
             contract: "wasi:keyvalue".into(),
             home,
-            on: Labels::new(),
+            on: LabelSelector::new(),
             connected: Vec::new(),
             failing: Default::default(),
         };

@@ -8,7 +8,7 @@ mod outage;
 use std::sync::Arc;
 
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::routing::{LocalNode, ProviderCall, ServingNode};
@@ -162,7 +162,7 @@ impl LocalNode for Callee<'_> {
         node
     }
 
-    fn carries(&self, labels: &Labels) -> bool {
+    fn carries(&self, labels: &LabelSelector) -> bool {
         self.0.carries(labels)
     }
 

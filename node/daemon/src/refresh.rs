@@ -119,7 +119,8 @@ impl StateRefresher {
             Some(apps) => before.with_changed(apps, records.iter(), in_force, self.state.now()),
             None => {
                 self.updates.read(&records);
-                DesiredState::with_updates(records.iter(), in_force)
+                let labels = self.state.with_labels(Clone::clone);
+                DesiredState::with_updates(records.iter(), &labels, in_force)
                     .after(&before, self.state.now())
             }
         });

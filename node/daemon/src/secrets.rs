@@ -21,7 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind, Source};
-use wattle_contracts::id::{ComponentId, ConfigName, Labels, NodeId, NodeValueName};
+use wattle_contracts::id::{ComponentId, ConfigName, LabelSelector, NodeId, NodeValueName};
 use wattle_contracts::record::{
     App, ConfigKey, ProviderKind, ProviderSpec, RecordBody, RecordKey, Secret, Version,
 };
@@ -307,7 +307,7 @@ impl SecretService {
     }
 
     /// The known nodes that carry the labels `on`, have not left and were not revoked.
-    fn members_with(&self, on: &Labels) -> Result<Vec<NodeId>, CallError> {
+    fn members_with(&self, on: &LabelSelector) -> Result<Vec<NodeId>, CallError> {
         let view = self.state.mesh_started()?.view();
         let rights = self.state.mesh_started()?.rights();
         let may = view.nodes.values().filter(|node| carries(&node.about.labels, on));

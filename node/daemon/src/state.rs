@@ -6,7 +6,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::id::{LabelSelector, Labels, NodeId};
 use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::Candidate as Home;
@@ -67,10 +67,15 @@ impl NodeState {
 
     /// Whether this node carries all of `wanted`, as other nodes see it. The labels of its invitation are recorded,
     /// and count even if its certificate no longer names them.
-    pub(crate) fn carries(&self, wanted: &Labels) -> bool {
+    pub(crate) fn carries(&self, wanted: &LabelSelector) -> bool {
+        self.with_labels(|labels| carries(labels, wanted))
+    }
+
+    /// Calls `read` with this node's labels, as other nodes see them.
+    pub(crate) fn with_labels<T>(&self, read: impl FnOnce(&Labels) -> T) -> T {
         let view = self.mesh().map(Mesh::view);
         let seen = view.as_ref().and_then(|view| view.node(self.id));
-        carries(seen.map_or(&self.labels, |node| &node.about.labels), wanted)
+        read(seen.map_or(&self.labels, |node| &node.about.labels))
     }
 
     pub(crate) fn uptime(&self) -> std::time::Duration {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use toml::Table;
-use wattle_contracts::id::{ContractId, Labels, LinkName, LocalName};
+use wattle_contracts::id::{ContractId, LinkName, LocalName};
 use wattle_contracts::manifest::{
     Manifest, ManifestComponent, ManifestError, ManifestProvider, Text, as_toml, decode,
 };
@@ -144,10 +144,11 @@ impl Draft {
             replicas: 1,
             range: None,
             spread: None,
-            on: Labels::new(),
+            on: Default::default(),
             config: Default::default(),
             from_node: Default::default(),
             limits: LimitSpec::default(),
+            per: None,
         };
         match self.manifest.components.insert(name.clone(), component) {
             None => Ok(name),
@@ -204,7 +205,7 @@ impl Draft {
         if self.manifest.components.contains_key(&to) {
             return Err(ImportError::ProviderName(to, contract.to_string()));
         }
-        let provider = ManifestProvider { kind, position: (0, 0), on: Labels::new() };
+        let provider = ManifestProvider::new(kind);
         self.manifest.providers.insert(to.clone(), provider);
         let options = LinkOptions { grant, ..LinkOptions::default() };
         self.manifest.links.push(LinkSpec { from: from.clone(), contract, name, to, options });
@@ -212,7 +213,7 @@ impl Draft {
     }
 
     fn route(&mut self, component: LocalName, path: String) {
-        self.manifest.http.push(HttpRoute { host: None, path, component });
+        self.manifest.http.push(HttpRoute { host: None, path, component, on: Default::default() });
     }
 
     fn finish(mut self) -> Imported {

@@ -54,7 +54,7 @@ impl Machine {
         // A scenario's configuration records are only load for replication: no component reads them.
         let records = records.filter(|record| !matches!(record.key, RecordKey::Config(_)));
         let records = records.map(|record| &**record);
-        let desired = DesiredState::with_updates(records, |app| self.in_force(app));
+        let desired = DesiredState::with_updates(records, &self.labels, |app| self.in_force(app));
         self.desired = desired.after(&self.desired, now);
         self.refresh_subscriptions();
         self.declare_timers();

@@ -40,6 +40,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
         let of_node = component.from_node.config.iter();
         config.extend(of_node.map(|(name, of)| (name.to_string(), of.to_string())));
         let spec = ComponentSpec {
+            per: component.per,
             digest: Digest::of(path.as_bytes()),
             publisher: PublisherKey::from_bytes([0; 32]),
             size: 0,
@@ -75,7 +76,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
         } else {
             None
         };
-        providers.insert(name, ProviderSpec { kind, node, on: provider.on });
+        providers.insert(name, ProviderSpec { kind, node, on: provider.on, per: provider.per });
     }
     Ok(App {
         name: manifest.app,

@@ -160,7 +160,7 @@ fn a_call_to_another_cell_makes_neither_end_a_bridge() {
     let scenario = Scenario::parse("x.toml", text, &|name| Ok((name.into(), app.into()))).unwrap();
     let mut declared = scenario.apps[0].clone();
     let prices = declared.app.components.values_mut().next().unwrap();
-    prices.on.insert("rank".into(), "1-2".into());
+    prices.on.set("rank".into(), ["1-2".into()]);
     for seed in 0..10 {
         let (mut mesh, [north, south]) = two_cells(seed);
         let (caller, callee) = (north[2], south[2]);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wattle_contracts::id::{ComponentId, Digest, Labels, PublisherKey};
+use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
 use wattle_contracts::record::{
     App, ComponentSpec, ConfigRecord, LimitSpec, RecordBody, RecordKey, ReplicaRange,
 };
@@ -152,13 +152,14 @@ fn the_same_seed_is_the_same_run() {
 fn shop() -> App {
     let range = ReplicaRange { cooldown_millis: 20_000, ..ReplicaRange::new(1, 4) };
     let web = ComponentSpec {
+        per: None,
         digest: Digest::of(b"web"),
         publisher: PublisherKey::from_bytes([0; 32]),
         size: 0,
         exports: Vec::new(),
         imports: Vec::new(),
         replicas: range.fixed(),
-        on: Labels::new(),
+        on: Default::default(),
         config: Default::default(),
         limits: LimitSpec { concurrency: Some(1), ..LimitSpec::default() },
         adapters: Vec::new(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{ConfigName, Labels, NodeId, NodeValueName, SubjectPattern};
+use crate::id::{ConfigName, LabelSelector, NodeId, NodeValueName, SubjectPattern};
 use crate::record::{Backend, ProviderKind, ProviderSpec};
 
 #[derive(Serialize, Deserialize)]
@@ -20,12 +20,14 @@ pub(super) struct OpenProvider {
     #[serde(default)]
     subjects: Vec<SubjectPattern>,
     node: Option<NodeId>,
-    on: Labels,
+    on: LabelSelector,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    per: Option<String>,
 }
 
 impl From<ProviderSpec> for OpenProvider {
     fn from(spec: ProviderSpec) -> Self {
-        let ProviderSpec { kind, node, on } = spec;
+        let ProviderSpec { kind, node, on, per } = spec;
         let contract = kind.contract().to_owned();
         let (mut hosts, mut subjects) = (Vec::new(), Vec::new());
         let (backend, settings, secrets) = match kind {
@@ -39,13 +41,13 @@ impl From<ProviderSpec> for OpenProvider {
                 (Backend::EMBEDDED.to_owned(), BTreeMap::new(), BTreeMap::new())
             }
         };
-        Self { contract, backend, settings, secrets, hosts, subjects, node, on }
+        Self { contract, backend, settings, secrets, hosts, subjects, node, on, per }
     }
 }
 
 impl From<OpenProvider> for ProviderSpec {
     fn from(provider: OpenProvider) -> Self {
-        let OpenProvider { contract, backend, settings, secrets, hosts, subjects, node, on } =
+        let OpenProvider { contract, backend, settings, secrets, hosts, subjects, node, on, per } =
             provider;
         let own = ProviderKind::embedded(&contract).filter(|_| backend == Backend::EMBEDDED);
         let kind = match own {
@@ -59,6 +61,6 @@ impl From<OpenProvider> for ProviderSpec {
                 secrets,
             })),
         };
-        Self { kind, node, on }
+        Self { kind, node, on, per }
     }
 }

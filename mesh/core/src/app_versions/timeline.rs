@@ -106,7 +106,12 @@ mod tests {
     fn shop(path: &str, fallback: Option<&str>) -> App {
         let mut app = App::new("shop".parse().unwrap());
         let component = "web".parse().unwrap();
-        app.http.push(HttpRoute { host: None, path: path.into(), component });
+        app.http.push(HttpRoute {
+            host: None,
+            path: path.into(),
+            component,
+            on: Default::default(),
+        });
         app.update = fallback.map(|fallback| {
             let (previous, policy) = (shop(fallback, None), UpdatePolicy::default());
             Box::new(Update::new(path.into(), previous, Hlc::default(), policy, UnixMillis(0)))

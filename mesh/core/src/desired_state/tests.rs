@@ -21,6 +21,7 @@ pub(crate) fn component() -> ComponentSpec {
         from_node: Default::default(),
         range: None,
         spread: None,
+        per: None,
     }
 }
 
@@ -39,6 +40,7 @@ fn shop() -> App {
             host: host.map(Into::into),
             path: path.into(),
             component: component.parse().unwrap(),
+            on: Default::default(),
         });
     }
     let basket = ComponentSpec {

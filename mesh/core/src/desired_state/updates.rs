@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName};
+use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName};
 use wattle_contracts::record::{App, ComponentSpec, Declaration, Link, LinkKey, Update, Version};
 
 use super::{ConfigOverrides, DesiredState, artifacts_of};
@@ -52,11 +52,12 @@ impl AppUpdate {
         (Self { declared, outcome, former, on_trial, pending, fallbacks, pinned, checks }, app)
     }
 
-    /// Applies the configuration overrides to the fallbacks.
-    pub(super) fn configure(&mut self, settings: &mut ConfigOverrides) {
+    /// Applies the configuration overrides to the fallbacks, and confines them to the site of `labels`.
+    pub(super) fn configure(&mut self, settings: &mut ConfigOverrides, labels: &Labels) {
         let components = std::mem::take(&mut self.fallbacks);
         let mut app = App { components, ..App::new(self.declared.name.clone()) };
         settings.lay_over(&mut app);
+        crate::sites::localize(&mut app, labels);
         self.fallbacks = app.components;
     }
 

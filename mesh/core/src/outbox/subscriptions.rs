@@ -195,7 +195,7 @@ impl Subscriptions {
 
 #[cfg(test)]
 mod tests {
-    use wattle_contracts::id::{Labels, NodeId};
+    use wattle_contracts::id::NodeId;
     use wattle_contracts::key::SigningKey;
     use wattle_contracts::record::{
         Backend, Hlc, ProviderKind, ProviderSpec, RecordBody, RecordKey, SubscriptionSpec, Update,
@@ -278,7 +278,7 @@ mod tests {
         let backend =
             Backend { contract, name, settings: BTreeMap::new(), secrets: BTreeMap::new() };
         let kind = ProviderKind::Backend(Box::new(backend));
-        let spec = ProviderSpec { kind, node: None, on: Labels::new() };
+        let spec = ProviderSpec::new(kind);
         app.providers.insert("news".parse().unwrap(), spec);
         for (component, provider) in [("ledger", Some("news")), ("web", None)] {
             app.subscriptions.push(SubscriptionSpec {

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::id::{Digest, Labels, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{App, Hlc, Record, RecordBody, RecordKey, UpdatePolicy};
 use wattle_contracts::trust::UnixMillis;
@@ -43,7 +43,7 @@ fn updating() -> DesiredState {
     let second = record(App { update: Some(Box::new(update.unwrap())), ..next }, 2);
     let probe = crate::rollout::StartupProbe::Instantiate;
     let check = StartupCheck { probe, update: Some("update".into()) };
-    DesiredState::with_updates([&second], |app| {
+    DesiredState::with_updates([&second], &Default::default(), |app| {
         Some(InForce {
             pending: [web().name].into(),
             fallbacks: [web().name].into(),

@@ -13,7 +13,7 @@
 //! So a link may send a call away from a node that could have served it locally.
 
 use rand::Rng;
-use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::id::{LabelCondition, Labels, NodeId};
 use wattle_contracts::record::{LinkOptions, ProviderSpec};
 
 /// One of the links of an import.
@@ -79,8 +79,8 @@ pub fn provides(spec: &ProviderSpec, node: NodeId, labels: &Labels) -> bool {
 }
 
 /// Whether a node with `labels` carries all of `wanted`.
-pub fn carries(labels: &Labels, wanted: &Labels) -> bool {
-    wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
+pub fn carries(labels: &Labels, wanted: &impl LabelCondition) -> bool {
+    wanted.matches(labels)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! 3. Any other is served by the local node if that has the provider's labels and may answer;
 //!    otherwise by any node that reaches it, which the [`Router`](super::Router) picks.
 
-use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::id::{LabelSelector, NodeId};
 use wattle_contracts::record::ProviderSpec;
 
 /// The facts about the deciding node. Each is queried only if the decision needs it, since some take a lock.
@@ -17,7 +17,7 @@ pub trait LocalNode {
     fn current_id(&self, node: NodeId) -> NodeId;
 
     /// Whether this node has all of `labels`.
-    fn carries(&self, labels: &Labels) -> bool;
+    fn carries(&self, labels: &LabelSelector) -> bool;
 
     /// Whether the call's link allows this node to answer, and the target is available on it.
     fn may_answer(&self) -> bool;
@@ -32,7 +32,7 @@ pub struct ProviderCall<'a> {
     /// The node that holds the provider's data.
     pub home: Option<NodeId>,
     /// The labels of the nodes that reach the provider.
-    pub on: Option<&'a Labels>,
+    pub on: Option<&'a LabelSelector>,
 }
 
 /// The node that serves a call.
@@ -103,7 +103,7 @@ mod tests {
             (1..=2).find(|number| node(number + 10) == id).map_or(id, node)
         }
 
-        fn carries(&self, labels: &Labels) -> bool {
+        fn carries(&self, labels: &LabelSelector) -> bool {
             labels.is_empty()
         }
 
@@ -132,7 +132,8 @@ mod tests {
 
     #[test]
     fn a_provider_without_a_home_is_served_locally_if_labels_and_link_allow_it() {
-        let (none, zone) = (Labels::new(), Labels::from([("zone".into(), "a".into())]));
+        let (none, zone) =
+            (LabelSelector::new(), LabelSelector::from([("zone".into(), "a".into())]));
         for (on, may_answer, expected) in [
             (None, true, Local),
             (None, false, Remote(Any)),

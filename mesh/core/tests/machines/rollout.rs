@@ -10,7 +10,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use wattle_contracts::id::{ComponentId, Digest, Labels, LocalName, NodeId, PublisherKey};
+use wattle_contracts::id::{ComponentId, Digest, LocalName, NodeId, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
     App, ComponentSpec, Hlc, LimitSpec, Record, RecordBody, RecordKey, UpdateFailure, UpdatePolicy,
@@ -37,13 +37,14 @@ fn spec(version: u64, replicas: usize) -> ComponentSpec {
         exports: Vec::new(),
         imports: Vec::new(),
         replicas: u32::try_from(replicas).unwrap(),
-        on: Labels::new(),
+        on: Default::default(),
         config: BTreeMap::new(),
         limits: LimitSpec::default(),
         adapters: Vec::new(),
         from_node: Default::default(),
         range: None,
         spread: None,
+        per: None,
     }
 }
 

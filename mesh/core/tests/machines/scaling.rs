@@ -37,13 +37,14 @@ fn app(min: u32, max: u32) -> App {
         exports: Vec::new(),
         imports: Vec::new(),
         replicas: range.fixed(),
-        on: Labels::new(),
+        on: Default::default(),
         config: BTreeMap::new(),
         limits: LimitSpec::default(),
         adapters: Vec::new(),
         from_node: FromNode::default(),
         range: Some(range),
         spread: None,
+        per: None,
     };
     let mut app = App::new("shop".parse().unwrap());
     app.components.insert("web".parse().unwrap(), spec);

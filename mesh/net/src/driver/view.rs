@@ -92,6 +92,8 @@ impl Driver {
             addresses = parse(remote.addresses());
         }
         NodeView {
+            backlog: Default::default(),
+            last_contact: None,
             id,
             name: None,
             is_self,

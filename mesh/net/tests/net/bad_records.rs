@@ -31,7 +31,12 @@ fn key(name: &str) -> RecordKey {
 fn app(name: &str, bytes: usize) -> RecordBody {
     let mut app = App::new(name.parse().unwrap());
     let path = format!("/{}", "x".repeat(bytes));
-    app.http.push(HttpRoute { component: "a".parse().unwrap(), host: None, path });
+    app.http.push(HttpRoute {
+        component: "a".parse().unwrap(),
+        host: None,
+        path,
+        on: Default::default(),
+    });
     RecordBody::App(Box::new(app))
 }
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName, NodeId, PublisherKey};
+use wattle_contracts::id::{
+    AppName, ComponentId, Digest, LabelSelector, LocalName, NodeId, PublisherKey, split_selector,
+};
 use wattle_contracts::record::HttpRoute;
 
 use crate::{CallStatsView, Names, TimerOutcome, UpdateState};
@@ -122,7 +124,8 @@ pub struct ComponentInfo {
     /// The desired number of replicas.
     pub replicas: u32,
     /// The labels that a node needs to run it.
-    pub on: Labels,
+    #[serde(flatten, with = "split_selector")]
+    pub on: LabelSelector,
     /// The nodes on which the responding node places it.
     pub placed: Vec<NodeId>,
     /// The nodes that report it as running.
@@ -186,7 +189,8 @@ pub struct ProviderInfo {
     /// The node that holds its state.
     pub home: Option<NodeId>,
     /// The labels that a node needs to serve it.
-    pub on: Labels,
+    #[serde(flatten, with = "split_selector")]
+    pub on: LabelSelector,
     /// The nodes that are connected to its message broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub connected: Vec<NodeId>,

@@ -11,7 +11,7 @@ use wattle_node_api::{
 };
 
 use super::{SignedApp, State};
-use crate::output::{labels, shown};
+use crate::output::{selector, shown};
 use crate::versions;
 
 /// Interval between two queries of the app's status.
@@ -112,7 +112,7 @@ async fn check_not_replaced(client: &Client, app: &SignedApp) -> Result<()> {
 fn check_sleepers(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
     for component in app.components.iter().filter(|component| is_asleep(component)) {
         if !nodes.iter().any(|node| is_alive(node) && carries(&node.labels, &component.on)) {
-            let why = format!("no live node has the labels {}", labels(&component.on));
+            let why = format!("no live node has the labels {}", selector(&component.on));
             return Err(NotRunning::Unplaced { id: component.id.clone(), why });
         }
     }

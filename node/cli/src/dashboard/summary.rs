@@ -280,7 +280,7 @@ impl<'a> ComponentSummary<'a> {
             running: &component.running,
             why: component.shortfall.as_deref(),
             failing: &component.failing,
-            on: text(&component.on),
+            on: component.on.to_string(),
             digest: component.digest.to_string(),
             publisher: component.publisher.to_string(),
             calls: sum(|stats| stats.calls),
@@ -295,7 +295,7 @@ impl<'a> ProviderSummary<'a> {
         Self {
             contract: &provider.contract,
             home: provider.home,
-            on: text(&provider.on),
+            on: provider.on.to_string(),
             failing: &provider.failing,
         }
     }

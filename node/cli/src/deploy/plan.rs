@@ -125,12 +125,13 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
             config: spec.config.clone(),
             from_node: spec.from_node.clone(),
             limits: spec.limits.clone(),
+            per: spec.per.clone(),
         };
         (name.clone(), component)
     });
     let providers = app.providers.iter().map(|(name, spec)| {
         let (kind, on) = (spec.kind.clone(), spec.on.clone());
-        (name.clone(), ManifestProvider { kind, position: (0, 0), on })
+        (name.clone(), ManifestProvider { kind, position: (0, 0), on, per: spec.per.clone() })
     });
     Manifest {
         app: app.name.clone(),
@@ -218,6 +219,7 @@ mod tests {
                     from_node: component.from_node,
                     range: component.range,
                     spread: component.spread,
+                    per: component.per,
                 };
                 (name, spec)
             })
@@ -227,7 +229,10 @@ mod tests {
             .into_iter()
             .map(|(name, provider)| {
                 let node = Some(NodeId::from_bytes([2; 32]));
-                (name, ProviderSpec { kind: provider.kind, node, on: provider.on })
+                (
+                    name,
+                    ProviderSpec { kind: provider.kind, node, on: provider.on, per: provider.per },
+                )
             })
             .collect();
         (app.links, app.http) = (manifest.links, manifest.http);

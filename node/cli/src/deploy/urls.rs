@@ -79,7 +79,12 @@ mod tests {
 
     fn route(host: Option<&str>, path: &str) -> HttpRoute {
         let component = "web".parse().unwrap();
-        HttpRoute { host: host.map(Into::into), path: path.into(), component }
+        HttpRoute {
+            host: host.map(Into::into),
+            path: path.into(),
+            component,
+            on: Default::default(),
+        }
     }
 
     #[test]

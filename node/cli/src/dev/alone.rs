@@ -1,5 +1,6 @@
 //! A manifest for a mesh of one node.
 
+use wattle_contracts::id::LabelSelector;
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{HttpRoute, ProviderKind};
 
@@ -8,12 +9,12 @@ use wattle_contracts::record::{HttpRoute, ProviderKind};
 pub(super) fn alone(written: &Manifest) -> Manifest {
     let mut manifest = written.clone().without_brokers();
     for component in manifest.components.values_mut() {
-        component.on.clear();
+        (component.on, component.per) = (LabelSelector::new(), None);
         component.replicas = component.replicas.min(1);
         (component.range, component.spread) = (None, None);
     }
     for provider in manifest.providers.values_mut() {
-        provider.on.clear();
+        (provider.on, provider.per) = (LabelSelector::new(), None);
         if let ProviderKind::Backend(backend) = &provider.kind
             && let Some(embedded) = ProviderKind::embedded(&backend.contract)
         {

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use wattle_contracts::id::{ComponentId, Labels, LocalName, NodeId};
+use wattle_contracts::id::{ComponentId, LabelSelector, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::App;
 use wattle_mesh_core::placement::{Candidate, Placement, choose_home, place_replicas};
 use wattle_mesh_core::routing::carries;
 
 use crate::deploy::{ChangeKind, Plan};
-use crate::output::labels;
+use crate::output::selector;
 
 /// One node's action on a component or a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -49,7 +49,7 @@ pub(super) struct Unplaced {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Wanted {
     replicas: u32,
-    on: Labels,
+    on: LabelSelector,
     spread: Option<String>,
 }
 
@@ -104,7 +104,7 @@ fn staying(declared: &App, manifest: &Manifest, nodes: &[Candidate<'_>]) -> Vec<
         let why = match manifest.providers.get(name).filter(|next| next.kind == spec.kind) {
             None => "its data is no longer used, and is not deleted".into(),
             Some(next) if next.on != spec.on && !carries(home?.labels, &next.on) => {
-                format!("a store does not follow `on` to {}", labels(&next.on))
+                format!("a store does not follow `on` to {}", selector(&next.on))
             }
             Some(_) => return None,
         };
@@ -135,7 +135,7 @@ fn homes(
                 steps.push(Step { of, action: Action::Hold, node, from: None, why });
             }
             None => {
-                let why = format!("no live node has the labels {}", labels(&store.on));
+                let why = format!("no live node has the labels {}", selector(&store.on));
                 unplaced.push(Unplaced { of, why });
             }
         }
@@ -211,16 +211,18 @@ impl Component<'_> {
     }
 }
 
-fn where_to(on: &Labels) -> String {
+fn where_to(on: &LabelSelector) -> String {
     if on.is_empty() {
         "it may run on any node".into()
     } else {
-        format!("it must run on nodes with {}", labels(on))
+        format!("it must run on nodes with {}", selector(on))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use wattle_contracts::id::Labels;
+
     use super::*;
 
     fn node(byte: u8) -> NodeId {
@@ -236,7 +238,8 @@ mod tests {
         let (office, store) = (role("office"), role("store"));
         let nodes = [(1, &office), (2, &store), (3, &store)];
         let nodes = nodes.map(|(byte, labels)| Candidate { node: node(byte), labels });
-        let wanted = |replicas, on: &Labels| Wanted { replicas, on: on.clone(), spread: None };
+        let wanted =
+            |replicas, on: &Labels| Wanted { replicas, on: on.clone().into(), spread: None };
         let steps = |before: Option<&Wanted>, after: Option<&Wanted>, changed: &[&str]| {
             let id = "shop/till".parse().unwrap();
             let component = Component { id, before, after, nodes: &nodes };

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use wattle_contracts::id::{ComponentId, Digest, Labels, LocalName, NodeId};
+use wattle_contracts::id::{
+    ComponentId, Digest, LabelCondition as _, LabelSelector, Labels, LocalName, NodeId,
+};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{App, LinkOptions, LinkSpec, ProviderSpec};
 use wattle_node_api::{ConfigInfo, LinkInfo};
@@ -70,7 +72,7 @@ fn provider_on(
     spec: &ProviderSpec,
     around: &Around<'_>,
     notes: &mut Vec<String>,
-) -> Labels {
+) -> LabelSelector {
     let Some(home) = spec.node else { return spec.on.clone() };
     let Some(labels) = around.nodes.get(&home) else {
         notes.push(format!(
@@ -81,19 +83,19 @@ fn provider_on(
     };
     let carries = |other: &Labels| labels.iter().all(|(key, value)| other.get(key) == Some(value));
     if around.nodes.values().filter(|other| carries(other)).count() == 1 {
-        return labels.clone();
+        return labels.clone().into();
     }
     notes.push(format!(
         "`{id}` is kept on {}, whose labels other nodes have too; here it may be any of them",
         home.short()
     ));
-    labels.clone()
+    labels.clone().into()
 }
 
 /// The labels that a provider requires, if any node has them.
-fn kept_if_carried(spec: &ProviderSpec, around: &Around<'_>) -> Labels {
-    let carries = |of: &Labels| spec.on.iter().all(|(key, value)| of.get(key) == Some(value));
-    if around.nodes.values().any(carries) { spec.on.clone() } else { Labels::new() }
+fn kept_if_carried(spec: &ProviderSpec, around: &Around<'_>) -> LabelSelector {
+    let carries = |of: &Labels| spec.on.matches(of);
+    if around.nodes.values().any(carries) { spec.on.clone() } else { LabelSelector::new() }
 }
 
 /// The app's links in effect: overrides take precedence over its own links.
@@ -150,19 +152,21 @@ mod tests {
             exports: Vec::new(),
             imports: Vec::new(),
             replicas: 2,
-            on: Labels::new(),
+            on: Default::default(),
             config: BTreeMap::new(),
             limits: LimitSpec::default(),
             adapters: Vec::new(),
             from_node: Default::default(),
             range: None,
             spread: None,
+            per: None,
         };
         app.components.insert("web".parse().unwrap(), spec);
         let db = ProviderSpec {
             kind: ProviderKind::KeyValue,
             node: Some(NodeId::from_bytes([1; 32])),
-            on: Labels::new(),
+            on: Default::default(),
+            per: None,
         };
         app.providers.insert("db".parse().unwrap(), db);
         app
@@ -207,7 +211,7 @@ mod tests {
         let (manifest, notes) = undeclare(&app(), &around);
         let web = &manifest.components[&"web".parse::<LocalName>().unwrap()];
         assert_eq!((web.replicas, web.config["colour"].as_str()), (2, "red"));
-        assert_eq!(manifest.providers.values().next().unwrap().on, of("s1"));
+        assert_eq!(manifest.providers.values().next().unwrap().on, of("s1").into());
         assert_eq!(manifest.links.len(), 1);
         assert!(manifest.links[0].options.idempotent.is_empty());
         assert_eq!(notes.len(), 2, "{notes:?}");

@@ -1,6 +1,6 @@
 //! Test fixtures.
 
-use wattle_contracts::id::{Digest, Labels, PublisherKey};
+use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_contracts::record::{ComponentSpec, LimitSpec};
 
 /// A component with a minimal declaration.
@@ -12,12 +12,13 @@ pub(crate) fn component() -> ComponentSpec {
         exports: Vec::new(),
         imports: Vec::new(),
         replicas: 1,
-        on: Labels::new(),
+        on: Default::default(),
         config: Default::default(),
         limits: LimitSpec::default(),
         adapters: Vec::new(),
         from_node: Default::default(),
         range: None,
         spread: None,
+        per: None,
     }
 }

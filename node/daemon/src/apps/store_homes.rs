@@ -77,7 +77,7 @@ pub(crate) fn home_in(desired: &DesiredState, store: &ComponentId) -> Option<Nod
 
 #[cfg(test)]
 mod tests {
-    use wattle_contracts::id::Labels;
+
     use wattle_contracts::key::SigningKey;
     use wattle_contracts::record::{
         App, Hlc, ProviderKind, ProviderSpec, Record, RecordBody, RecordKey,
@@ -92,8 +92,12 @@ mod tests {
         let (store, node): (ComponentId, _) =
             ("shop/data".parse().unwrap(), NodeId::from_bytes([4; 32]));
         let mut app = App::new("shop".parse().unwrap());
-        let spec =
-            ProviderSpec { kind: ProviderKind::KeyValue, node: Some(node), on: Labels::new() };
+        let spec = ProviderSpec {
+            kind: ProviderKind::KeyValue,
+            node: Some(node),
+            on: Default::default(),
+            per: None,
+        };
         app.providers.insert(store.name.clone(), spec);
         let key = RecordKey::App(app.name.clone());
         let record = |body| -> Record {

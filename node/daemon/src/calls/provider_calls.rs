@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, Encoding, ErrorKind};
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::record::{Denial, ProviderKind, ProviderSpec, Rule};
 use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
@@ -56,7 +56,7 @@ impl LocalNode for Caller<'_> {
         self.router.state.mesh().map_or(node, |mesh| mesh.present(node))
     }
 
-    fn carries(&self, labels: &Labels) -> bool {
+    fn carries(&self, labels: &LabelSelector) -> bool {
         self.router.state.carries(labels)
     }
 

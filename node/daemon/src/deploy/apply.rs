@@ -342,7 +342,7 @@ impl Deployer {
     pub(super) fn no_home(
         &self,
         provider: LocalName,
-        on: &wattle_contracts::id::Labels,
+        on: &wattle_contracts::id::LabelSelector,
     ) -> ApplyError {
         let written = |labels: &wattle_contracts::id::Labels| {
             if labels.is_empty() {
@@ -356,7 +356,8 @@ impl Deployer {
             let one = |id: NodeId, labels| format!("{} ({})", id.short(), written(labels));
             view.alive().map(|node| one(node.id, &node.about.labels)).collect::<Vec<_>>().join(", ")
         });
-        ApplyError::NoHome { provider, labels: written(on), nodes: nodes.unwrap_or_default() }
+        let labels = if on.is_empty() { "no labels".into() } else { format!("{on:#}") };
+        ApplyError::NoHome { provider, labels, nodes: nodes.unwrap_or_default() }
     }
 }
 

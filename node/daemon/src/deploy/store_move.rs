@@ -1,6 +1,6 @@
 //! The record that gives a store a new home.
 
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, LabelCondition as _, Labels, NodeId};
 use wattle_contracts::record::RecordKey;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
@@ -44,11 +44,11 @@ impl Deployer {
         }
         let labels = view.node(to).map(|node| &node.about.labels);
         let carries = |wanted: &Labels| labels.is_some_and(|labels| carries(labels, wanted));
-        if !carries(&spec.on) {
+        if !labels.is_some_and(|labels| spec.on.matches(labels)) {
             let why = format!(
-                "node {} does not carry the labels that `{store}` asks for, {}; change them in the app first",
+                "node {} does not carry the labels that `{store}` asks for, {:#}; change them in the app first",
                 to.short(),
-                written(&spec.on)
+                spec.on
             );
             return Err(unknown(why));
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use tokio::time::timeout;
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::wire;
 use wattle_mesh_core::placement;
 use wattle_node_storage::state::Handoff;
@@ -48,7 +48,7 @@ impl StoreAdmin {
     }
 
     /// Chooses the home of an empty store, avoiding nodes that hold old data of it.
-    pub(crate) async fn new_home(&self, store: &ComponentId, on: &Labels) -> Option<NodeId> {
+    pub(crate) async fn new_home(&self, store: &ComponentId, on: &LabelSelector) -> Option<NodeId> {
         let first = self.choose_home(store, on, &[])?;
         let (mut home, mut tried) = (first, Vec::new());
         while tried.len() < MAX_TRIED {
@@ -115,7 +115,12 @@ impl StoreAdmin {
     }
 
     /// Chooses the home of a provider when its app is declared, excluding the nodes in `but`.
-    fn choose_home(&self, provider: &ComponentId, on: &Labels, but: &[NodeId]) -> Option<NodeId> {
+    fn choose_home(
+        &self,
+        provider: &ComponentId,
+        on: &LabelSelector,
+        but: &[NodeId],
+    ) -> Option<NodeId> {
         let view = self.state.mesh()?.view();
         let mut homes = homes(&view);
         homes.retain(|home| !but.contains(&home.node));

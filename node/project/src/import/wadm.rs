@@ -186,7 +186,7 @@ fn component(draft: &mut Draft, part: &Part) -> Result<LocalName, ImportError> {
     if let Some(component) = draft.manifest.components.get_mut(&name) {
         component.config = config;
         if labels.len() == 1 {
-            component.on = labels.pop_first().unwrap_or_default();
+            component.on = labels.pop_first().unwrap_or_default().into();
         }
     }
     if labels.len() > 1 {
@@ -259,6 +259,7 @@ fn link_in(
         host,
         path: path.unwrap_or_else(|| "/".into()),
         component,
+        on: Default::default(),
     });
 }
 

@@ -1,7 +1,7 @@
 //! The link of a call, and whether the local node serves it.
 
 use wattle_contracts::call::{CallRoute, Encoding, ErrorKind, Source};
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::record::LinkOptions;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::node::MeshNode;
@@ -24,7 +24,7 @@ impl LocalNode for LinkedCaller<'_> {
         node
     }
 
-    fn carries(&self, labels: &Labels) -> bool {
+    fn carries(&self, labels: &LabelSelector) -> bool {
         routing::carries(&self.0.labels, labels)
     }
 

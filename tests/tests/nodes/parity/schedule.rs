@@ -276,7 +276,8 @@ fn first_choice(seed: u64, name: &str, key: &str, labels: &[Labels]) -> usize {
     let candidates = ids.iter().zip(labels).map(|(id, labels)| Candidate { node: *id, labels });
     let component = format!("{}/{name}", app_name(seed)).parse().unwrap();
     let on = Labels::from([(key.into(), "yes".into())]);
-    let placed = place_replicas(&component, 1, &on, None, &candidates.collect::<Vec<_>>());
+    let placed =
+        place_replicas(&component, 1, &on.clone().into(), None, &candidates.collect::<Vec<_>>());
     ids.iter().position(|id| *id == placed.nodes[0]).unwrap()
 }
 

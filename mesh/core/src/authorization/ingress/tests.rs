@@ -19,7 +19,7 @@ fn app(functions: &[&str]) -> Record {
     for name in ["basket", "pricing", "web"] {
         app.components.insert(name.parse().unwrap(), component());
     }
-    let store = ProviderSpec { kind: ProviderKind::KeyValue, node: None, on: Labels::new() };
+    let store = ProviderSpec::new(ProviderKind::KeyValue);
     app.providers.insert("store".parse().unwrap(), store);
     let functions = functions.iter().map(ToString::to_string).collect();
     for (contract, to, grant) in [
@@ -35,7 +35,7 @@ fn app(functions: &[&str]) -> Record {
         });
     }
     let component = "web".parse().unwrap();
-    app.http.push(HttpRoute { host: None, path: "/".into(), component });
+    app.http.push(HttpRoute { host: None, path: "/".into(), component, on: Default::default() });
     record(RecordKey::App("shop".parse().unwrap()), 1, RecordBody::App(Box::new(app)))
 }
 

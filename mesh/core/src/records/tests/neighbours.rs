@@ -56,6 +56,7 @@ fn a_record_that_is_too_large_is_refused() {
         component: "a".parse().unwrap(),
         host: None,
         path: format!("/{}", "x".repeat(Record::MAX_SIZE)),
+        on: Default::default(),
     };
     let mut app = App::new("app-1".parse().unwrap());
     app.http.push(route);

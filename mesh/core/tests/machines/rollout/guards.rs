@@ -26,7 +26,12 @@ fn probing() -> UpdatePolicy {
 /// The shop, with a route to `web` and a link from it to `to`.
 fn shop(version: u64, to: &str) -> App {
     let mut shop = app(version, 2);
-    shop.http.push(HttpRoute { host: None, path: "/".into(), component: name("web") });
+    shop.http.push(HttpRoute {
+        host: None,
+        path: "/".into(),
+        component: name("web"),
+        on: Default::default(),
+    });
     shop.links.push(LinkSpec {
         from: name("web"),
         contract: "wasi:keyvalue".parse().unwrap(),
@@ -171,7 +176,12 @@ fn new_links_count_only_for_the_probe_until_it_has_passed() {
 fn a_renamed_component_gets_its_route_in_waves_after_its_probe() {
     let mut renamed = App::new(shop(1, "a").name);
     renamed.components.insert(name("site"), spec(2, 2));
-    renamed.http.push(HttpRoute { host: None, path: "/".into(), component: name("site") });
+    renamed.http.push(HttpRoute {
+        host: None,
+        path: "/".into(),
+        component: name("site"),
+        on: Default::default(),
+    });
     let (mut first, mut second) = (Node::new(0), Node::new(1));
     let app = first.update(shop(1, "a"), renamed);
     let routed = |in_force: InForce| in_force.app.http[0].component.to_string();

@@ -399,6 +399,8 @@ mod tests {
         let declaration = before.declaration(&id).unwrap();
         let failure = StartFailure { declaration, why: "out of memory".into() };
         let node = NodeView {
+            backlog: Default::default(),
+            last_contact: None,
             id: NodeId::from_bytes([1; 32]),
             name: None,
             is_self: false,

@@ -1,4 +1,4 @@
-use wattle_contracts::id::{Labels, LinkName};
+use wattle_contracts::id::LinkName;
 use wattle_contracts::record::{Hlc, Link, LinkKey, LinkOptions, LinkSpec, Version};
 
 use super::*;
@@ -10,7 +10,7 @@ const CONTRACT: &str = "wasi:keyvalue";
 fn shop(stores: &[&str], links: &[(&str, &str)]) -> App {
     let mut app = App::new("shop".parse().unwrap());
     for store in stores {
-        let spec = ProviderSpec { kind: ProviderKind::KeyValue, node: None, on: Labels::new() };
+        let spec = ProviderSpec::new(ProviderKind::KeyValue);
         app.providers.insert(store.parse().unwrap(), spec);
     }
     for (from, to) in links {

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use wattle_contracts::id::{ComponentId, Digest, Labels, SubjectPattern};
+use wattle_contracts::id::{ComponentId, Digest, LabelSelector, SubjectPattern};
 use wattle_contracts::record::Backend;
 use wattle_mesh_net::{Mesh, Messenger, WallClock};
 use wattle_node_providers::backends::{BackendSource as _, Service};
@@ -43,7 +43,7 @@ const DIGEST_LENGTH: usize = 12;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Purpose {
     pub(super) backend: Backend,
-    pub(super) on: Labels,
+    pub(super) on: LabelSelector,
     pub(super) patterns: BTreeSet<SubjectPattern>,
 }
 

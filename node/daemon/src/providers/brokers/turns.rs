@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, View};
 
@@ -18,7 +18,7 @@ const MAX_TURNS: usize = 10;
 pub(super) async fn wait(
     mesh: &Mesh,
     provider: &ComponentId,
-    on: &Labels,
+    on: &LabelSelector,
     stand_by: impl Fn() + Send,
 ) {
     let mut view = mesh.watch_view();
@@ -46,7 +46,12 @@ pub(super) async fn wait(
 }
 
 /// The number of nodes that try before `me`; `None` while another node is connected.
-fn turns_before(view: &View, me: NodeId, provider: &ComponentId, on: &Labels) -> Option<usize> {
+fn turns_before(
+    view: &View,
+    me: NodeId,
+    provider: &ComponentId,
+    on: &LabelSelector,
+) -> Option<usize> {
     let others = || view.alive().filter(|node| node.id != me);
     if others().any(|node| node.runs.components.contains_key(provider)) {
         return None;
