@@ -17,6 +17,7 @@ mod replicas;
 mod route;
 mod timer;
 mod update;
+mod uses;
 mod values;
 mod write;
 mod written;
@@ -27,6 +28,7 @@ use std::path::PathBuf;
 pub use model::ModelFolder;
 pub use position::{ManifestError, Text};
 pub use process::{Process, ProcessContract, ProcessError};
+pub use uses::{ComponentInterfaces, UsesError};
 pub use write::{quoted, quoted_pairs};
 pub use written::{MAX_TEXT_FILE, as_toml, decode, read_limited, too_large, with_hint};
 
@@ -64,7 +66,7 @@ pub struct Manifest {
 pub struct ManifestComponent {
     /// The signed component, relative to the manifest's folder.
     pub wasm: PathBuf,
-    /// The 1-based line and column of `wasm`, for errors from reading the file.
+    /// The 1-based line and column of `wasm`, or else of `source`, for errors from reading the file.
     pub position: (usize, usize),
     /// The folder of its source, relative to the manifest's folder. Only the command line reads it.
     pub source: Option<PathBuf>,
@@ -76,7 +78,9 @@ pub struct ManifestComponent {
     /// The folder whose files it may read, relative to the manifest's folder. The files are shipped
     /// as its last adapter.
     pub files: Option<PathBuf>,
-    /// The number of replicas. With autoscaling, the number used by versions that don't support ranges.
+    /// The components in its `uses` that [`Manifest::link_used`] has yet to turn into links.
+    pub uses: Vec<LocalName>,
+    /// The number of replicas, or `ComponentSpec::ALL_REPLICAS`. With autoscaling, the number used by versions that don't support ranges.
     pub replicas: u32,
     /// The autoscaling range.
     pub range: Option<ReplicaRange>,

@@ -23,6 +23,7 @@ mod open_app;
 mod operator;
 mod publisher;
 mod replica_range;
+mod resealed_keys;
 mod revocation;
 mod secret;
 mod summary;
@@ -57,6 +58,7 @@ pub use open::{Kept, Open, OtherKey, Right};
 pub use operator::{Accepted, Admin, MembershipRecord, Operator, OperatorsOnlyPolicy};
 pub use publisher::{Publisher, PublisherRule, SignedComponent};
 pub use replica_range::ReplicaRange;
+pub use resealed_keys::{ResealedKey, ResealedKeys};
 pub use revocation::{Revocation, Revoked};
 pub use secret::{SealedKey, Secret};
 pub use summary::{CellMember, Declaration, Summary};
@@ -371,6 +373,9 @@ impl Record {
     /// The version of the wire that a node must speak to read it.
     pub fn needs(&self) -> u16 {
         match (&self.key, &self.body) {
+            (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_3) => {
+                wire::RELEASE_0_3
+            }
             (RecordKey::Other(_), _) | (_, RecordBody::Open(_)) => wire::OPEN_RECORDS,
             _ => wire::VERSION,
         }

@@ -27,6 +27,7 @@ pub use self::apart::{CompilerProcess, OUT_OF_MEMORY, serve as serve_compiler};
 use self::beside::Beside;
 use self::cache::Cache;
 use self::compiler::Compiler;
+pub use self::compose::interfaces_of;
 pub use self::free_memory::free_memory;
 use self::parts::Parts;
 pub(crate) use self::settings::{

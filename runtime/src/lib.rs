@@ -34,7 +34,7 @@ pub use component::{Component, Function, Interface, LoadError};
 pub use deadline::MovingDeadline;
 pub use engine::{
     Allocator, CacheConfig, CompilerProcess, Engine, EngineConfig, EngineError, OUT_OF_MEMORY,
-    free_memory, serve_compiler,
+    free_memory, interfaces_of, serve_compiler,
 };
 pub use files::{FilesError, pack_folder};
 pub use host::{CommandEvents, is_host_contract};

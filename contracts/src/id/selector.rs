@@ -65,6 +65,16 @@ impl LabelSelector {
         self.set(key.into(), value);
     }
 
+    /// The allowed values of the label `key`; `None` if the selector does not name it.
+    pub fn values(&self, key: &str) -> Option<&BTreeSet<String>> {
+        self.0.get(key)
+    }
+
+    /// Whether a node could meet both selectors.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.0.iter().all(|(key, own)| other.0.get(key).is_none_or(|all| !all.is_disjoint(own)))
+    }
+
     /// Labels that a selected node may have: the first value of each.
     pub fn example(&self) -> Labels {
         let first = |(key, values): (&String, &BTreeSet<String>)| {

@@ -13,7 +13,8 @@ use super::raw::{
 };
 use super::{Manifest, ManifestComponent, ManifestProvider};
 use super::{
-    as_toml, backend, bridge, grant, messaging, replicas, route, timer, update, values, with_hint,
+    as_toml, backend, bridge, grant, messaging, replicas, route, timer, update, uses, values,
+    with_hint,
 };
 use crate::id::{ContractId, LabelSelector, Labels, LinkName, LocalName};
 use crate::record::{HttpRoute, LimitSpec, LinkOptions, LinkSpec, ProviderKind};
@@ -30,7 +31,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
 
     let mut components = BTreeMap::new();
     for (name, raw) in &raw.component {
-        components.insert(parsed::<LocalName>(at, name)?, component(at, raw)?);
+        components.insert(parsed::<LocalName>(at, name)?, component(at, name, raw)?);
     }
     let mut providers = BTreeMap::new();
     for (name, raw) in &raw.provider {
@@ -46,7 +47,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
         components: components.keys().collect(),
         providers: providers.iter().map(|(name, provider)| (name, &provider.kind)).collect(),
     };
-    let links = raw.link.iter().map(|link| names.link(link)).collect::<Result<Vec<_>, _>>()?;
+    let mut links = raw.link.iter().map(|link| names.link(link)).collect::<Result<Vec<_>, _>>()?;
     for (at_index, link) in links.iter().enumerate() {
         let twice = links.iter().take(at_index).any(|other| {
             (&other.from, &other.contract, &other.name) == (&link.from, &link.contract, &link.name)
@@ -60,6 +61,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
             return Err(at.error(raw.contract.span(), message));
         }
     }
+    let used = uses::link_providers(&names, &raw, &mut links)?;
     let http: Vec<HttpRoute> =
         raw.http.iter().map(|route| names.route(route)).collect::<Result<_, _>>()?;
     route::check_reachable(at, &raw.http, &http)?;
@@ -68,6 +70,9 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
     let timers = timer::timers(&names, &raw)?;
     let update = update::policy(at, &raw.update, &http)?;
     replicas::check_callers(at, &raw, &components)?;
+    for (from, to) in used {
+        components.entry(from).and_modify(|component| component.uses.push(to));
+    }
     if components.is_empty() && providers.is_empty() {
         return Err(at.error(raw.app.span(), "the app has neither a [component] nor a [provider]"));
     }
@@ -81,9 +86,24 @@ where
     text.get_ref().parse().map_err(|error: T::Err| at.error(text.span(), error.to_string()))
 }
 
-fn component(at: Text<'_>, raw: &RawComponent) -> Result<ManifestComponent, ManifestError> {
-    if raw.wasm.get_ref().is_empty() {
-        return Err(at.error(raw.wasm.span(), "expected the path of a signed component"));
+fn component(
+    at: Text<'_>,
+    name: &Spanned<String>,
+    raw: &RawComponent,
+) -> Result<ManifestComponent, ManifestError> {
+    let wasm = match (&raw.wasm, &raw.source) {
+        (Some(wasm), _) => wasm.clone(),
+        (None, Some(source)) => {
+            Spanned::new(source.span(), format!("build/{}.wasm", name.get_ref()))
+        }
+        (None, None) => {
+            let message = "expected `wasm`, the path of a signed component, or `source`, the \
+                           folder to build it from";
+            return Err(at.error(name.span(), message));
+        }
+    };
+    if wasm.get_ref().is_empty() {
+        return Err(at.error(wasm.span(), "expected the path of a signed component"));
     }
     if let Some(command) = raw.build.as_ref().filter(|command| command.get_ref().trim().is_empty())
     {
@@ -98,8 +118,9 @@ fn component(at: Text<'_>, raw: &RawComponent) -> Result<ManifestComponent, Mani
     let (replicas, range) = replicas::replicas(at, raw)?;
     let (config, from_node) = values::values(at, raw)?;
     Ok(ManifestComponent {
-        wasm: raw.wasm.get_ref().into(),
-        position: at.place(raw.wasm.span().start),
+        wasm: wasm.get_ref().into(),
+        position: at.place(wasm.span().start),
+        uses: Vec::new(),
         source: raw.source.as_ref().map(|source| source.get_ref().into()),
         build: raw.build.as_ref().map(|command| command.get_ref().clone()),
         adapters: raw.adapters.iter().map(|adapter| adapter.get_ref().into()).collect(),
@@ -147,7 +168,7 @@ pub(super) fn selector(at: Text<'_>, raw: &RawSelector) -> Result<LabelSelector,
 }
 
 /// The name of a label, or its value.
-fn label(at: Text<'_>, text: &Spanned<String>) -> Result<String, ManifestError> {
+pub(super) fn label(at: Text<'_>, text: &Spanned<String>) -> Result<String, ManifestError> {
     if text.get_ref().is_empty() || text.get_ref().len() > MAX_LABEL {
         let message = format!("expected a label of 1 to {MAX_LABEL} characters");
         return Err(at.error(text.span(), message));

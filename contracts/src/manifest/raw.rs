@@ -35,12 +35,14 @@ pub(super) struct RawManifest {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawComponent {
-    pub(super) wasm: Text,
+    pub(super) wasm: Option<Text>,
     pub(super) source: Option<Text>,
     pub(super) build: Option<Text>,
     #[serde(default)]
     pub(super) adapters: Vec<Text>,
     pub(super) files: Option<Text>,
+    #[serde(default)]
+    pub(super) uses: Vec<Text>,
     pub(super) replicas: Option<Spanned<toml::Value>>,
     pub(super) scaling: Option<Spanned<RawScaling>>,
     pub(super) spread: Option<Text>,

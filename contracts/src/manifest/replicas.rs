@@ -1,4 +1,4 @@
-//! Parses a component's replicas: a fixed number, or an autoscaling range.
+//! Parses a component's replicas: a fixed number, all nodes, or an autoscaling range.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -11,7 +11,7 @@ use super::quantities::{millis, parse_percent};
 use super::raw::{RawComponent, RawManifest, RawScaling};
 use super::{ManifestComponent, quoted, with_hint};
 use crate::id::LocalName;
-use crate::record::ReplicaRange;
+use crate::record::{ComponentSpec, ReplicaRange};
 
 /// The maximum number of replicas of one component.
 const MAX_REPLICAS: u32 = 10_000;
@@ -47,6 +47,9 @@ fn bounds(at: Text<'_>, value: &Spanned<Value>) -> Result<(u32, u32), ManifestEr
             let count = count.ok_or_else(|| at.error(value.span(), message()))?;
             Ok((count, count))
         }
+        Value::String(text) if text == "all" => {
+            Ok((ComponentSpec::ALL_REPLICAS, ComponentSpec::ALL_REPLICAS))
+        }
         Value::String(text) if text.contains("..") => range(text).ok_or_else(|| {
             let message = format!(
                 "expected a range of replicas such as \"1..8\", where the maximum is from 1 to \
@@ -56,8 +59,9 @@ fn bounds(at: Text<'_>, value: &Spanned<Value>) -> Result<(u32, u32), ManifestEr
         }),
         other => {
             let found = other.type_str();
-            let message =
-                format!("invalid type: {found} {other}, expected u32, or a range such as \"1..8\"");
+            let message = format!(
+                "invalid type: {found} {other}, expected u32, \"all\", or a range such as \"1..8\""
+            );
             Err(at.error(value.span(), with_hint(&message)))
         }
     }
@@ -114,6 +118,9 @@ pub(super) fn check_callers(
 pub(super) fn write(out: &mut String, component: &ManifestComponent) -> fmt::Result {
     match &component.range {
         None if component.replicas == 1 => {}
+        None if component.replicas == ComponentSpec::ALL_REPLICAS => {
+            writeln!(out, "replicas = \"all\"")?;
+        }
         None => writeln!(out, "replicas = {}", component.replicas)?,
         Some(range) => {
             writeln!(out, "replicas = \"{range}\"")?;
@@ -159,6 +166,7 @@ mod tests {
         let range = till.range.unwrap();
         assert_eq!((till.replicas, range.min, range.max), (2, 2, 8));
         assert_eq!((range.target_percent, range.cooldown()), (50, Duration::from_secs(120)));
+        assert_eq!(parse("replicas = \"all\"").unwrap().replicas, ComponentSpec::ALL_REPLICAS);
         // Equal bounds are a fixed number.
         let till = parse("replicas = \"3..3\"").unwrap();
         assert_eq!((till.replicas, till.range), (3, None));
@@ -169,6 +177,8 @@ mod tests {
         for (says, part) in [
             ("replicas = \"2\"", "write 2 without quotes"),
             ("replicas = \"two\"", "a range such as \"1..8\""),
+            ("replicas = \"all\"\nscaling = { target = 50 }", "requires a range"),
+            ("replicas = 4294967295", "from 1 to"),
             ("replicas = true", "expected u32"),
             ("replicas = -1", "from 1 to"),
             ("replicas = \"8..1\"", "not below the minimum"),

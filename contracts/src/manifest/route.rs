@@ -58,7 +58,7 @@ pub(super) fn check_reachable(
         if let Some(first) = route.shadowed_by(routes) {
             let message = format!(
                 "the route `{}{}` already leads to `{}`, so `{}` would get no request: give it \
-                 another `path` or `host` (a path covers all paths below it)",
+                 another `path` or `host` (a path covers all paths below it), or an `on` that selects other gateways",
                 route.host.as_deref().unwrap_or_default(),
                 route.path,
                 first.component,
@@ -125,6 +125,22 @@ mod tests {
         ] {
             let error = route(line).unwrap_err();
             assert!(error.contains(part), "{error}");
+        }
+    }
+
+    #[test]
+    fn one_path_leads_to_different_components_only_on_different_gateways() {
+        let both = |one: &str, other: &str| {
+            route(&format!(
+                "{one}\n[component.b]\nwasm = \"b\"\n[[http]]\ncomponent = \"b\"\n{other}"
+            ))
+        };
+        let hq = r#"on = { cell = "hq" }"#;
+        both(hq, r#"on = { cell = ["north", "south"] }"#).unwrap();
+        both(hq, "").unwrap();
+        both("", hq).unwrap();
+        for other in [hq, r#"on = { cell = ["hq", "north"] }"#, r#"on = { role = "till" }"#] {
+            assert!(both(hq, other).unwrap_err().contains("selects other gateways"), "{other}");
         }
     }
 }

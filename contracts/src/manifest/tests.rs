@@ -70,6 +70,36 @@ fn a_component_declares_its_build() {
 }
 
 #[test]
+fn a_component_with_a_source_needs_no_wasm() {
+    let wasm = "wasm = \"counter.wasm\"";
+    let manifest = parse(&COUNTER.replacen(wasm, "source = \"web\"", 1)).unwrap();
+    let counter = &manifest.components[&"counter".parse().unwrap()];
+    assert_eq!((counter.wasm.to_str(), counter.position), (Some("build/counter.wasm"), (4, 10)));
+    let (line, _, message) = error(wasm, "");
+    assert!(line == 3 && message.contains("`wasm`") && message.contains("`source`"), "{message}");
+}
+
+#[test]
+fn on_takes_lists_and_per_takes_a_label() {
+    let on = "on = { role = \"compute\" }";
+    let sites = "on = { role = \"till\", cell = [\"south\", \"north\"] }\nper = \"cell\"";
+    let manifest = parse(&COUNTER.replacen(on, sites, 1)).unwrap();
+    let counter = &manifest.components[&"counter".parse().unwrap()];
+    assert_eq!(counter.on.to_string(), "cell=north|south, role=till");
+    assert_eq!(counter.per.as_deref(), Some("cell"));
+    for (to, column, part) in [
+        ("on = { role = [] }", 15, "at least one value"),
+        ("on = { role = [\"a\", 1] }", 15, "expected a string"),
+        ("on = { role = [\"\"] }", 15, "expected a label"),
+        ("per = \"\"", 7, "expected a label"),
+        ("per = [\"cell\"]", 7, "expected a string"),
+    ] {
+        let found = error(on, to);
+        assert!((found.0, found.1) == (5, column) && found.2.contains(part), "{to}: {found:?}");
+    }
+}
+
+#[test]
 fn a_wrong_type_is_reported_with_its_position() {
     let (line, column, message) = error("replicas = 2", "replicas = \"two\"");
     assert_eq!((line, column), (6, 12));

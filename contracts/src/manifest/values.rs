@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use toml::{Spanned, Value};
 
-use super::parse::parsed;
+use super::parse::{label, parsed};
 use super::position::{ManifestError, Text};
 use super::raw::RawComponent;
 use super::with_hint;
@@ -14,6 +14,9 @@ use crate::record::{ConfigRecord, FromNode};
 
 /// The key that refers to a node value.
 const FROM_NODE: &str = "from_node";
+
+/// The key that refers to a label of the node.
+const FROM_LABEL: &str = "from_label";
 
 /// Parses a component's literal configuration and its references to node values.
 pub(super) fn values(
@@ -27,6 +30,10 @@ pub(super) fn values(
             Value::String(text) => {
                 ConfigRecord::check(text).map_err(|why| at.error(value.span(), why))?;
                 config.insert(name.get_ref().clone(), text.clone());
+            }
+            Value::Table(table) if table.len() == 1 && table.contains_key(FROM_LABEL) => {
+                let key = table.get(FROM_LABEL).and_then(Value::as_str).unwrap_or_default();
+                from_node.labels.insert(known, label(at, &Spanned::new(value.span(), key.into()))?);
             }
             Value::Table(_) => {
                 from_node.config.insert(known, node_value(at, value)?);
@@ -90,8 +97,8 @@ fn node_value(at: Text<'_>, value: &Spanned<Value>) -> Result<NodeValueName, Man
     let name = table.and_then(|table| table.get(FROM_NODE)).and_then(Value::as_str);
     let name = name.ok_or_else(|| {
         let message = format!(
-            "expected a string, or the name of a node's value: {{ {FROM_NODE} = \"NAME\" }}; if this is a name with a \
-             dot, put it in quotes"
+            "expected a string, or the name of a node's value: {{ {FROM_NODE} = \"NAME\" }}, or in `config` that of a \
+             label: {{ {FROM_LABEL} = \"NAME\" }}; if this is a name with a dot, put it in quotes"
         );
         at.error(value.span(), message)
     })?;
@@ -104,7 +111,10 @@ pub(super) fn lines(
     from_node: &FromNode,
 ) -> impl Iterator<Item = String> {
     let plain = config.iter().map(|(name, value)| format!("{} = {}", quoted(name), quoted(value)));
-    let config = table("config", plain.chain(from_node.config.iter().map(of_node)));
+    let labels = from_node.labels.iter().map(|(name, label)| {
+        format!("{} = {{ {FROM_LABEL} = {} }}", quoted(name.as_str()), quoted(label))
+    });
+    let config = table("config", plain.chain(from_node.config.iter().map(of_node)).chain(labels));
     config.into_iter().chain(secrets_line(&from_node.secrets))
 }
 
@@ -180,6 +190,8 @@ mod tests {
                 "4:16",
                 "{ from_node = \"NAME\" }",
             ),
+            ("config = { a = { from_label = 1 } }", "4:16", "expected a label"),
+            ("secrets = { a = { from_label = \"cell\" } }", "4:17", "in `config`"),
             ("secrets = { token = \"hush\" }", "4:21", "wattle secret put"),
         ] {
             let error = parse(values).unwrap_err();

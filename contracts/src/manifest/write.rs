@@ -65,6 +65,9 @@ impl Manifest {
             if let Some(files) = &component.files {
                 writeln!(out, "files = {}", quoted(&files.display().to_string()))?;
             }
+            if !component.uses.is_empty() {
+                writeln!(out, "uses = {}", list(&component.uses))?;
+            }
             replicas::write(out, component)?;
             selector(out, "on", &component.on)?;
             per(out, component.per.as_deref())?;
@@ -145,13 +148,12 @@ fn labels(out: &mut String, key: &str, labels: &Labels) -> fmt::Result {
 }
 
 pub(super) fn selector(out: &mut String, key: &str, selector: &LabelSelector) -> fmt::Result {
-    if selector.is_plain() {
-        return labels(out, key, &selector.example());
-    }
-    let pair = |(label, values)| format!("{} = {}", quoted(label), list(values));
-    let pairs: Vec<String> =
-        selector.iter().map(|(label, values)| pair((label.as_str(), values))).collect();
-    writeln!(out, "{key} = {{ {} }}", pairs.join(", "))
+    let pairs = selector.iter().map(|(label, values)| match values.first() {
+        Some(only) if values.len() == 1 => format!("{} = {}", quoted(label), quoted(only)),
+        _ => format!("{} = {}", quoted(label), list(values)),
+    });
+    let pairs: Vec<String> = pairs.collect();
+    if pairs.is_empty() { Ok(()) } else { writeln!(out, "{key} = {{ {} }}", pairs.join(", ")) }
 }
 
 fn per(out: &mut String, label: Option<&str>) -> fmt::Result {
@@ -231,10 +233,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::id::{ConfigName, NodeValueName};
     use crate::manifest::{ManifestComponent, ManifestProvider};
     use crate::record::{
-        Backend, CatchUp, DuringPartition, FromNode, HttpRoute, LinkSpec, ReplicaRange,
-        SubscriptionSpec, TimerSpec, UpdatePolicy,
+        Backend, CatchUp, ComponentSpec, DuringPartition, FromNode, HttpRoute, LinkSpec,
+        ReplicaRange, SubscriptionSpec, TimerSpec, UpdatePolicy,
     };
 
     /// Formats and parses the manifest, and clears its positions.
@@ -251,6 +254,10 @@ mod tests {
         btree_map("(?s:.){1,9}", "(?s:.){1,9}", 0..3)
     }
 
+    fn some_selector() -> impl Strategy<Value = LabelSelector> {
+        vec(("[ab]|(?s:.){1,9}", "(?s:.){1,9}"), 0..4).prop_map(LabelSelector::from_iter)
+    }
+
     /// A fixed number of replicas, or a range.
     fn replicas() -> impl Strategy<Value = (u32, Option<ReplicaRange>)> {
         let range = (0u32..9, 1u32..9, 1u32..=100, 1u64..600_000);
@@ -258,7 +265,8 @@ mod tests {
             let range = ReplicaRange { min, max: min + more, target_percent, cooldown_millis };
             (range.fixed(), Some(range))
         });
-        prop_oneof![(1u32..100).prop_map(|count| (count, None)), range]
+        let all = Just((ComponentSpec::ALL_REPLICAS, None));
+        prop_oneof![(1u32..100).prop_map(|count| (count, None)), range, all]
     }
 
     fn component() -> impl Strategy<Value = ManifestComponent> {
@@ -275,16 +283,24 @@ mod tests {
             let values =
                 values.iter().map(|(name, of)| (name.parse().unwrap(), of.parse().unwrap()));
             let values: BTreeMap<_, _> = values.collect();
-            FromNode { config: values.clone(), secrets: values }
+            let label = |(name, of): (&ConfigName, &NodeValueName)| {
+                (format!("_{name}").parse().unwrap(), of.to_string())
+            };
+            FromNode {
+                labels: values.iter().map(label).collect(),
+                config: values.clone(),
+                secrets: values,
+            }
         });
         let source = option::of("(?s:.){1,12}".prop_map(Into::into));
         let build = option::of("[!-~](?s:.){0,12}");
         let path = || "(?s:.){1,12}".prop_map(Into::into);
         let files = ("(?s:.){1,12}", source, build, vec(path(), 0..3), option::of(path()));
-        let place = (replicas(), option::of("(?s:.){1,9}"), some_labels());
+        let place =
+            (replicas(), option::of("(?s:.){1,9}"), some_selector(), option::of("(?s:.){1,9}"));
         (files, place, (config, of_node), limits).prop_map(
             |(files, place, (config, from_node), (memory, time, concurrency, reuse))| {
-                let ((replicas, range), spread, on) = place;
+                let ((replicas, range), spread, on, per) = place;
                 let (wasm, source, build, adapters, files) = files;
                 ManifestComponent {
                     wasm: wasm.into(),
@@ -296,7 +312,8 @@ mod tests {
                     replicas,
                     range,
                     spread,
-                    on: on.into(),
+                    on,
+                    uses: Vec::new(),
                     config,
                     from_node,
                     limits: LimitSpec {
@@ -305,7 +322,7 @@ mod tests {
                         concurrency,
                         reuse,
                     },
-                    per: None,
+                    per,
                 }
             },
         )
@@ -337,7 +354,7 @@ mod tests {
             options in some_options(),
             host in option::of("[a-z]{1,9}"),
             path in "/([a-z0-9%_~-]{1,9}/?)?",
-            on in some_labels(),
+            on in some_selector(),
             is_of_broker in any::<bool>(),
             millis in 1_000u64..100_000_000,
         ) {
@@ -371,7 +388,7 @@ mod tests {
                         secrets: BTreeMap::new(),
                     }))),
                 ]
-                .map(|(name, kind)| (name, ManifestProvider { kind, position: (0, 0), on: on.clone().into(), per: None}))
+                .map(|(name, kind)| (name, ManifestProvider { kind, position: (0, 0), on: on.clone(), per: host.clone() }))
                 .into(),
                 links: vec![
                     LinkSpec {
@@ -444,7 +461,7 @@ mod tests {
                         },
                     },
                 ],
-                http: vec![HttpRoute { host, path, component: name("web"), on: Default::default()}],
+                http: vec![HttpRoute { host, path, component: name("web"), on }],
                 subscriptions: vec![SubscriptionSpec {
                     component: name("back"),
                     subjects: vec!["a.>".parse().unwrap()],

@@ -53,7 +53,7 @@ pub struct ComponentSpec {
     /// The interfaces it imports for which there must be links, so that a link can be checked on
     /// a node without it.
     pub imports: Vec<ImportSpec>,
-    /// The number of replicas.
+    /// The number of replicas, or [`Self::ALL_REPLICAS`].
     pub replicas: u32,
     /// The labels that such a node must carry.
     pub on: LabelSelector,
@@ -333,17 +333,22 @@ impl HttpRoute {
         (host, self.path.trim_end_matches('/').len())
     }
 
-    /// The route in `routes` that shadows this one by sending all its requests to another component.
+    /// The route in `routes` that shadows this one by sending its requests to another component. A route with `on`
+    /// and one without don't compete: the first wins on its gateways.
     pub fn shadowed_by<'a>(&self, routes: &'a [Self]) -> Option<&'a Self> {
-        let first = routes.iter().find(|other| other.is_same_as(self));
-        first.filter(|first| first.component != self.component)
+        let competes =
+            |other: &&Self| other.is_same_as(self) && other.on.is_empty() == self.on.is_empty();
+        let is_own = |other: &&Self| (&other.component, &other.on) == (&self.component, &self.on);
+        let mut earlier = routes.iter().filter(competes).take_while(|other| !is_own(other));
+        earlier.find(|other| other.component != self.component)
     }
 
-    /// Whether it is for the same requests as another one.
+    /// Whether it is for the same requests as another one, on a gateway that could serve both.
     pub fn is_same_as(&self, other: &Self) -> bool {
         let host = |route: &Self| route.host.as_deref().map(str::to_ascii_lowercase);
         host(self) == host(other)
             && self.path.trim_end_matches('/') == other.path.trim_end_matches('/')
+            && self.on.overlaps(&other.on)
     }
 }
 

@@ -15,12 +15,15 @@ pub struct FromNode {
     /// The values served through `wattle:secrets`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<ConfigName, NodeValueName>,
+    /// The values served through `wasi:config` that are labels of the node. Needs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<ConfigName, String>,
 }
 
 impl FromNode {
     /// Whether the component needs no node values.
     pub fn is_empty(&self) -> bool {
-        self.config.is_empty() && self.secrets.is_empty()
+        self.config.is_empty() && self.secrets.is_empty() && self.labels.is_empty()
     }
 }
 

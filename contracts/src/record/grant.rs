@@ -97,11 +97,13 @@ pub enum Rule {
     Route,
     /// Operators may not call this through another node.
     Operator,
+    /// The target has an instance for each site, and the caller is at another site.
+    Site,
 }
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Rule; 15] = [
+    pub const ALL: [Rule; 16] = [
         Rule::Contract,
         Rule::Function,
         Rule::Bucket,
@@ -117,6 +119,7 @@ impl Rule {
         Rule::CallerIdentity,
         Rule::Route,
         Rule::Operator,
+        Rule::Site,
     ];
 
     /// The rule's name in errors and metrics.
@@ -137,6 +140,7 @@ impl Rule {
             Rule::CallerIdentity => "speaker",
             Rule::Route => "route",
             Rule::Operator => "operator",
+            Rule::Site => "site",
         }
     }
 }

@@ -149,6 +149,8 @@ impl App {
         let components = self.components.values().map(|spec| (&spec.on, &spec.per));
         let providers = self.providers.values().map(|spec| (&spec.on, &spec.per));
         components.chain(providers).any(|(on, per)| !on.is_plain() || per.is_some())
+            || self.components.values().any(ComponentSpec::is_on_all_nodes)
+            || self.components.values().any(|spec| !spec.from_node.labels.is_empty())
             || self.http.iter().any(|route| !route.on.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
     }

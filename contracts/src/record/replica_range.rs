@@ -49,6 +49,14 @@ impl ReplicaRange {
 }
 
 impl ComponentSpec {
+    /// The value of `replicas` for one replica on every live node that `on` selects. Needs Wattle 0.3.
+    pub const ALL_REPLICAS: u32 = u32::MAX;
+
+    /// Whether it runs on every live node that `on` selects, so that only its placement has its replica count.
+    pub fn is_on_all_nodes(&self) -> bool {
+        self.replicas == Self::ALL_REPLICAS
+    }
+
     /// This specification with the given number of replicas.
     pub fn with_replicas(&self, replicas: u32) -> Cow<'_, Self> {
         if self.replicas == replicas {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right};
-use crate::id::{AppName, LocalName, NodeId};
+use crate::id::{AppName, Labels, LocalName, NodeId};
 use crate::trust::UnixMillis;
 
 /// The name of this kind of record.
@@ -18,6 +18,9 @@ pub struct TimerRuns {
     pub app: AppName,
     /// The last run of each timer.
     pub timers: BTreeMap<LocalName, TimerRun>,
+    /// The node's values of the labels that define the sites of the app's per-site timers.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub sites: Labels,
 }
 
 /// The last run of a timer on one node, and the streak of consecutive runs on that node that it ends.
@@ -103,7 +106,8 @@ mod tests {
         let why = "\"\\\n".repeat(1000);
         let name = |number: usize| format!("{number:0>63}").replacen('0', "t", 1).parse().unwrap();
         let timers = (0..TimerSpec::MAX_PER_APP).map(|n| (name(n), run(u64::MAX, Some(&why))));
-        let runs = TimerRuns { app: "shop".parse().unwrap(), timers: timers.collect() };
+        let sites = Labels::from([("l".repeat(128), "v".repeat(128))]);
+        let runs = TimerRuns { app: "shop".parse().unwrap(), timers: timers.collect(), sites };
         let (about, body) = runs.to_record(node);
         let record = Record::sign(&key, about, Hlc { millis: 5, counter: 0 }, body).unwrap();
         record.verify().unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{App, ComponentSpec, Hlc, HttpRoute};
-use crate::id::{Digest, LabelSelector, LocalName, MeshId, NodeId};
+use crate::id::{Digest, LabelCondition as _, LabelSelector, LocalName, MeshId, NodeId};
 use crate::trust::UnixMillis;
 
 /// An update of an app. Not part of the 0.1 record format.
@@ -126,10 +126,33 @@ impl UpdatePolicy {
 
     /// The route among the app's `routes` that handles the probe request.
     pub fn probed<'a>(&self, routes: &'a [HttpRoute]) -> Option<&'a HttpRoute> {
+        self.probed_among(routes.iter())
+    }
+
+    /// The route by which the probe request reaches `component`. Gateways that serve different routes may send it
+    /// to different components.
+    pub fn probed_of<'a>(
+        &self,
+        routes: &'a [HttpRoute],
+        component: &LocalName,
+    ) -> Option<&'a HttpRoute> {
+        routes.iter().filter(|own| own.component == *component).find_map(|own| {
+            let gateway = own.on.example();
+            let served = routes.iter().filter(|route| route.on.matches(&gateway));
+            self.probed_among(served).filter(|route| route.component == *component)
+        })
+    }
+
+    fn probed_among<'a>(
+        &self,
+        routes: impl Iterator<Item = &'a HttpRoute>,
+    ) -> Option<&'a HttpRoute> {
         let path = self.probe.as_deref()?;
         let path = path.split_once('?').map_or(path, |(path, _)| path);
         let leads = |route: &&HttpRoute| route.matches(route.host.as_deref().unwrap_or(""), path);
-        routes.iter().filter(leads).max_by_key(|route| route.path.trim_end_matches('/').len())
+        let precedence =
+            |route: &&HttpRoute| (route.path.trim_end_matches('/').len(), !route.on.is_empty());
+        routes.filter(leads).max_by_key(precedence)
     }
 }
 

@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest, Labels, NodeId};
+use wattle_contracts::id::{
+    AppName, ComponentId, ContractId, Digest, LabelSelector, Labels, LocalName, NodeId,
+};
 use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{
     App, ComponentSpec, Declaration, ProviderKind, ProviderSpec, Record, RecordBody, RecordKey,
@@ -21,8 +23,8 @@ use crate::links::{Import, ImportTarget, Links};
 use crate::publishers::Publishers;
 use crate::rollout::InForce;
 use crate::routes::Routes;
-use crate::routing::CallTarget;
-use crate::sites;
+use crate::routing::{CallTarget, carries};
+use crate::sites::{self, OwnSite};
 use crate::time::Time;
 use replaced_links::ReplacedLinks;
 pub use settings::{ConfigOverrides, OverrideValue};
@@ -37,6 +39,8 @@ pub struct DesiredState {
     /// The apps, each with the version of its record. Their components have the effective
     /// configuration, including overrides.
     apps: BTreeMap<AppName, (Arc<App>, Version)>,
+    /// The apps that depend on the node's labels, as they were before they were localized.
+    unlocalized: BTreeMap<AppName, Arc<App>>,
     links: Links,
     settings: ConfigOverrides,
     publishers: Publishers,
@@ -54,6 +58,40 @@ pub enum Target<'a> {
     Component(&'a ComponentSpec),
     /// A provider.
     Provider(&'a ProviderSpec),
+}
+
+impl<'a> Target<'a> {
+    /// The component or provider `name` of `app`.
+    pub fn of(app: &'a App, name: &LocalName) -> Option<Self> {
+        let component = app.components.get(name).map(Self::Component);
+        component.or_else(|| app.providers.get(name).map(Self::Provider))
+    }
+
+    /// The labels that its nodes carry.
+    pub fn on(&self) -> &'a LabelSelector {
+        match self {
+            Self::Component(spec) => &spec.on,
+            Self::Provider(spec) => &spec.on,
+        }
+    }
+
+    /// The label that defines its sites, if it has an instance for each.
+    pub fn per(&self) -> Option<&'a str> {
+        match self {
+            Self::Component(spec) => spec.per.as_deref(),
+            Self::Provider(spec) => spec.per.as_deref(),
+        }
+    }
+
+    /// Whether a node with `labels` may run it: `on` selects the node, and the node has a site if it needs one.
+    pub fn may_run_on(&self, labels: &Labels) -> bool {
+        carries(labels, self.on()) && self.per().is_none_or(|label| labels.contains_key(label))
+    }
+
+    /// The site of the instance, if this is a localized declaration.
+    pub fn site(&self) -> OwnSite<'a> {
+        OwnSite::of(self.per(), self.on())
+    }
 }
 
 impl DesiredState {
@@ -74,6 +112,7 @@ impl DesiredState {
         let mut settings = ConfigOverrides::default();
         let mut publishers = Vec::new();
         let mut followed = BTreeMap::new();
+        let mut unlocalized = BTreeMap::new();
         for record in records {
             let version = record.version;
             if let Some(app) = record.app() {
@@ -85,6 +124,9 @@ impl DesiredState {
                     }
                     None => app.clone(),
                 };
+                if sites::depends_on_labels(&app) {
+                    unlocalized.insert(app.name.clone(), Arc::new(app.clone()));
+                }
                 sites::localize(&mut app, labels);
                 apps.insert(app.name.clone(), (app, version));
                 continue;
@@ -128,6 +170,7 @@ impl DesiredState {
         Self {
             labels,
             apps,
+            unlocalized,
             links,
             settings,
             publishers,
@@ -168,6 +211,11 @@ impl DesiredState {
             replaced: self.replaced.next((&self.links, &links), is_changed, now),
             settings: self.settings.with_replaced(&changed, read.settings),
             updates: with_replaced(&self.updates, |name| changed.contains(name), read.updates),
+            unlocalized: with_replaced(
+                &self.unlocalized,
+                |name| changed.contains(name),
+                read.unlocalized,
+            ),
             apps,
             links,
             ..read
@@ -197,6 +245,12 @@ impl DesiredState {
     /// The app with this name, if it is declared.
     pub fn app(&self, name: &AppName) -> Option<&App> {
         self.apps.get(name).map(|(app, _)| &**app)
+    }
+
+    /// The app with the `on` and the labels of its manifest, which cover all sites. Only [`Self::app`] is certain to
+    /// have the overrides and the current homes.
+    pub fn unlocalized(&self, name: &AppName) -> Option<&App> {
+        self.unlocalized.get(name).map(Arc::as_ref).or_else(|| self.app(name))
     }
 
     /// The artifacts of its components, with those of their adapters, and the programs and models of its providers.
@@ -258,19 +312,19 @@ impl DesiredState {
         let app = self
             .app(&id.app)
             .ok_or_else(|| not_linked(format!("no app `{}` is declared in this mesh", id.app)))?;
-        let component = app.components.get(&id.name).map(Target::Component);
-        component.or_else(|| app.providers.get(&id.name).map(Target::Provider)).ok_or_else(|| {
+        Target::of(app, &id.name).ok_or_else(|| {
             not_linked(format!("app `{}` has no component or provider `{}`", id.app, id.name))
         })
     }
 
     /// The component or provider `id`, as routing needs it.
     pub fn call_target<'a>(&'a self, id: &'a ComponentId) -> Result<CallTarget<'a>, CallError> {
-        let provider = match self.target(id)? {
+        let target = self.target(id)?;
+        let provider = match target {
             Target::Component(_) => None,
             Target::Provider(spec) => Some(spec),
         };
-        Ok(CallTarget { id, provider })
+        Ok(CallTarget { id, provider, site: target.site() })
     }
 
     /// The digest of the version in which the component `id` is to run on this node.
@@ -317,15 +371,21 @@ impl DesiredState {
             .filter(move |(_, link)| link.to == target)
     }
 
-    /// Whether an HTTP route leads to `target`.
-    pub fn answers_http(&self, target: &ComponentId) -> bool {
+    /// Whether an HTTP route leads to `target` from a gateway with these labels.
+    pub fn answers_http(&self, target: &ComponentId, gateway: &Labels) -> bool {
         let others = self.other_versions.iter().map(|one| &one.routes);
-        [&self.routes].into_iter().chain(others).any(|routes| routes.lead_to(target))
+        [&self.routes].into_iter().chain(others).any(|routes| routes.lead_to(target, gateway))
     }
 
-    /// The component that answers a request for `path` at `host`.
-    pub fn route(&self, host: &str, path: &str) -> Option<&ComponentId> {
-        self.routes.find(host, path)
+    /// The component that answers a request for `path` at `host` on this node's gateway. A route to a per-site
+    /// component counts only if its site has a node for it: this one, or `any_node` that is known, reachable or not.
+    pub fn route(
+        &self,
+        host: &str,
+        path: &str,
+        any_node: impl Fn(&LabelSelector) -> bool,
+    ) -> Option<&ComponentId> {
+        self.routes.find_on(&self.labels, host, path, any_node)
     }
 }
 

@@ -41,6 +41,21 @@ pub struct Placement {
     pub reason: Option<Shortfall>,
 }
 
+impl Placement {
+    /// The number of replicas that should run. For a component on all nodes, that is their number, and at least one.
+    pub fn wanted(&self) -> u32 {
+        u32::try_from(self.nodes.len()).unwrap_or(u32::MAX).saturating_add(self.missing)
+    }
+}
+
+/// The number of replicas for the setting `replicas`, if `nodes` live nodes may run them.
+fn resolved(replicas: u32, nodes: usize) -> u32 {
+    match replicas {
+        ComponentSpec::ALL_REPLICAS => u32::try_from(nodes).unwrap_or(replicas).max(1),
+        count => count,
+    }
+}
+
 /// The reason why replicas have no node. `Display` explains it to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortfall {
@@ -68,6 +83,7 @@ pub fn place_replicas(
     candidates: &[Candidate<'_>],
 ) -> Placement {
     let mut nodes = order(component, on, spread, candidates);
+    let replicas = resolved(replicas, nodes.len());
     nodes.truncate(usize::try_from(replicas).unwrap_or(usize::MAX));
     let found = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
     let missing = replicas.saturating_sub(found);

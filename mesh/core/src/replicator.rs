@@ -422,7 +422,7 @@ impl<H: Host> Writer<'_, H> {
         if record.needs() > self.needs {
             let behind = self.host.behind(record.needs(), self.wall);
             if !behind.is_empty() {
-                return Err(PutError::Behind(behind));
+                return Err(PutError::Behind(behind, record.needs()));
             }
         }
         for record in membership.transpose()?.into_iter().chain([record.clone()]) {

@@ -2,12 +2,20 @@
 
 use std::cmp::Reverse;
 
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector, Labels};
 use wattle_contracts::record::{App, HttpRoute, Version};
 
 /// Every HTTP route with the component that answers it, the most exact first.
 #[derive(Debug, Clone, Default)]
-pub struct Routes(Vec<(HttpRoute, ComponentId)>);
+pub struct Routes(Vec<RouteEntry>);
+
+#[derive(Debug, Clone)]
+struct RouteEntry {
+    route: HttpRoute,
+    component: ComponentId,
+    /// The nodes that may run the component, if it has an instance for each site.
+    site_nodes: Option<LabelSelector>,
+}
 
 impl Routes {
     /// The routes of these apps, each with the version of its declaration.
@@ -15,24 +23,45 @@ impl Routes {
         let of = |(app, version): (&'a App, Version)| {
             app.http.iter().map(move |route| {
                 let component = ComponentId::new(app.name.clone(), route.component.clone());
-                (version, route.clone(), component)
+                let per_site =
+                    app.components.get(&route.component).filter(|spec| spec.per.is_some());
+                let site_nodes = per_site.map(|spec| spec.on.clone());
+                (version, RouteEntry { route: route.clone(), component, site_nodes })
             })
         };
         let mut routes: Vec<_> = apps.flat_map(of).collect();
         // Of two apps with the same route, the one that was declared last has taken it over.
-        routes.sort_by_key(|(version, route, _)| Reverse((route.exactness(), *version)));
-        Self(routes.into_iter().map(|(_, route, component)| (route, component)).collect())
+        routes.sort_by_key(|(version, RouteEntry { route, .. })| {
+            Reverse((route.exactness(), *version, !route.on.is_empty()))
+        });
+        Self(routes.into_iter().map(|(_, entry)| entry).collect())
     }
 
-    /// The component that answers a request for `path` at `host`.
+    /// The component that answers a request for `path` at `host`, on some gateway.
     pub fn find(&self, host: &str, path: &str) -> Option<&ComponentId> {
-        let found = self.0.iter().find(|(route, _)| route.matches(host, path));
-        found.map(|(_, component)| component)
+        let found = self.0.iter().find(|entry| entry.route.matches(host, path));
+        found.map(|entry| &entry.component)
     }
 
-    /// Whether one of them leads to `target`.
-    pub fn lead_to(&self, target: &ComponentId) -> bool {
-        self.0.iter().any(|(_, component)| component == target)
+    /// The component that answers the request on a `gateway`, for whose labels the apps are localized.
+    pub(crate) fn find_on(
+        &self,
+        gateway: &Labels,
+        host: &str,
+        path: &str,
+        any_node: impl Fn(&LabelSelector) -> bool,
+    ) -> Option<&ComponentId> {
+        let is_served = |RouteEntry { route, site_nodes, .. }: &&RouteEntry| {
+            route.matches(host, path)
+                && route.on.matches(gateway)
+                && site_nodes.as_ref().is_none_or(|on| on.matches(gateway) || any_node(on))
+        };
+        self.0.iter().find(is_served).map(|entry| &entry.component)
+    }
+
+    /// Whether one of them leads to `target` from a gateway with these labels.
+    pub fn lead_to(&self, target: &ComponentId, gateway: &Labels) -> bool {
+        self.0.iter().any(|entry| entry.component == *target && entry.route.on.matches(gateway))
     }
 }
 
@@ -61,8 +90,8 @@ mod tests {
         assert_eq!(found("x", "/y").as_deref(), Some("a/any"));
         assert_eq!(found("x", "/long/y").as_deref(), Some("a/long"));
         assert_eq!(found("h", "/long/y").as_deref(), Some("b/host"));
-        assert!(routes.lead_to(&"b/other".parse().unwrap()));
-        assert!(!routes.lead_to(&"a/other".parse().unwrap()));
+        assert!(routes.lead_to(&"b/other".parse().unwrap(), &Labels::new()));
+        assert!(!routes.lead_to(&"a/other".parse().unwrap(), &Labels::new()));
         assert_eq!(Routes::default().find("x", "/"), None);
     }
 }

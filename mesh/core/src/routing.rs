@@ -5,7 +5,7 @@
 //! nodes, in this order:
 //!
 //! 1. **Healthy**: a node whose [breaker](BreakerState) is open is skipped, unless all are.
-//! 2. **Nearest**: nodes whose round trip is at most one and a half times the shortest, or at most
+//! 2. **Nearest**: nodes of this cell, if any is left. Of those, the nodes whose round trip is at most one and a half times the shortest, or at most
 //!    [`MAX_EXTRA_ROUND_TRIP`] longer. So all nodes of a local network are equally near, and a call
 //!    crosses a wide area network only if it must. An unknown round trip counts as longer than any
 //!    known one. A relayed one counts as [`DETOUR_PENALTY`] longer, since it costs the relay work.
@@ -75,6 +75,8 @@ pub struct RouteCandidate {
     pub rtt: Option<Duration>,
     /// Whether it is reached through another node only ([`relay`]).
     pub detour: bool,
+    /// Whether it is in another cell.
+    pub in_other_cell: bool,
     /// Number of the target's calls in flight there, according to its last report.
     pub busy: u32,
 }
@@ -130,12 +132,14 @@ impl Router {
         candidates: &[RouteCandidate],
         random: &mut impl Rng,
     ) -> Option<NodeId> {
-        let Some(reach) = self.reach(now, candidates) else {
+        let Some((leaves_cell, reach)) = self.reach(now, candidates) else {
             let first = candidates.iter().min_by_key(|c| (self.probe_due(c.node), c.node));
             return first.map(|candidate| candidate.node);
         };
         let near = || {
-            let is_near = |c: &&RouteCandidate| !self.is_open(now, c.node) && distance(c) <= reach;
+            let is_near = |c: &&RouteCandidate| {
+                c.in_other_cell == leaves_cell && !self.is_open(now, c.node) && distance(c) <= reach
+            };
             candidates.iter().filter(is_near)
         };
         if let Some(due) = near().find(|c| self.breaker(now, c.node) == BreakerState::HalfOpen) {
@@ -214,12 +218,13 @@ impl Router {
         self.peers.get(&node).map_or(0, |peer| peer.under_way)
     }
 
-    /// The longest round trip at which a candidate counts as near; `None` if every breaker is open.
-    fn reach(&self, now: Time, candidates: &[RouteCandidate]) -> Option<Duration> {
+    /// Whether the call has to leave this cell, and the longest round trip at which a candidate counts as near;
+    /// `None` if every breaker is open.
+    fn reach(&self, now: Time, candidates: &[RouteCandidate]) -> Option<(bool, Duration)> {
         let asked = candidates.iter().filter(|candidate| !self.is_open(now, candidate.node));
-        let nearest = asked.map(distance).min()?;
+        let (leaves_cell, nearest) = asked.map(|one| (one.in_other_cell, distance(one))).min()?;
         let half_more = nearest.saturating_add(nearest / 2);
-        Some(half_more.max(nearest.saturating_add(MAX_EXTRA_ROUND_TRIP)))
+        Some((leaves_cell, half_more.max(nearest.saturating_add(MAX_EXTRA_ROUND_TRIP))))
     }
 
     fn is_open(&self, now: Time, node: NodeId) -> bool {

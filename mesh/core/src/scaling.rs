@@ -20,6 +20,7 @@ use wattle_contracts::record::{App, ComponentSpec, ReplicaRange};
 pub use self::meter::{Meter, Sample};
 use super::placement::Candidate;
 use super::routing::carries;
+use super::sites::OwnSite;
 use super::time::Time;
 
 /// The known state of a component on a node.
@@ -71,8 +72,10 @@ impl Scaling {
             for (name, spec) in &app.components {
                 let Some(range) = &spec.range else { continue };
                 let component = ComponentId::new(app.name.clone(), name.clone());
+                let site = OwnSite::of_component(spec);
+                let at_site = candidates.iter().filter(|node| carries(node.labels, &site));
                 let reports: Vec<ReplicaReport> =
-                    candidates.iter().map(|candidate| report(&component, candidate.node)).collect();
+                    at_site.map(|candidate| report(&component, candidate.node)).collect();
                 let mut needed = needed(range, &reports);
                 let known = before.remove(&component);
                 // A newly declared component always runs once, so that its operator learns whether

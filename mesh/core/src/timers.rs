@@ -17,6 +17,9 @@
 //!
 //! Afterwards, the nodes that have run it compare their records, and report the result once.
 //!
+//! The timer of a per-site component runs at each site on its own: only that site's nodes and runs count
+//! ([`per_site`]).
+//!
 //! Bounds: [`TimerSpec::MAX_PER_APP`] timers of each app, and one run of each on each node.
 //!
 //! [`DuringPartition`]: wattle_contracts::record::DuringPartition
@@ -24,6 +27,7 @@
 
 mod members;
 mod output;
+mod per_site;
 mod runs;
 mod timer;
 
@@ -87,6 +91,10 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Timers {
     me: NodeId,
     members: Members,
+    /// The members of this node's site, for each per-site timer.
+    site_members: BTreeMap<TimerId, Members>,
+    /// The sites that nodes have recorded with their runs.
+    recorded_sites: BTreeMap<AppName, BTreeMap<NodeId, Labels>>,
     timers: BTreeMap<TimerId, Timer>,
     unknown: BTreeSet<TimerId>,
     /// The last run of each timer on each node. Those of this node are ahead of the records.
@@ -104,6 +112,8 @@ impl Timers {
         Self {
             me,
             members: Members::default(),
+            site_members: BTreeMap::new(),
+            recorded_sites: BTreeMap::new(),
             timers: BTreeMap::new(),
             unknown: BTreeSet::new(),
             runs: BTreeMap::new(),
@@ -139,6 +149,7 @@ impl Timers {
         let alive: BTreeSet<NodeId> = nodes.ids().chain([me]).collect();
         let members = members.union(&alive).copied().collect();
         self.handle_members(now, &members, alive);
+        self.update_site_members(now, &members, nodes, out);
         let runs_on = |node, id: &ComponentId| {
             if node == me { serves_here(id) } else { nodes.runs(node, id) }
         };
@@ -158,7 +169,20 @@ impl Timers {
             declared.insert(app.name.clone());
             for spec in &app.timers {
                 let id = TimerId { app: app.name.clone(), name: spec.name.clone() };
+                let site = per_site::site_of(app, spec);
                 let known = before.remove(&id);
+                let has_moved = known.as_ref().is_some_and(|known| {
+                    known.site.is_some() && site.is_some() && known.site != site
+                });
+                if has_moved {
+                    self.runs.remove(&id);
+                }
+                let known = known.filter(|_| !has_moved);
+                if let Some(site) = &site
+                    && known.as_ref().is_none_or(|known| known.site.is_none())
+                {
+                    self.drop_foreign_runs(&id, site);
+                }
                 let phase = known.as_ref().map(|known| known.phase.clone());
                 let timer = match known.filter(|known| known.spec == *spec) {
                     Some(mut known) => {
@@ -171,6 +195,7 @@ impl Timers {
                     Ok(mut timer) => {
                         // A run in progress finishes, even if the declaration changes.
                         timer.phase = phase.unwrap_or(Phase::Idle);
+                        timer.site = site;
                         self.timers.insert(id, timer);
                     }
                     Err(why) => {
@@ -248,10 +273,11 @@ impl Timers {
         out: &mut Vec<Output>,
     ) {
         self.wall = Some(wall);
-        let Self { me, members, timers, runs, .. } = self;
+        let Self { me, members, site_members, timers, runs, .. } = self;
         let (me, mut changed, mut wakes) = (*me, BTreeSet::new(), Time::NEVER);
         for (id, timer) in timers {
             let runs = runs.entry(id.clone()).or_default();
+            let members = site_members.get(id).unwrap_or(members);
             let has_joined = members.has_joined(now);
             let runs_here = runs_on(me, &timer.component);
             let is_first = runs_here
@@ -330,7 +356,7 @@ impl Timers {
             let run = runs.get(&self.me)?;
             Some((id.name.clone(), run.clone()))
         });
-        TimerRuns { app: app.clone(), timers: own.collect() }
+        TimerRuns { app: app.clone(), timers: own.collect(), sites: self.own_sites(app) }
     }
 }
 

@@ -17,7 +17,7 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol};
 use tokio::sync::oneshot;
-use wattle_contracts::wire::{OPEN_RECORDS, VERSION};
+use wattle_contracts::wire::{OPEN_RECORDS, RELEASE_0_3, VERSION};
 
 use handler::{Handler, Order};
 
@@ -36,7 +36,11 @@ impl Kind {
     /// first that both support. Wattle 0.1 supports the last of each list.
     pub(super) fn protocols(self) -> impl Iterator<Item = (StreamProtocol, u16)> {
         let protocols: &[_] = match self {
-            Kind::Control => &[("/wattle/control/2", OPEN_RECORDS), ("/wattle/control/1", VERSION)],
+            Kind::Control => &[
+                ("/wattle/control/3", RELEASE_0_3),
+                ("/wattle/control/2", OPEN_RECORDS),
+                ("/wattle/control/1", VERSION),
+            ],
             Kind::Calls => &[("/wattle/call/1", VERSION)],
             Kind::Artifact => &[("/wattle/artifact/1", VERSION)],
         };

@@ -61,6 +61,7 @@ impl KnownNode for &NodeView {
             node: self.id,
             rtt: self.rtt,
             detour: self.via.is_some(),
+            in_other_cell: self.from_summary,
             busy: self.load.of(target).calls.into(),
         }
     }

@@ -130,9 +130,10 @@ fn row(info: &ConfigInfo, names: &Names) -> [String; 6] {
     [
         info.component.to_string(),
         info.name.clone(),
-        match &info.from_node {
-            Some(of) => format!("value {of} of its node"),
-            None => short(&info.value),
+        match (&info.from_node, &info.from_label) {
+            (Some(of), _) => format!("value {of} of its node"),
+            (None, Some(label)) => format!("label {} of its node", shown(label)),
+            (None, None) => short(&info.value),
         },
         said_by,
         names.short(info.writer),

@@ -48,6 +48,7 @@ mod secret;
 mod settings;
 mod sign;
 mod sim;
+mod site;
 mod status;
 mod store;
 mod survive;

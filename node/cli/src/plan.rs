@@ -1,6 +1,7 @@
 //! `wattle plan`.
 
 mod placement;
+mod step_lines;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -23,7 +24,7 @@ use wattle_node_local::data_dir;
 use wattle_node_providers::backends::{Kind, can_share_data, shared_data_warnings};
 use wattle_project::{MANIFEST, Project};
 
-use self::placement::{Action, Step, Unplaced};
+use self::placement::{Step, Unplaced};
 use super::apply::{SignedApp, command_line};
 use super::deploy::{self, Plan};
 use super::output::{print, print_json, rfc3339, shown};
@@ -301,7 +302,7 @@ fn text(planned: &Planned, history: &HistoryReply, names: &Names, command: &str)
             text.push_str(&format!("{title}\n{lines}"));
         }
     };
-    section("on the nodes:", steps.iter().map(|step| line(step, names)).collect());
+    section("on the nodes:", step_lines::lines(steps, names));
     let unplaced = unplaced.iter().map(|Unplaced { of, why }| format!("{of}: {why}"));
     section("can't be placed:", unplaced.collect());
     section("would be refused:", refusals.clone());
@@ -320,16 +321,4 @@ fn text(planned: &Planned, history: &HistoryReply, names: &Names, command: &str)
         None => format!("to apply this: {command}\n"),
     });
     text
-}
-
-fn line(Step { of, action, node, from, why }: &Step, names: &Names) -> String {
-    let (node, from) = (names.short(*node), from.map(|from| names.short(from)).unwrap_or_default());
-    match action {
-        Action::Start => format!("{of} starts on {node}: {why}"),
-        Action::Stop => format!("{of} stops on {node}: {why}"),
-        Action::Change => format!("{of} changes on {node}: {why}"),
-        Action::Move => format!("{of} moves from {from} to {node}: {why}"),
-        Action::Stay => format!("{of} stays on {node}: {why}"),
-        Action::Hold => format!("{of} gets its home on {node}: {why}"),
-    }
 }

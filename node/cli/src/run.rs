@@ -17,8 +17,9 @@ use wattle_node_api::{
 use wattle_node_local::data_dir;
 
 use super::NodeArgs;
-use super::call::sign;
+use super::call::{sign, way_to_site};
 use super::plain_text::PlainText;
+use super::site::SiteArgs;
 use super::units::{MILLISECONDS, whole};
 
 /// The exit status if the command did not finish, as in env(1) and timeout(1). Most commands don't use it themselves.
@@ -46,6 +47,8 @@ pub(super) struct Run {
     #[arg(long, value_name = "MS", value_parser = whole::<u64>(MILLISECONDS))]
     timeout: Option<u64>,
     #[command(flatten)]
+    site: SiteArgs,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
@@ -65,6 +68,7 @@ impl Run {
         let target: ComponentId = target.parse()?;
         let client = self.node.client()?;
         let stdin = input().await?;
+        let way = way_to_site(&self.site, &client, &target).await?;
         let environment = self.environment.iter().cloned().collect();
         let start = CommandStart::new(arguments.to_vec(), environment, &stdin);
         let key = self.node.operator_key().map(|path| data_dir::read_key(&path)).transpose()?;
@@ -75,12 +79,13 @@ impl Run {
                 environment: self.environment.iter().cloned().collect(),
                 stdin: STANDARD.encode(&stdin),
                 timeout_millis: self.timeout,
+                node: way.as_ref().map(|way| way.to),
                 signed: None,
             };
             if let Some(key) = &key {
                 let text = start.text().map_err(|error| ClientError::Unsigned(error.message))?;
                 let function = format!("{COMMAND}#{RUN}");
-                request.signed = sign(&client, key, &request.target, &function, &text).await?;
+                request.signed = sign(&client, key, way, &request.target, &function, &text).await?;
             }
             client.post_lines::<CommandLine, _>("/v1/commands", &request).await
         };

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use wattle_contracts::id::{ComponentId, ConfigName};
+use wattle_contracts::id::{ComponentId, ConfigName, NodeId};
 use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, Secret};
 use wattle_contracts::secret;
 use wattle_node_api::signing::Asked;
@@ -107,7 +107,7 @@ impl Put {
             Ok(())
         } else {
             let names = Names::known_to(&client).await?;
-            print(&format!("sealed to {}\n", names.all(&nodes)))
+            print(&format!("sealed to {}\n", listed(&nodes, &names)))
         }
     }
 }
@@ -186,15 +186,21 @@ impl Ls {
     }
 }
 
+/// The names of these nodes, or only their number if there are many. `--json` lists all.
+fn listed(nodes: &[NodeId], names: &Names) -> String {
+    const MAX_NAMED: usize = 8;
+    if nodes.len() > MAX_NAMED { format!("{} nodes", nodes.len()) } else { names.all(nodes) }
+}
+
 fn row(info: &SecretInfo, names: &Names) -> [String; 6] {
     [
         info.component.to_string(),
         info.name.clone(),
         match &info.from_node {
             Some(of) => format!("nobody: value {of} of its node"),
-            None => names.all(&info.sealed_to),
+            None => listed(&info.sealed_to, names),
         },
-        names.all(&info.not_sealed_to),
+        listed(&info.not_sealed_to, names),
         names.short(info.writer),
         rfc3339(info.at),
     ]

@@ -6,6 +6,7 @@ mod drafts;
 mod overrides;
 mod provider_settings;
 mod publishers;
+mod release_gate;
 mod secrets;
 mod store_move;
 mod stores;

@@ -39,7 +39,7 @@ use crate::providers::{ProviderHost, brokers, check_backends};
 use crate::questions::QuestionService;
 use crate::refresh::{StateRefresher, follow_records};
 use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
-use crate::secrets::{SecretService, Secrets};
+use crate::secrets::{SecretService, Secrets, fetch_site_secrets};
 use crate::state::NodeState;
 use crate::stores::{StoreAdmin, check_stores, recover_moves};
 use crate::telemetry::{Logs, Telemetry, Tracer};
@@ -359,6 +359,8 @@ impl Node {
             replicas: self.replicas.clone(),
         };
         tasks.spawn(prefetch::run(prefetcher, mesh.clone(), stop.clone()));
+        let (secrets, refresher) = (self.secrets.clone(), self.refresher.clone());
+        tasks.spawn(fetch_site_secrets(secrets, refresher, mesh.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(messenger::run(messenger.clone(), stop.clone()));

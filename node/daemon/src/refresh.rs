@@ -1,4 +1,4 @@
-//! Keeps the desired state up to date with the records.
+//! Keeps the desired state up to date with the records and the node's labels.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -9,7 +9,7 @@ use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::manifest::Process;
 use wattle_contracts::record::{App, ProviderKind, ProviderSpec, RecordKey};
 use wattle_mesh_core::desired_state::{DesiredState, Target, app_of};
-use wattle_mesh_net::{Mesh, RecordSnapshot};
+use wattle_mesh_net::{Mesh, RecordSnapshot, View};
 use wattle_node_providers::backends::Backends;
 use wattle_node_providers::backends::processes::Processes;
 use wattle_node_storage::state::ArtifactStore;
@@ -109,10 +109,15 @@ impl StateRefresher {
     pub(crate) fn refresh_desired_state(&self, mesh: &Mesh) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let records = mesh.records();
+        let before = self.state.published();
+        // The labels of an invitation may be recorded after the start.
+        if self.state.with_labels(|labels| labels != before.labels()) {
+            *known = Known::default();
+        }
         if Weak::ptr_eq(&known.records, &Arc::downgrade(&records)) {
             return;
         }
-        let (before, changed) = (self.state.published(), known.changed_apps(&records));
+        let changed = known.changed_apps(&records);
         let is_of_apps_only = changed.is_some();
         let in_force = |app: &App| self.updates.in_force(app, &self.running);
         let desired = Arc::new(match changed {
@@ -191,7 +196,11 @@ pub(crate) async fn follow_records(
     mesh: Mesh,
     stop: CancellationToken,
 ) {
-    let mut records = mesh.watch_records();
+    let (mut records, mut view) = (mesh.watch_records(), mesh.watch_view());
+    let has_new_labels = |view: &Arc<View>| {
+        let own = view.node(refresher.state.id());
+        own.is_some_and(|own| own.about.labels != *refresher.state.published().labels())
+    };
     loop {
         let begun = Instant::now();
         records.mark_unchanged();
@@ -203,6 +212,7 @@ pub(crate) async fn follow_records(
         tokio::select! {
             () = stop.cancelled() => return,
             changed = records.changed() => if changed.is_err() { return },
+            is_closed = async { view.wait_for(has_new_labels).await.is_err() } => if is_closed { return },
         }
     }
 }

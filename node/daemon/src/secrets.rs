@@ -7,9 +7,12 @@
 //!
 //! A secret of a component that is not declared yet is sealed only to the node through which it is put.
 //!
+//! The secret of a per-site component is also sealed to a few nodes that all sites reach ([`sites`]).
+//!
 //! A secret that the app declares as a node value is read from the node, unless a secret that was put overrides it.
 
 mod keys;
+mod sites;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,14 +24,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind, Source};
-use wattle_contracts::id::{ComponentId, ConfigName, LabelSelector, NodeId, NodeValueName};
+use wattle_contracts::id::{ComponentId, ConfigName, NodeId, NodeValueName};
 use wattle_contracts::record::{
     App, ConfigKey, ProviderKind, ProviderSpec, RecordBody, RecordKey, Secret, Version,
 };
 use wattle_contracts::secret::SecretError;
 use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, NodeStatus, RecordSnapshot, Reply};
 use wattle_node_local::timestamp::rfc3339;
 use wattle_node_storage::audit::Audit;
@@ -36,6 +38,7 @@ use wattle_runtime::CallContext;
 use zeroize::Zeroizing;
 
 pub(crate) use self::keys::Secrets;
+pub(crate) use self::sites::fetch_site_secrets;
 use crate::apps::{NodeValues, Notes};
 use crate::peers::{PeerClient, call_header, contract};
 use crate::state::NodeState;
@@ -79,20 +82,14 @@ pub(crate) fn secret_in<'r>(
     }
 }
 
-/// The component or provider `id`, also if only an update that is under way or has failed declares it.
+/// The component or provider `id` with its labels for all sites, also if only an update that is under way or has failed declares it.
 pub(crate) fn owner<'a>(
     desired: &'a DesiredState,
     id: &ComponentId,
 ) -> Result<Target<'a>, CallError> {
-    desired.target(id).or_else(|unknown| {
-        let updated = desired.update(&id.app).map(|update| &update.declared);
-        updated.and_then(|app| owner_in(app, id)).ok_or(unknown)
-    })
-}
-
-fn owner_in<'a>(app: &'a App, id: &ComponentId) -> Option<Target<'a>> {
-    let component = app.components.get(&id.name).map(Target::Component);
-    component.or_else(|| app.providers.get(&id.name).map(Target::Provider))
+    let updated = desired.update(&id.app).map(|update| &update.declared);
+    let mut versions = desired.unlocalized(&id.app).into_iter().chain(updated);
+    versions.find_map(|app| Target::of(app, &id.name)).map_or_else(|| desired.target(id), Ok)
 }
 
 /// Reads secrets for the components and providers of this node, and re-seals them for other nodes.
@@ -201,10 +198,16 @@ impl SecretService {
             return open(&resealed);
         }
         let mesh = self.state.mesh_started().map_err(|error| error.message)?;
+        if let Some(recorded) = sites::recorded(mesh, about, secret, version) {
+            let opened = open(&recorded)?;
+            self.keys.keep(about.clone(), version, recorded);
+            return Ok(opened);
+        }
         let view = mesh.view();
-        let holders = view.nodes.values().filter(|node| !node.is_self && node.is_reachable());
-        let holders: Vec<NodeId> =
-            holders.map(|node| node.id).filter(|node| secret.is_for(*node)).collect();
+        let holders = view.others().filter(|node| node.is_reachable() && secret.is_for(node.id));
+        let mut holders: Vec<_> = holders.collect();
+        holders.sort_by_key(|node| (node.from_summary, !node.connected));
+        let holders: Vec<NodeId> = holders.into_iter().map(|node| node.id).collect();
         let mut why =
             "it is not sealed to this node, and no node that could re-seal it is reachable"
                 .to_string();
@@ -291,26 +294,25 @@ impl SecretService {
         desired: &DesiredState,
         component: &ComponentId,
     ) -> Result<Vec<NodeId>, CallError> {
-        let on =
-            match owner(desired, component)? {
-                Target::Component(spec) => &spec.on,
-                Target::Provider(ProviderSpec {
-                    kind: ProviderKind::Backend(backend), on, ..
-                }) if !backend.is_embedded() => on,
-                Target::Provider(_) => {
-                    let message =
-                        format!("`{component}` is an embedded provider, which reads no secrets");
-                    return Err(CallError::new(ErrorKind::NotLinked, message));
-                }
-            };
-        self.members_with(on)
+        let owner = owner(desired, component)?;
+        match owner {
+            Target::Component(_) => {}
+            Target::Provider(ProviderSpec { kind: ProviderKind::Backend(backend), .. })
+                if !backend.is_embedded() => {}
+            Target::Provider(_) => {
+                let message =
+                    format!("`{component}` is an embedded provider, which reads no secrets");
+                return Err(CallError::new(ErrorKind::NotLinked, message));
+            }
+        }
+        self.members_for(&owner)
     }
 
-    /// The known nodes that carry the labels `on`, have not left and were not revoked.
-    fn members_with(&self, on: &LabelSelector) -> Result<Vec<NodeId>, CallError> {
+    /// The known nodes that may run `owner` at some site, have not left and were not revoked.
+    fn members_for(&self, owner: &Target<'_>) -> Result<Vec<NodeId>, CallError> {
         let view = self.state.mesh_started()?.view();
         let rights = self.state.mesh_started()?.rights();
-        let may = view.nodes.values().filter(|node| carries(&node.about.labels, on));
+        let may = view.nodes.values().filter(|node| owner.may_run_on(&node.about.labels));
         let may = may.filter(|node| node.status != NodeStatus::Left && !rights.is_revoked(node.id));
         Ok(may.map(|node| node.id).collect())
     }
@@ -329,20 +331,16 @@ impl SecretService {
             if id.app != app.name || desired.target(id).is_ok() {
                 return None;
             }
-            let Some(owner) = owner_in(app, id) else {
+            let Some(owner) = Target::of(app, &id.name) else {
                 let name = &about.name;
                 return Some(format!(
                     "nothing reads the secret `{about}`, since `{id}` is not declared; to remove it: wattle secret rm \
                      {id} {name}"
                 ));
             };
-            let on = match owner {
-                Target::Component(spec) => &spec.on,
-                Target::Provider(spec) => &spec.on,
-            };
             let (name, at) = (&about.name, rfc3339(record.version.at.written().0));
             let mut note = format!("`{id}` gets the secret `{name}` that was put at {at}");
-            if !self.members_with(on).ok()?.into_iter().all(|node| secret.is_for(node)) {
+            if !self.members_for(&owner).ok()?.into_iter().all(|node| secret.is_for(node)) {
                 note.push_str(
                     "; some of its nodes have to fetch it from another node, until you put it again",
                 );

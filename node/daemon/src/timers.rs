@@ -10,7 +10,7 @@ use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{LimitSpec, RecordKey, TimerRuns, Version};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::{Firing, Output, Timers};
@@ -92,6 +92,8 @@ struct Driver {
     timers: Timers,
     /// The versions of the node reports that were already read. `None` before the first read.
     read: Option<BTreeMap<RecordKey, Version>>,
+    /// This node's labels at that time. They select the reports of its own site.
+    labels: Labels,
     /// The members of the mesh, according to the records.
     members: BTreeSet<NodeId>,
     calls: JoinSet<Result<(), CallError>>,
@@ -106,6 +108,7 @@ impl Driver {
             mesh,
             clock: WallClock::default(),
             read: None,
+            labels: Labels::new(),
             members: BTreeSet::new(),
             calls: JoinSet::new(),
             firings: HashMap::new(),
@@ -123,6 +126,9 @@ impl Driver {
         if self.timers.is_empty() {
             return;
         }
+        if self.host.state.with_labels(|labels| *labels != self.labels) {
+            self.read_records().await;
+        }
         let (view, mut out) = (self.mesh.view(), Vec::new());
         self.timers.advance(
             (self.host.state.now(), self.clock.now()),
@@ -137,7 +143,11 @@ impl Driver {
     /// Reads the declared timers, and the runs of other nodes.
     async fn read_records(&mut self) {
         let mut out = Vec::new();
-        self.timers.handle_desired(&self.host.refresher.fresh_desired_state(), &mut out);
+        let desired = self.host.refresher.fresh_desired_state();
+        if *desired.labels() != self.labels {
+            (self.labels, self.read) = (desired.labels().clone(), None);
+        }
+        self.timers.handle_desired(&desired, &mut out);
         if self.timers.is_empty() {
             return self.perform(out).await;
         }

@@ -141,6 +141,7 @@ impl Draft {
             build: None,
             adapters: Vec::new(),
             files: None,
+            uses: Vec::new(),
             replicas: 1,
             range: None,
             spread: None,

@@ -7,9 +7,12 @@ use wac_graph::types::Package;
 use wac_graph::{CompositionGraph, EncodeOptions, NodeId, PackageId};
 use wasmtime::Result;
 use wasmtime::error::Context as _;
+use wattle_contracts::artifact;
 use wattle_contracts::id::{ContractId, Digest};
+use wattle_contracts::manifest::ComponentInterfaces;
 
 use crate::adapters::Adapter;
+use crate::component::LoadError;
 use crate::interface_names::InterfaceNames;
 
 /// Change this whenever the same files would compose differently, so that older cached code is not used.
@@ -22,6 +25,21 @@ pub(super) fn code_digest(component: &Digest, adapters: &[Adapter]) -> Digest {
     }
     let all = std::iter::once(component).chain(adapters.iter().map(|adapter| &adapter.digest));
     Digest::of(&[COMPOSER, &all.flat_map(Digest::as_bytes).copied().collect::<Vec<u8>>()].concat())
+}
+
+/// The interfaces of a component with its own `adapters` and the built-in ones that it needs, without compiling it.
+pub fn interfaces_of(
+    component: &[u8],
+    adapters: &[&[u8]],
+) -> Result<ComponentInterfaces, LoadError> {
+    let own = adapters.iter().filter(|file| artifact::files(file).is_none());
+    let own = own.map(|file| Adapter { digest: Digest::of(file), file: file.to_vec().into() });
+    let own: Vec<Adapter> = own.collect();
+    let built_in = Adapter::needed_by(component, &own);
+    let files: Vec<&[u8]> = own.iter().chain(&built_in).map(|adapter| &*adapter.file).collect();
+    let names = InterfaceNames::of(&compose(component, &files).map_err(LoadError::Invalid)?);
+    let contracts = |all: BTreeSet<String>| all.iter().filter_map(|one| one.parse().ok()).collect();
+    Ok(ComponentInterfaces { imports: contracts(names.imports), exports: contracts(names.exports) })
 }
 
 /// Composes a component with the `adapters` that satisfy its imports. An adapter that satisfies

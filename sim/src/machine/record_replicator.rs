@@ -228,7 +228,7 @@ impl Machine {
 fn reason(why: PutError) -> String {
     match why {
         PutError::Refused(why) | PutError::Store(StoreError(why)) => why,
-        PutError::Behind(nodes) => {
+        PutError::Behind(nodes, _) => {
             let nodes: Vec<String> = nodes.iter().map(|node| node.short()).collect();
             format!("nodes that can't read it: {}", nodes.join(", "))
         }

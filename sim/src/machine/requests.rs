@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallHeader, ErrorKind};
-use wattle_contracts::id::Digest;
+use wattle_contracts::id::{Digest, LabelCondition as _, LabelSelector};
 use wattle_contracts::record::hosts_allow;
 
 use super::calls::Calling;
@@ -45,10 +45,12 @@ impl Machine {
     pub(crate) fn request_from_outside(&mut self, asking: Asking, cx: &mut Cx<'_>) {
         let Asking { call, host, path, packed, time } = asking;
         let Ok(contract) = "wasi:http/incoming-handler".parse() else { return };
+        let any_node =
+            |on: &LabelSelector| self.node.everybody().any(|id| on.matches(self.node.labels(id)));
         let calling = Calling {
             call,
             from: None,
-            to: self.desired.route(&host, &path).cloned(),
+            to: self.desired.route(&host, &path, any_node).cloned(),
             contract,
             function: "handle".into(),
             bytes: packed.len(),

@@ -9,8 +9,8 @@ use wattle_mesh_core::reconciler::{
     StartRequest,
 };
 use wattle_mesh_core::rollout::StartupProbe;
-use wattle_mesh_core::routing;
 use wattle_mesh_core::time::Time;
+use wattle_mesh_core::{routing, sites};
 
 use super::guests::Ends;
 use super::{Cx, Machine, Wake};
@@ -151,6 +151,9 @@ impl Machine {
         if self.refuses(&spec.digest) {
             let failed = StartOutcome::Failed("it can't be started here".into());
             return self.end_start(number, failed, cx);
+        }
+        if let Err(why) = sites::check_config(&spec) {
+            return self.end_start(number, StartOutcome::Failed(why.to_string()), cx);
         }
         let is_real = self.settings.code.as_ref().is_some_and(|code| code.has(&id, spec.digest));
         let (function, input) = match check.filter(|_| is_real).map(|check| check.probe) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::Rule;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::authorization::ingress::{RecentCallers, propagation_wait};
 use wattle_mesh_core::invoke::retry::WaitTimer;
@@ -169,6 +170,9 @@ impl Machine {
         let (route, denied) = (&header.route, || CallError::new(ErrorKind::NotAllowed, ""));
         if one.admitted.is_none() {
             if let Err(denial) = self.admit(*origin, route, now) {
+                if denial.rule == Rule::Site {
+                    return Err(self.not_running(header));
+                }
                 let wait = propagation_wait(&denial, *since, header.time_left);
                 let until = wait.map(|wait| since.plus(wait)).filter(|until| now < *until);
                 return until.map(Some).ok_or_else(denied);

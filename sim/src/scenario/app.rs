@@ -1,10 +1,13 @@
 //! Converts a manifest into a declared app and chooses the homes of its stores, as a real node does, but
-//! without reading component files.
+//! without compiling components.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 
-use wattle_contracts::id::{AppName, ComponentId, Digest, NodeValueName, PublisherKey};
-use wattle_contracts::manifest::Manifest;
+use wattle_contracts::artifact::MAX_ARTIFACT;
+use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeValueName, PublisherKey};
+use wattle_contracts::manifest::{Manifest, UsesError, read_limited};
 use wattle_contracts::record::{App, ComponentSpec, ProviderKind, ProviderSpec, ReplicaRange};
 use wattle_mesh_core::placement::{Candidate, choose_home};
 
@@ -21,6 +24,34 @@ pub(super) enum AppError {
         "no component of `{0}` has `{1}` as a node value in its configuration; simulated secrets equal their names"
     )]
     UnusedValue(AppName, NodeValueName),
+    /// The interfaces of a component are unknown.
+    #[error(
+        "`uses` links components by their interfaces, and those of `{0}` can't be read: {1}; build it first"
+    )]
+    NoInterfaces(LocalName, String),
+    /// An entry of `uses` does not fit.
+    #[error(transparent)]
+    Uses(#[from] UsesError),
+}
+
+/// Turns the components in each `uses` into links. Only their files in `folder` are read, also for stubs.
+pub(super) fn link_used(manifest: &mut Manifest, folder: &Path) -> Result<(), AppError> {
+    let (linked, mut interfaces) = (manifest.users_and_used(), BTreeMap::new());
+    for (name, component) in manifest.components.iter().filter(|(name, _)| linked.contains(*name)) {
+        let read = |path: &PathBuf| {
+            let bytes =
+                File::open(folder.join(path)).and_then(|file| read_limited(file, MAX_ARTIFACT));
+            bytes.map_err(|why| {
+                AppError::NoInterfaces(name.clone(), format!("{}: {why}", path.display()))
+            })
+        };
+        let adapters = component.adapters.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        let adapters: Vec<&[u8]> = adapters.iter().map(Vec::as_slice).collect();
+        let found = wattle_runtime::interfaces_of(&read(&component.wasm)?, &adapters);
+        let found = found.map_err(|why| AppError::NoInterfaces(name.clone(), why.to_string()))?;
+        interfaces.insert(name.clone(), found);
+    }
+    Ok(manifest.link_used(&interfaces)?)
 }
 
 /// The app, with the homes of its stores among these nodes.

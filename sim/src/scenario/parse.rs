@@ -130,8 +130,9 @@ fn declared(
 ) -> Result<Declared, ScenarioError> {
     let place = raw.manifest.span();
     let (file, text) = read(raw.manifest.get_ref()).map_err(|why| at.error(place.clone(), why))?;
-    let manifest = Manifest::parse(&file, &text)?;
+    let mut manifest = Manifest::parse(&file, &text)?;
     let folder = Path::new(&file).parent().unwrap_or(Path::new(""));
+    app::link_used(&mut manifest, folder).map_err(|why| at.error(place.clone(), why))?;
     let components = || manifest.components.iter();
     let files = components().map(|(name, one)| (name.clone(), folder.join(&one.wasm))).collect();
     let adapters = components().map(|(name, one)| {

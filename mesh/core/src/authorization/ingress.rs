@@ -11,9 +11,9 @@ use wattle_contracts::record::{AccessRequest, Declaration, Denial, Rule};
 use super::Granted;
 use crate::desired_state::{DesiredState, Target};
 use crate::placement::{self, Candidate};
-use crate::routing;
 use crate::statement::About;
 use crate::time::Time;
+use crate::{routing, sites};
 
 /// The time that a new link, or the statement that a node runs a component, may take to reach the callee's node.
 const PROPAGATION_TIME: Duration = Duration::from_secs(2);
@@ -67,13 +67,39 @@ pub fn granted_links<'t>(
     Ok(links)
 }
 
-/// Checks that an HTTP route leads to the component that a gateway calls.
-pub fn check_gateway(desired: &DesiredState, route: &CallRoute) -> Result<(), Denial> {
+/// Checks that a component or gateway on a node with the labels `origin` calls the instance of its own site.
+///
+/// A caller that is refused has an outdated view or declaration. It is told that the target does not run here, so
+/// that it retries at its own site.
+pub fn check_site(
+    desired: &DesiredState,
+    target: &ComponentId,
+    origin: &Labels,
+) -> Result<(), Denial> {
+    let Some(label) = desired.target(target).ok().and_then(|target| target.per()) else {
+        return Ok(());
+    };
+    match (origin.get(label), desired.labels().get(label)) {
+        (Some(theirs), Some(own)) if theirs == own => Ok(()),
+        _ => {
+            let what = format!("`{target}` here serves only nodes with the same label `{label}`");
+            Err(Denial::new(Rule::Site, what))
+        }
+    }
+}
+
+/// Checks that an HTTP route leads to the component that a gateway with the labels `origin` calls.
+pub fn check_gateway(
+    desired: &DesiredState,
+    route: &CallRoute,
+    origin: &Labels,
+) -> Result<(), Denial> {
     let fits = route.encoding == Encoding::Message && is_incoming(&route.contract);
-    if fits && desired.answers_http(&route.target) {
+    if fits && desired.answers_http(&route.target, origin) {
         return Ok(());
     }
-    Err(Denial::new(Rule::Route, format!("no [[http]] route leads to `{}`", route.target)))
+    let what = format!("no [[http]] route leads to `{}` from that node", route.target);
+    Err(Denial::new(Rule::Route, what))
 }
 
 /// Checks that another node, `origin`, has an HTTP gateway. `about` is its statement, if it is
@@ -94,7 +120,7 @@ pub fn check_gateway_node(
 pub fn propagation_wait(denial: &Denial, now: Time, time_left: Duration) -> Option<Duration> {
     let is_starting = now.elapsed() < PROPAGATION_TIME_AT_START;
     let wait = if is_starting { PROPAGATION_TIME_AT_START } else { PROPAGATION_TIME };
-    (denial.rule != Rule::Operator).then(|| wait.min(time_left))
+    (!matches!(denial.rule, Rule::Operator | Rule::Site)).then(|| wait.min(time_left))
 }
 
 fn is_incoming(contract: &ContractId) -> bool {
@@ -141,7 +167,7 @@ impl OperatorAccess {
 
 /// Whether the node `origin` runs the component `caller`: it has stated so for a current
 /// declaration, or the placement among `homes` puts the component there. In both cases it must
-/// carry the component's labels.
+/// carry the component's labels. Sites update independently, so any version of a per-site component counts.
 ///
 /// `member` is the node's labels and its statement about `caller`; `None` if the node is not a member of the mesh.
 pub fn runs_caller<'v>(
@@ -152,7 +178,8 @@ pub fn runs_caller<'v>(
     homes: impl FnOnce() -> Vec<Candidate<'v>>,
 ) -> Result<bool, Denial> {
     let denial = |what: String| Denial::new(Rule::CallerIdentity, what);
-    let Ok(Target::Component(spec)) = desired.target(caller) else {
+    let app = desired.unlocalized(&caller.app);
+    let Some(spec) = app.and_then(|app| app.components.get(&caller.name)) else {
         return Err(denial(format!("`{caller}` is not a declared component")));
     };
     // A former member can't call for any component, whatever it ran before.
@@ -160,13 +187,15 @@ pub fn runs_caller<'v>(
         let node = origin.short();
         return Err(denial(format!("node {node} is not known here as a member of this mesh")));
     };
-    let says = said.is_some_and(|said| desired.accepts(caller, said));
+    let mut on = spec.on.clone();
+    sites::confine(&mut on, spec.per.as_deref(), labels);
+    let says = said.is_some_and(|said| spec.per.is_some() || desired.accepts(caller, said));
     let belongs = || {
         // The caller's node may learn of a higher number of replicas first.
-        let most = spec.with_replicas(spec.max_replicas());
-        placement::place(caller, &most, &homes()).nodes.contains(&origin)
+        let (most, spread) = (spec.max_replicas(), spec.spread.as_deref());
+        placement::place_replicas(caller, most, &on, spread, &homes()).nodes.contains(&origin)
     };
-    Ok(routing::carries(labels, &spec.on) && (says || belongs()))
+    Ok(routing::carries(labels, &on) && (says || belongs()))
 }
 
 /// The times at which nodes were last seen to run the components that they call for.

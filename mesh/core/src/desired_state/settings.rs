@@ -56,6 +56,7 @@ impl ConfigOverrides {
             for (name, setting) in &mut values.by_name {
                 let said = spec.config.insert(name.to_string(), setting.value.clone());
                 let of_node = spec.from_node.config.remove(name);
+                spec.from_node.labels.remove(name);
                 setting.instead_of = said.or(of_node.map(|of| format!("value `{of}` of its node")));
             }
             values.hash = values.hashed();

@@ -75,7 +75,7 @@ fn id(text: &str) -> ComponentId {
 #[test]
 fn the_most_specific_route_wins() {
     let desired = DesiredState::new([&app()]);
-    let route = |host, path| desired.route(host, path).unwrap().to_string();
+    let route = |host, path| desired.route(host, path, |_| false).unwrap().to_string();
     assert_eq!(route("x", "/b"), "shop/any");
     assert_eq!(route("x", "/a/b"), "shop/a");
     assert_eq!(route("h", "/a/b"), "shop/host");

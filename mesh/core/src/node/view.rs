@@ -54,6 +54,7 @@ impl<C: Copy + Ord> KnownNode for SeenNode<'_, C> {
             node: self.id,
             rtt: self.by.round_trip(self.id),
             detour: self.by.via(self.id).is_some(),
+            in_other_cell: self.by.remote_member(self.id).is_some(),
             busy: load.map_or(0, |load| load.of(target).calls.into()),
         }
     }

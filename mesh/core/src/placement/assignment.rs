@@ -12,7 +12,7 @@ use std::time::Duration;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::App;
 
-use super::{Candidate, order};
+use super::{Candidate, order, resolved};
 use crate::scaling::{ReplicaReport, Scaling};
 use crate::time::Time;
 
@@ -79,7 +79,7 @@ impl Assignments {
             for (name, spec) in &app.components {
                 let component = ComponentId::new(app.name.clone(), name.clone());
                 let ranked = order(&component, &spec.on, spec.spread.as_deref(), candidates);
-                let replicas = self.scaling.replicas(&component, spec);
+                let replicas = resolved(self.scaling.replicas(&component, spec), ranked.len());
                 let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
                 let state = |node| state(&component, node);
                 let running =

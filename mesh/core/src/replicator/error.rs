@@ -2,6 +2,7 @@
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::RecordError;
+use wattle_contracts::wire::RELEASE_0_3;
 
 /// Why records could not be read from or written to the disk.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -21,16 +22,22 @@ pub enum PutError {
     /// The record set refused it.
     #[error("the record was refused: {0}")]
     Refused(String),
-    /// Some members run a version that can't read it.
+    /// Some members run a version that can't read it. The number is the wire version that it needs.
     #[error(
-        "this needs Wattle 0.2 on every node of the mesh, and these nodes are not known to have \
+        "this needs Wattle {} on every node of the mesh, and these nodes are not known to have \
          it: {}; update them, or revoke those that are gone for good (wattle revoke NODE)",
+        release(.1),
         listed(.0)
     )]
-    Behind(Vec<NodeId>),
+    Behind(Vec<NodeId>, u16),
     /// The node is shutting down.
     #[error("this node is shutting down")]
     Stopped,
+}
+
+/// The first release that reads this wire version.
+fn release(version: &u16) -> &'static str {
+    if *version < RELEASE_0_3 { "0.2" } else { "0.3" }
 }
 
 /// Lists as many nodes as fit on a line.

@@ -103,11 +103,10 @@ fn affected(old: &App, new: &App, policy: &UpdatePolicy, is_strict: bool) -> BTr
     if without_homes(old) == without_homes(new) {
         return BTreeSet::new();
     }
-    let probed = policy.probed(&new.http).map(|route| &route.component);
     let is_affected = |(name, spec): &(&LocalName, &ComponentSpec)| {
         old.components.get(*name).is_some_and(|before| {
             runs_alike(before, spec)
-                && (probed == Some(*name)
+                && (policy.probed_of(&new.http, name).is_some()
                     || (is_strict && before != *spec)
                     || wiring(old, name) != wiring(new, name))
         })

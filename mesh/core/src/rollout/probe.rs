@@ -43,8 +43,7 @@ impl StartupProbe {
 
     /// The probe of `component` in this version of an app: a request if the policy's probe is routed to it.
     pub fn of(app: &App, policy: &UpdatePolicy, component: &LocalName) -> Self {
-        let route = policy.probed(&app.http).filter(|route| route.component == *component);
-        let Some(route) = route else { return Self::Instantiate };
+        let Some(route) = policy.probed_of(&app.http, component) else { return Self::Instantiate };
         // Any name below a wildcard host.
         let host = route.host.as_deref().unwrap_or("localhost").replacen('*', "probe", 1);
         Self::Request(ProbeRequest { host, path: policy.probe.clone().unwrap_or_default() })

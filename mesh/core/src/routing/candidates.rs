@@ -1,6 +1,6 @@
 //! The nodes that may answer a call, according to this node's view.
 //!
-//! Of those that serve the target and can be reached, a call may choose among:
+//! Of those that serve the target, at the caller's own site if it has an instance for each, and can be reached, a call may choose among:
 //!
 //! 1. **Current**: nodes that serve the target as it is declared now. While a declaration is on its
 //!    way, those that serve an earlier one.
@@ -15,6 +15,7 @@ use wattle_contracts::record::{Declaration, LinkOptions, ProviderSpec};
 use super::RouteCandidate;
 use super::link::{carries, narrow, prefer, provides};
 use crate::membership::NodeStatus;
+use crate::sites::OwnSite;
 
 /// This node's view of another node.
 pub trait KnownNode {
@@ -52,6 +53,8 @@ pub struct CallTarget<'a> {
     pub id: &'a ComponentId,
     /// Its declaration, if it is a provider.
     pub provider: Option<&'a ProviderSpec>,
+    /// The site whose instance is called.
+    pub site: OwnSite<'a>,
 }
 
 /// Nodes that serve the target can be reached, and none carries the labels that the link requires.
@@ -113,7 +116,7 @@ impl CallTarget<'_> {
     pub fn is_served_by(&self, node: &impl KnownNode) -> bool {
         match self.provider {
             Some(spec) => provides(spec, node.id(), node.labels()),
-            None => node.serves(self.id).is_some(),
+            None => node.serves(self.id).is_some() && carries(node.labels(), &self.site),
         }
     }
 

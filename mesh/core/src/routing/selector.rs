@@ -8,6 +8,7 @@ use super::{CallTarget, KnownNode, LabelsMissing, RouteCandidate, Share, carries
 use crate::desired_state::{DesiredState, Target};
 use crate::links::ImportTarget;
 use crate::placement::{self, Placement};
+use crate::sites::NoInstance;
 
 /// One node's knowledge of the mesh at one moment.
 pub trait MeshView {
@@ -184,6 +185,12 @@ impl<V: MeshView> NodeSelector<'_, V> {
 
     /// The reason why no node can be called, for an operator.
     fn explain(&self, target: &ComponentId) -> String {
+        if let Ok(declared) = self.desired.target(target)
+            && let Some(label) = declared.per()
+            && !self.view.known_nodes().any(|node| carries(node.labels(), declared.on()))
+        {
+            return format!("`{target}` {}", NoInstance { label, labels: self.desired.labels() });
+        }
         let called = self.desired.call_target(target);
         let away: Vec<String> = self
             .others()

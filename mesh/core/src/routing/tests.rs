@@ -15,7 +15,13 @@ fn node(number: u16) -> NodeId {
 }
 
 fn candidate(number: u16) -> RouteCandidate {
-    RouteCandidate { node: node(number), rtt: Some(MILLISECOND), detour: false, busy: 0 }
+    RouteCandidate {
+        node: node(number),
+        rtt: Some(MILLISECOND),
+        detour: false,
+        in_other_cell: false,
+        busy: 0,
+    }
 }
 
 fn at(number: u16, rtt_micros: u64) -> RouteCandidate {
@@ -77,6 +83,7 @@ fn a_candidate() -> impl Strategy<Value = RouteCandidate> {
         node: node(number),
         rtt,
         detour,
+        in_other_cell: number % 2 == 1,
         busy,
     })
 }
@@ -340,4 +347,16 @@ fn no_more_nodes_are_remembered_than_the_bound() {
         router.ended(START, node(number), Ok(()));
     }
     assert!(router.peers.is_empty());
+}
+
+#[test]
+fn a_call_leaves_its_cell_only_while_the_breakers_there_are_open() {
+    let (mut router, mut random) = (Router::new(), random(1));
+    let nodes = [at(0, 9000), RouteCandidate { in_other_cell: true, ..at(1, 100) }];
+    assert!((0..20).all(|_| router.pick(START, &nodes, &mut random) == Some(node(0))));
+    for _ in 0..FAULTS_TO_OPEN {
+        router.ended(START, node(0), Err(ErrorKind::Overloaded));
+    }
+    assert_eq!(router.pick(START, &nodes, &mut random), Some(node(1)));
+    assert_eq!(router.pick(START.plus(FIRST_BACKOFF), &nodes, &mut random), Some(node(0)));
 }

@@ -1,4 +1,4 @@
-//! The live members of the mesh, as one node sees them.
+//! The live members of the mesh or of a site, as one node sees them.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +14,10 @@ pub(super) struct Members {
     has_majority: bool,
     /// The time since which all members have been alive.
     complete_since: Option<Time>,
+    /// For a site: whether the mesh has other members, which may turn out to be of this site.
+    mesh_has_others: bool,
+    /// For a site: whether any of those is alive.
+    sees_others: bool,
 }
 
 impl Members {
@@ -27,6 +31,11 @@ impl Members {
             if seen == all.len() { Some(self.complete_since.unwrap_or(now)) } else { None };
         self.count = all.len();
         self.alive = alive;
+    }
+
+    /// Marks these members as one site of `mesh`.
+    pub(super) fn set_mesh(&mut self, mesh: &Self) {
+        (self.mesh_has_others, self.sees_others) = (!mesh.is_one(), mesh.alive.len() > 1);
     }
 
     pub(super) fn is_alive(&self, node: NodeId) -> bool {
@@ -48,12 +57,15 @@ impl Members {
 
     /// Whether this node is the whole mesh.
     pub(super) fn is_one(&self) -> bool {
-        self.count <= 1 && self.alive.len() <= 1
+        self.count <= 1 && self.alive.len() <= 1 && !self.mesh_has_others
     }
 
     /// Whether it has had the time to find the others: a node that has just started sees nobody.
     pub(super) fn has_joined(&self, now: Time) -> bool {
-        self.is_one() || self.alive.len() > 1 || now.elapsed() >= JOIN_TIME
+        self.is_one()
+            || self.alive.len() > 1
+            || (self.count <= 1 && self.sees_others)
+            || now.elapsed() >= JOIN_TIME
     }
 
     /// The time since which no member has been missing.

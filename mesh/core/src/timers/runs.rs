@@ -14,8 +14,16 @@ use crate::time::Time;
 impl Timers {
     /// Handles a node's recorded runs. If they are this node's own, they are now on its disk.
     pub fn handle_runs(&mut self, by: NodeId, report: &TimerRuns, out: &mut Vec<Output>) {
+        self.record_sites(by, report);
         for (name, run) in &report.timers {
             let id = TimerId { app: report.app.clone(), name: name.clone() };
+            let site = self.timers.get(&id).and_then(|timer| timer.site.as_ref());
+            if site.is_some_and(|site| self.is_foreign(&id.app, by, site)) {
+                if by != self.me {
+                    self.runs.entry(id).or_default().remove(&by);
+                }
+                continue;
+            }
             if by == self.me {
                 self.handle_own_run(id, run, out)
             } else {

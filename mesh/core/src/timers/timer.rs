@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wattle_contracts::id::{AppName, ComponentId, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{CatchUp, DuringPartition, TimerRun, TimerSpec};
 use wattle_contracts::schedule::{Schedule, ScheduleError};
 use wattle_contracts::trust::UnixMillis;
@@ -18,6 +18,8 @@ use crate::time::Time;
 pub(super) struct Timer {
     pub(super) spec: TimerSpec,
     pub(super) component: ComponentId,
+    /// The label that this node shares with its site, if the component has an instance for each.
+    pub(super) site: Option<Labels>,
     /// The time at which its app was declared. Earlier times are not caught up.
     pub(super) since: UnixMillis,
     schedule: Schedule,
@@ -68,6 +70,7 @@ impl Timer {
             component: ComponentId::new(app.clone(), spec.component.clone()),
             schedule: spec.schedule()?,
             spec: spec.clone(),
+            site: None,
             since,
             // An empty range, so that it is computed on first use.
             around: (UnixMillis(1), UnixMillis(0)),

@@ -320,7 +320,7 @@ fn a_format_that_a_member_cannot_read_is_refused_until_a_record_already_uses_it(
     driver.put(app(1));
     driver.advance();
     driver.end_write();
-    assert!(matches!(driver.refusals()[..], [PutError::Behind(nodes)] if *nodes == [node(3)]));
+    assert!(matches!(driver.refusals()[..], [PutError::Behind(nodes, _)] if *nodes == [node(3)]));
     assert_eq!(driver.machine.needs(), wire::VERSION);
     driver.receive(newer());
     driver.advance();

@@ -341,7 +341,11 @@ fn an_interrupted_run_blocks_no_other() {
         failure: None,
     };
     let name: LocalName = "each-side".parse().unwrap();
-    let report = TimerRuns { app: "shop".parse().unwrap(), timers: [(name.clone(), run)].into() };
+    let report = TimerRuns {
+        app: "shop".parse().unwrap(),
+        timers: [(name.clone(), run)].into(),
+        sites: Default::default(),
+    };
     // This node wrote that before its restart.
     timers.handle_runs(id(1), &report, &mut out);
     timers.handle_members(Time::ZERO, &[id(1), id(2)].into(), [id(1), id(2)].into());

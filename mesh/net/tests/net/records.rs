@@ -71,7 +71,10 @@ async fn a_new_record_format_is_accepted_once_every_member_supports_it() {
     while let Err(error) =
         one.put_record(about.clone(), RecordBody::Open(Box::new(open.clone()))).await
     {
-        assert!(matches!(&error, PutError::Behind(nodes) if *nodes == [two.node_id()]), "{error}");
+        assert!(
+            matches!(&error, PutError::Behind(nodes, _) if *nodes == [two.node_id()]),
+            "{error}"
+        );
         assert!(begun.elapsed() < PATIENCE, "{error}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

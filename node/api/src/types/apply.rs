@@ -12,6 +12,9 @@ pub struct ApplyRequest {
     pub file: String,
     /// Its text.
     pub manifest: String,
+    /// The newest wire version that the client reads. One that knows less may not drop newer settings of an app.
+    #[serde(default)]
+    pub reads: u16,
     /// The artifacts of its components.
     #[serde(flatten)]
     pub files: AppFiles,

@@ -17,6 +17,9 @@ pub struct CallRequest {
     pub arguments: String,
     /// The timeout of the call.
     pub timeout_millis: u64,
+    /// The node that is to run it, for the instance of another site. By default, the receiving node chooses one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
     /// The operator's signature, if the call goes to another node of a mesh with operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed: Option<SignedCallRequest>,

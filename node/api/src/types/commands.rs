@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 
 use crate::SignedCallRequest;
 
@@ -35,6 +35,9 @@ pub struct CommandRequest {
     /// The timeout; by default, that of the component's limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_millis: Option<u64>,
+    /// The node that is to run it, for the instance of another site. By default, the receiving node chooses one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
     /// The operator's signature, if the command goes to another node of a mesh with operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed: Option<SignedCallRequest>,

@@ -129,6 +129,9 @@ pub struct ConfigInfo {
     /// The node value that it is read from, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_node: Option<NodeValueName>,
+    /// The label of each node that it is read from, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_label: Option<String>,
     /// The source of the value.
     pub origin: SettingOrigin,
     /// The node through which it was written.

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use http::Method;
 use wattle_contracts::id::{Digest, LocalName};
 use wattle_contracts::manifest::{MAX_TEXT_FILE, Manifest, ModelFolder, Process, as_toml, decode};
 use wattle_contracts::record::{App, ProviderKind};
+use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::from_manifest::is_of_manifest;
 use wattle_node_api::signing::Asked;
@@ -75,6 +76,7 @@ impl SignedApp {
                 files.adapters.insert(name.clone(), adapters);
             }
         }
+        link_used(&mut written, &file, &files, &all)?;
         for (name, provider) in &mut written.providers {
             let ProviderKind::Backend(backend) = &mut provider.kind else { continue };
             let (line, column) = provider.position;
@@ -196,6 +198,31 @@ impl SignedApp {
     }
 }
 
+/// Turns the components in each `uses` into links, from their `signed` files. The operator then signs exactly these
+/// links, and nodes of any version read them.
+fn link_used(
+    manifest: &mut Manifest,
+    file: &str,
+    files: &AppFiles,
+    signed: &[SignedFile],
+) -> Result<()> {
+    let failed = |manifest: &Manifest, name: &LocalName, why: &dyn std::fmt::Display| {
+        let (line, column) =
+            manifest.components.get(name).map(|one| one.position).unwrap_or_default();
+        anyhow!("{file}:{line}:{column}: component `{name}`: {why}")
+    };
+    let bytes = |digest: &Digest| Some(&*signed.iter().find(|one| one.digest == *digest)?.bytes);
+    let mut interfaces = BTreeMap::new();
+    for name in manifest.users_and_used() {
+        let component = files.artifacts.get(&name).and_then(bytes).unwrap_or_default();
+        let adapters: Vec<&[u8]> = files.adapters_of(&name).iter().filter_map(bytes).collect();
+        let found = wattle_runtime::interfaces_of(component, &adapters);
+        let found = found.map_err(|why| failed(manifest, &name, &why))?;
+        interfaces.insert(name, found);
+    }
+    manifest.link_used(&interfaces).map_err(|why| failed(manifest, why.component(), &why))
+}
+
 /// Declares `app`, whose files the nodes have, by a manifest with this text.
 async fn declare(
     client: &Client,
@@ -221,6 +248,7 @@ async fn declare(
     let request = ApplyRequest {
         file,
         manifest: text,
+        reads: wire::NEWEST,
         files,
         take_over,
         new_stores,

@@ -117,6 +117,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
             build: None,
             adapters: Vec::new(),
             files: None,
+            uses: Vec::new(),
             position: (0, 0),
             replicas: spec.replicas,
             range: spec.range.clone(),

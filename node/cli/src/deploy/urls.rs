@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{LabelCondition as _, NodeId};
 use wattle_contracts::record::HttpRoute;
 use wattle_node_api::{MemberStatus, NodeInfo};
 
@@ -23,7 +23,7 @@ pub(crate) fn urls(nodes: &[NodeInfo], routes: &[HttpRoute]) -> Vec<Url> {
     let served = nodes.filter_map(|node| Some((node, served_at(node)?)));
     served
         .flat_map(|(node, (scheme, at))| {
-            routes.iter().map(move |route| Url {
+            routes.iter().filter(|route| route.on.matches(&node.labels)).map(move |route| Url {
                 node: node.id,
                 url: format!("{scheme}://{at}{}", route.path),
                 host: route.host.clone(),

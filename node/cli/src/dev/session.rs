@@ -17,7 +17,7 @@ use wattle_node_api::signing::Asked;
 use wattle_node_api::{ApplyReply, AppsReply, Client, LogLine};
 use wattle_project::{BuildError, Part, Project};
 
-use super::alone::alone;
+use super::alone::{LOCAL_HOST, alone};
 use super::sources::{Sources, files};
 use super::watch::Watcher;
 use crate::apply::{Changes, SignedApp, as_declared};
@@ -201,9 +201,15 @@ impl Session {
     /// Explains how to reach the app.
     fn welcome(&self, manifest: &Manifest) -> String {
         let (app, http, data) = (&manifest.app, self.http, self.data.display());
-        let routes = manifest.http.iter().filter(|route| route.host.is_none());
-        let urls: String =
-            routes.map(|route| format!("{app} answers at http://{http}{}\n", route.path)).collect();
+        let urls = manifest.http.iter().filter_map(|route| {
+            let at = match route.host.as_deref() {
+                None => http.to_string(),
+                Some(host) if host.ends_with(LOCAL_HOST) => format!("{host}:{}", http.port()),
+                Some(_) => return None,
+            };
+            Some(format!("{app} answers at http://{at}{}\n", route.path))
+        });
+        let urls: String = urls.collect();
         let subjects = manifest.subscriptions.iter().flat_map(|subscription| {
             let component = &subscription.component;
             subscription

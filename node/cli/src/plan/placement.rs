@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, LabelSelector, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
-use wattle_contracts::record::App;
-use wattle_mesh_core::placement::{Candidate, Placement, choose_home, place_replicas};
+use wattle_contracts::record::{App, ComponentSpec};
+use wattle_mesh_core::placement::{Candidate, choose_home, place_replicas};
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::sites::nodes_by_site;
 
 use crate::deploy::{ChangeKind, Plan};
 use crate::output::selector;
+use crate::site::listed;
 
 /// One node's action on a component or a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -21,6 +23,9 @@ pub(super) struct Step {
     /// The node that runs it now, if it moves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) from: Option<NodeId>,
+    /// The site of the instance, if there is one for each.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) site: Option<String>,
     pub(super) why: String,
 }
 
@@ -51,6 +56,7 @@ struct Wanted {
     replicas: u32,
     on: LabelSelector,
     spread: Option<String>,
+    per: Option<String>,
 }
 
 /// The actions that `manifest` would cause. `declared` is the current app, and `plan` lists the differences.
@@ -63,11 +69,11 @@ pub(super) fn steps(
     let (mut steps, mut unplaced) = (Vec::new(), Vec::new());
     let before = declared.into_iter().flat_map(|app| &app.components).map(|(name, spec)| {
         let (replicas, on, spread) = (spec.replicas, spec.on.clone(), spec.spread.clone());
-        (name, Wanted { replicas, on, spread })
+        (name, Wanted { replicas, on, spread, per: spec.per.clone() })
     });
     let after = manifest.components.iter().map(|(name, component)| {
         let (on, spread) = (component.on.clone(), component.spread.clone());
-        (name, Wanted { replicas: component.replicas, on, spread })
+        (name, Wanted { replicas: component.replicas, on, spread, per: component.per.clone() })
     });
     let before: BTreeMap<&LocalName, Wanted> = before.collect();
     let after: BTreeMap<&LocalName, Wanted> = after.collect();
@@ -75,10 +81,8 @@ pub(super) fn steps(
         let id = ComponentId::new(manifest.app.clone(), (*name).clone());
         let component = Component { id, before: before.get(name), after: after.get(name), nodes };
         steps.extend(component.steps(&changed_settings(plan, name)));
-        let shortfall = component.placement(component.after).and_then(|placed| placed.reason);
-        unplaced.extend(
-            shortfall.map(|why| Unplaced { of: component.id.clone(), why: why.to_string() }),
-        );
+        let shortfalls = component.after.into_iter().flat_map(|after| component.shortfalls(after));
+        unplaced.extend(shortfalls.map(|why| Unplaced { of: component.id.clone(), why }));
     }
     let (homes, homeless) = homes(declared, manifest, nodes);
     steps.extend(homes);
@@ -109,7 +113,7 @@ fn staying(declared: &App, manifest: &Manifest, nodes: &[Candidate<'_>]) -> Vec<
             Some(_) => return None,
         };
         let of = ComponentId::new(declared.name.clone(), name.clone());
-        Some(Step { of, action: Action::Stay, node, from: None, why })
+        Some(Step { of, action: Action::Stay, node, from: None, site: None, why })
     });
     stores.collect()
 }
@@ -129,10 +133,24 @@ fn homes(
         manifest.providers.iter().filter(|(name, one)| one.kind.is_stateful() && !has(name));
     for (name, store) in stores {
         let of = ComponentId::new(manifest.app.clone(), name.clone());
+        if let Some(label) = &store.per {
+            let sites = by_site(Some(label), &store.on, nodes);
+            if sites.is_empty() {
+                unplaced.push(Unplaced { of: of.clone(), why: no_site(label, &store.on) });
+            }
+            let is_new = |app: &App| app.providers.get(name).is_none_or(|one| one.per != store.per);
+            for (site, nodes) in sites.into_iter().filter(|_| declared.is_none_or(is_new)) {
+                let Some(node) = choose_home(&of, &store.on, &nodes) else { continue };
+                let (of, site) = (of.clone(), site.map(String::from));
+                let why = "it is a new store; a site that has data keeps its home".into();
+                steps.push(Step { of, action: Action::Hold, node, from: None, site, why });
+            }
+            continue;
+        }
         match choose_home(&of, &store.on, nodes) {
             Some(node) => {
                 let why = "it is a new store; one that had data before keeps its home".into();
-                steps.push(Step { of, action: Action::Hold, node, from: None, why });
+                steps.push(Step { of, action: Action::Hold, node, from: None, site: None, why });
             }
             None => {
                 let why = format!("no live node has the labels {}", selector(&store.on));
@@ -141,6 +159,22 @@ fn homes(
         }
     }
     (steps, unplaced)
+}
+
+/// The nodes of each site that the label `per` defines. Without a label, all nodes form one site without a name.
+fn by_site<'a>(
+    per: Option<&str>,
+    on: &LabelSelector,
+    nodes: &[Candidate<'a>],
+) -> Vec<(Option<&'a str>, Vec<Candidate<'a>>)> {
+    let Some(label) = per else { return vec![(None, nodes.to_vec())] };
+    let sites = nodes_by_site(label, on, nodes.iter().map(|node| (*node, node.labels)));
+    sites.into_iter().map(|(site, nodes)| (Some(site), nodes)).collect()
+}
+
+fn no_site(label: &str, on: &LabelSelector) -> String {
+    let with = if on.is_empty() { String::new() } else { format!(" and {}", selector(on)) };
+    format!("it waits for its first site: no live node has the label `{label}`{with}")
 }
 
 /// A component as it is declared, and as it would be.
@@ -152,35 +186,74 @@ struct Component<'a> {
 }
 
 impl Component<'_> {
-    fn placement(&self, wanted: Option<&Wanted>) -> Option<Placement> {
-        let Wanted { replicas, on, spread } = wanted?;
-        Some(place_replicas(&self.id, *replicas, on, spread.as_deref(), self.nodes))
+    /// The nodes that run it, each with its site.
+    fn placed(&self, wanted: Option<&Wanted>) -> Vec<(NodeId, Option<&str>)> {
+        let Some(Wanted { replicas, on, spread, per }) = wanted else { return Vec::new() };
+        let placed =
+            by_site(per.as_deref(), on, self.nodes).into_iter().flat_map(|(site, nodes)| {
+                let placed = place_replicas(&self.id, *replicas, on, spread.as_deref(), &nodes);
+                placed.nodes.into_iter().map(move |node| (node, site))
+            });
+        placed.collect()
+    }
+
+    /// The reasons why replicas would have no node, each with the sites that it applies to.
+    fn shortfalls(&self, Wanted { replicas, on, spread, per }: &Wanted) -> Vec<String> {
+        let sites = by_site(per.as_deref(), on, self.nodes);
+        let mut reasons = BTreeMap::<String, Vec<&str>>::new();
+        for (site, nodes) in &sites {
+            if let Some(why) =
+                place_replicas(&self.id, *replicas, on, spread.as_deref(), nodes).reason
+            {
+                reasons.entry(why.to_string()).or_default().extend(*site);
+            }
+        }
+        let Some(label) = per else { return reasons.into_keys().collect() };
+        let at_sites =
+            |(why, sites): (String, Vec<&str>)| format!("at {}: {why}", listed(sites.into_iter()));
+        let mut reasons: Vec<String> = reasons.into_iter().map(at_sites).collect();
+        reasons.extend(sites.is_empty().then(|| no_site(label, on)));
+        let lacks =
+            |node: &&Candidate<'_>| carries(node.labels, on) && !node.labels.contains_key(label);
+        let lacking: Vec<String> =
+            self.nodes.iter().filter(lacks).map(|one| one.node.short()).collect();
+        if !lacking.is_empty() {
+            let nodes = listed(lacking.iter().map(String::as_str));
+            reasons.push(format!(
+                "these nodes lack the label `{label}`, and get no instance: {nodes}"
+            ));
+        }
+        reasons
     }
 
     fn steps(&self, changed: &[String]) -> Vec<Step> {
-        let placed = |wanted| self.placement(wanted).map(|placed| placed.nodes).unwrap_or_default();
-        let (before, after) = (placed(self.before), placed(self.after));
-        let starts = after.iter().filter(|node| !before.contains(node));
-        let mut stops = before.iter().filter(|node| !after.contains(node));
-        let step = |action, node: &NodeId, from, why| Step {
+        let (before, after) = (self.placed(self.before), self.placed(self.after));
+        let nodes =
+            |placed: &[(NodeId, Option<&str>)]| placed.iter().map(|(node, _)| *node).collect();
+        let (had, has): (BTreeSet<NodeId>, BTreeSet<NodeId>) = (nodes(&before), nodes(&after));
+        let mut stops: Vec<_> = before.iter().filter(|(node, _)| !has.contains(node)).collect();
+        let step = |action, (node, site): &(NodeId, Option<&str>), from, why| Step {
             of: self.id.clone(),
             action,
             node: *node,
             from,
+            site: site.map(String::from),
             why,
         };
         let mut steps = Vec::new();
-        for node in starts {
-            steps.push(match stops.next() {
-                Some(from) => step(Action::Move, node, Some(*from), self.why_not(*from)),
-                None => step(Action::Start, node, None, self.why_more()),
+        for start in after.iter().filter(|(node, _)| !had.contains(node)) {
+            // A replica moves only within its site.
+            let from = stops.iter().position(|(_, site)| *site == start.1);
+            steps.push(match from.map(|at| stops.remove(at).0) {
+                Some(from) => step(Action::Move, start, Some(from), self.why_not(from)),
+                None => step(Action::Start, start, None, self.why_more()),
             });
         }
-        steps.extend(stops.map(|node| step(Action::Stop, node, None, self.why_not(*node))));
+        steps.extend(stops.iter().map(|stop| step(Action::Stop, stop, None, self.why_not(stop.0))));
         if !changed.is_empty() {
             let why = format!("{} changes", changed.join(", "));
-            let stay = after.iter().filter(|node| before.contains(node));
-            steps.extend(stay.map(|node| step(Action::Change, node, None, why.clone())));
+            let stay = after.iter().filter(|(node, _)| had.contains(node));
+            steps.extend(stay.map(|stay| step(Action::Change, stay, None, why.clone())));
         }
         steps
     }
@@ -188,6 +261,14 @@ impl Component<'_> {
     /// The reason why more nodes run it.
     fn why_more(&self) -> String {
         match (self.before, self.after) {
+            (Some(before), Some(Wanted { per: Some(label), .. }))
+                if before.per.as_ref() != Some(label) =>
+            {
+                format!("it runs once for each value of `{label}`")
+            }
+            (Some(_), Some(after)) if after.replicas == ComponentSpec::ALL_REPLICAS => {
+                "it runs on all nodes that `on` selects".into()
+            }
             (Some(before), Some(after)) if before.replicas < after.replicas => {
                 format!("{} nodes should run it instead of {}", after.replicas, before.replicas)
             }
@@ -202,6 +283,9 @@ impl Component<'_> {
         let candidate = self.nodes.iter().find(|candidate| candidate.node == node);
         match candidate.is_some_and(|candidate| carries(candidate.labels, &after.on)) {
             false => where_to(&after.on),
+            true if self.before.is_some_and(|before| before.per != after.per) => {
+                "its sites change".into()
+            }
             true if self.before.is_some_and(|before| before.replicas > after.replicas) => {
                 let nodes = if after.replicas == 1 { "node is" } else { "nodes are" };
                 format!("{} {nodes} enough", after.replicas)
@@ -238,8 +322,12 @@ mod tests {
         let (office, store) = (role("office"), role("store"));
         let nodes = [(1, &office), (2, &store), (3, &store)];
         let nodes = nodes.map(|(byte, labels)| Candidate { node: node(byte), labels });
-        let wanted =
-            |replicas, on: &Labels| Wanted { replicas, on: on.clone().into(), spread: None };
+        let wanted = |replicas, on: &Labels| Wanted {
+            replicas,
+            on: on.clone().into(),
+            spread: None,
+            per: None,
+        };
         let steps = |before: Option<&Wanted>, after: Option<&Wanted>, changed: &[&str]| {
             let id = "shop/till".parse().unwrap();
             let component = Component { id, before, after, nodes: &nodes };

@@ -282,6 +282,7 @@ fn apply_failure(error: &ApplyError) -> Response {
         ApplyError::NoHome { .. }
         | ApplyError::RouteTaken { .. }
         | ApplyError::Store(_)
+        | ApplyError::Release(_)
         | ApplyError::Changed { .. }
         | ApplyError::Unguarded(_)
         | ApplyError::NotCounted(_) => StatusCode::CONFLICT,

@@ -32,29 +32,36 @@ fn command_line(event: CommandEvent) -> CommandLine {
 }
 
 impl CallRouter {
-    /// Runs `target` as a command, and returns its events as lines of JSON ([`CommandLine`]).
+    /// Runs `target` as a command, and returns its events as lines of JSON ([`CommandLine`]). With a `node`, it runs
+    /// only there.
     pub(crate) async fn run_command(
         self: &Arc<Self>,
         context: CallContext,
         target: &ComponentId,
         start: CommandStart,
         stdin: Bytes,
+        node: Option<NodeId>,
         signed: Option<SignedCall>,
     ) -> Result<BodyStream, CallError> {
         check_callable(&self.state.desired().target(target)?, target)?;
-        if let Some(actor) = self.running.actor(target) {
+        let node = node.filter(|node| *node != self.state.id());
+        if let Some(actor) = self.running.actor(target).filter(|_| node.is_none()) {
             return Ok(lines(actor.run_command(context, command(start, stdin))?));
         }
         let (contract, text) = (contract(COMMAND)?, start.text()?);
-        let (to, encoding, payload) = match signed {
-            Some(SignedCall { to, proof }) => {
+        let (to, encoding, payload) = match (signed.filter(|_| self.state.has_operators()), node) {
+            (Some(SignedCall { to, proof }), _) => {
                 let payload = proof
                     .with(&text)
                     .map_err(|error| CallError::new(ErrorKind::Internal, error.to_string()))?;
                 (to, Encoding::Signed, payload)
             }
-            None => {
-                self.check_unsigned(&context, target, &contract, RUN)?;
+            (None, Some(to)) => {
+                self.check_unsigned(&context, target, &contract, RUN, node)?;
+                (to, Encoding::Wave, text.into_bytes())
+            }
+            (None, None) => {
+                self.check_unsigned(&context, target, &contract, RUN, None)?;
                 let until = context.deadline.min(Instant::now() + WAIT_TO_SIGN);
                 match (
                     self.wait_for_node(target, &UNCONSTRAINED, until).await,

@@ -50,13 +50,13 @@ impl CallRouter {
     ) -> Result<String, CallError> {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_millis);
         let context = CallContext::new(Source::Operator, deadline);
-        let CallRequest { target, function, arguments, .. } = request;
+        let CallRequest { target, function, arguments, node, .. } = request;
         let start = || operator_call(&target, &function);
         let (trace, span) = self.tracer.begin_trace(ClientTrace::default(), start);
         let context = CallContext { trace, ..context };
         let (router, called) = (Arc::clone(&self), target.clone());
         let call =
-            async move { router.wave(context, &called, &function, &arguments, signed).await };
+            async move { router.wave(context, &called, &function, &arguments, node, signed).await };
         let called = self.executor.run_in_task(&target, call).await;
         end_span(span, &called);
         called
@@ -64,30 +64,37 @@ impl CallRouter {
 
     /// Calls a function with arguments in WAVE text, and returns its result as WAVE. `function` is `name`, or
     /// `contract#name` if several contracts have that name. In a mesh with operators, another node only serves calls
-    /// that an operator has signed for it.
+    /// that an operator has signed for it. With a `node`, only that one is called.
     async fn wave(
         self: &Arc<Self>,
         context: CallContext,
         target: &ComponentId,
         function: &str,
         arguments: &str,
+        node: Option<NodeId>,
         signed: Option<SignedCall>,
     ) -> Result<String, CallError> {
         check_callable(&self.state.desired().target(target)?, target)?;
         let (contract, function) = addressed(function)?;
-        if let Some(actor) = self.running.actor(target) {
+        let node = node.filter(|node| *node != self.state.id());
+        if let Some(actor) = self.running.actor(target).filter(|_| node.is_none()) {
             return wave_here(&actor, context, &contract, function, arguments).await;
         }
-        let reply = match signed {
-            Some(SignedCall { to, proof }) => {
+        let reply = match (signed.filter(|_| self.state.has_operators()), node) {
+            (Some(SignedCall { to, proof }), _) => {
                 let payload = proof
                     .with(arguments)
                     .map_err(|error| CallError::new(ErrorKind::Internal, error.to_string()))?;
                 let header = call_header(&context, target, &contract, function, Encoding::Signed);
                 self.peers.send_to(to, header, payload.into(), None).await?
             }
-            None => {
-                self.check_unsigned(&context, target, &contract, function)?;
+            (None, Some(to)) => {
+                self.check_unsigned(&context, target, &contract, function, node)?;
+                let header = call_header(&context, target, &contract, function, Encoding::Wave);
+                self.peers.send_to(to, header, arguments.to_string().into(), None).await?
+            }
+            (None, None) => {
+                self.check_unsigned(&context, target, &contract, function, None)?;
                 let header = call_header(&context, target, &contract, function, Encoding::Wave);
                 let call = RetryableCall::new(header, arguments.to_string().into(), None);
                 self.send_along(&UNCONSTRAINED, call).await?
@@ -97,18 +104,21 @@ impl CallRouter {
             .map_err(|_| CallError::new(ErrorKind::Internal, "the result is not valid UTF-8"))
     }
 
-    /// Refuses an unsigned call to another node in a mesh with operators.
+    /// Refuses an unsigned call to another `node`, or to any that runs the target, in a mesh with operators.
     pub(super) fn check_unsigned(
         &self,
         context: &CallContext,
         target: &ComponentId,
         contract: &ContractId,
         function: &str,
+        node: Option<NodeId>,
     ) -> Result<(), CallError> {
         if !self.state.has_operators() {
             return Ok(());
         }
-        self.choose(target, &UNCONSTRAINED, &[])?;
+        if node.is_none() {
+            self.choose(target, &UNCONSTRAINED, &[])?;
+        }
         let denial = Denial::new(Rule::Operator, UNSIGNED);
         Err(self.authorizer.denied(
             End::Out,

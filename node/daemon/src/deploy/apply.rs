@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
-use wattle_contracts::manifest::{Manifest, ManifestComponent, ManifestError};
+use wattle_contracts::manifest::{ComponentInterfaces, Manifest, ManifestComponent, ManifestError};
 use wattle_contracts::record::{
     App, Hlc, HttpRoute, ImportSpec, ProviderKind, RecordBody, RecordKey, Version,
 };
@@ -17,10 +17,11 @@ use wattle_node_api::ApplyRequest;
 use wattle_node_api::from_manifest::{self, ArtifactProperties};
 use wattle_node_providers::backends::shared_data_warnings;
 use wattle_node_providers::http::http_message;
-use wattle_runtime::{Actor, ActorConfig, Component, is_host_contract};
+use wattle_runtime::{Actor, ActorConfig, Component, Interface, is_host_contract};
 
 use super::Deployer;
 use super::downgrade::VERSION_NOT_KEPT;
+use super::release_gate::ReleaseError;
 use super::stores::StoreChangeError;
 use crate::apps::{Notes, link_check};
 use crate::artifacts::{Adapters, check_provider_file, file_named_by, limits, load};
@@ -51,6 +52,9 @@ pub(crate) enum ApplyError {
     /// It would cut an app off from its data.
     #[error(transparent)]
     Store(#[from] StoreChangeError),
+    /// A node or the command line is too old for it.
+    #[error(transparent)]
+    Release(#[from] ReleaseError),
     /// The app is not at the version that the operator expected.
     #[error(
         "`{app}` is not at version {expected}, so nothing was changed: {now}. To see the changes: \
@@ -91,7 +95,7 @@ impl Deployer {
         request: &ApplyRequest,
         has_rights_to: impl Fn(&AppName) -> bool,
     ) -> Result<(App, Notes), ApplyError> {
-        let manifest = Manifest::parse(&request.file, &request.manifest)?;
+        let mut manifest = Manifest::parse(&request.file, &request.manifest)?;
         if let Some(mesh) = self.state.mesh() {
             self.refresher.refresh_desired_state(mesh);
         }
@@ -116,6 +120,20 @@ impl Deployer {
             let found = load(&self.loader, &id, digest, &publishers, adapters).await;
             let found = found.map_err(|error| fail(error.to_string()))?;
             loaded.insert(name.clone(), (digest, found));
+        }
+        let interfaces = loaded.iter().map(|(name, (_, found))| {
+            let contracts =
+                |all: &[Interface]| all.iter().map(|one| one.contract.clone()).collect();
+            let (imports, exports) = (found.component.imports(), found.component.exports());
+            (
+                name.clone(),
+                ComponentInterfaces { imports: contracts(imports), exports: contracts(exports) },
+            )
+        });
+        if let Err(why) = manifest.link_used(&interfaces.collect())
+            && let Some(declared) = manifest.components.get(why.component())
+        {
+            return Err(failed(request, why.component(), declared, why.to_string()));
         }
         for link in &manifest.links {
             let declared = manifest.components.get(&link.from);
@@ -163,6 +181,7 @@ impl Deployer {
         notes.extend(shared_data_warnings(&manifest.app, providers, desired.apps()));
         let homes = self.choose_homes(&manifest, request, &mut notes).await?;
         let app = from_manifest::app(&manifest, found.collect(), &homes);
+        self.check_releases(&app, request).await?;
         for (name, declared) in &manifest.components {
             let Some((_, found)) = loaded.get(name) else { continue };
             self.check_component(&app, name, &found.component)
@@ -310,7 +329,7 @@ impl Deployer {
             }
         }
         for subscription in app.subscriptions.iter().filter(|spec| spec.component == *name) {
-            let handles = |i: &wattle_runtime::Interface| {
+            let handles = |i: &Interface| {
                 i.contract.unversioned().to_string() == crate::calls::messaging::HANDLER
             };
             if !component.exports().iter().any(handles) {
@@ -323,9 +342,8 @@ impl Deployer {
             }
         }
         for timer in app.timers.iter().filter(|spec| spec.component == *name) {
-            let handles = |i: &wattle_runtime::Interface| {
-                i.contract.unversioned().to_string() == crate::timers::HANDLER
-            };
+            let handles =
+                |i: &Interface| i.contract.unversioned().to_string() == crate::timers::HANDLER;
             if !component.exports().iter().any(handles) {
                 return Err(format!(
                     "it has the timer `{}`, but does not export `wattle:timers/handler`",

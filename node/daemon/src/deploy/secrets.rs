@@ -12,13 +12,15 @@ impl Deployer {
     /// The nodes to which a secret of `component` must be sealed.
     pub(crate) fn secret_nodes(&self, component: &ComponentId) -> Result<Vec<NodeId>, ChangeError> {
         let desired = self.refresher.fresh_desired_state();
-        if owner(&desired, component).is_err() {
+        let Ok(owner) = owner(&desired, component) else {
             // Its labels are unknown. This node hands the secret over to the nodes that turn out to carry them.
             return Ok(vec![self.state.id()]);
-        }
+        };
         let nodes = self.secrets.may_have(&desired, component);
         let nodes = nodes.map_err(|error| ChangeError::Unknown(error.message))?;
-        if nodes.is_empty() {
+        if owner.per().is_some() {
+            Ok(self.secrets.with_custodians(nodes))
+        } else if nodes.is_empty() {
             Err(ChangeError::Unknown(format!(
                 "no known node may run `{component}`: none carries its required labels, so a \
                  secret can't be sealed to any node"

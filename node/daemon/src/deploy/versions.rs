@@ -103,20 +103,25 @@ fn unread_by(mesh: &Mesh) -> Vec<NodeId> {
     mesh.behind(OPEN_RECORDS, WallClock::default().now())
 }
 
-/// Whether versions are tracked, which requires that all members can read them. Waits for a member that has just
-/// joined and not reported yet.
+/// Whether versions are tracked, which requires that all members can read them.
 pub(crate) async fn counts_versions(mesh: &Mesh) -> bool {
-    let mut view = mesh.watch_view();
+    members_behind(mesh, OPEN_RECORDS).await.is_empty()
+}
+
+/// The members that don't read this wire version. Waits for a member that has just joined and not reported yet.
+pub(super) async fn members_behind(mesh: &Mesh, version: u16) -> Vec<NodeId> {
+    let (mut view, behind) =
+        (mesh.watch_view(), || mesh.behind(version, WallClock::default().now()));
     let said = async {
         loop {
             view.mark_unchanged();
-            let (unread, now) = (unread_by(mesh), mesh.view());
+            let (unread, now) = (behind(), mesh.view());
             let is_silent = |node: &NodeView| node.is_reachable() && node.about.version.is_empty();
             let waits = unread.iter().any(|node| now.node(*node).is_some_and(is_silent));
             if !waits || view.changed().await.is_err() {
-                return unread.is_empty();
+                return unread;
             }
         }
     };
-    timeout(FIRST_WORD_TIMEOUT, said).await.unwrap_or(false)
+    timeout(FIRST_WORD_TIMEOUT, said).await.unwrap_or_else(|_| behind())
 }

@@ -14,7 +14,7 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::http::DirectClient;
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector};
 use wattle_node_providers::http::http_message::error_response;
 use wattle_runtime::{CallContext, HttpBody};
 
@@ -112,11 +112,17 @@ async fn route(
     let host = request.uri().host().unwrap_or("");
     let path = request.uri().path();
     let mut desired = handler.state.desired();
-    while desired.route(host, path).is_none() && handler.state.uptime() < STARTUP_ROUTE_WAIT {
+    let any_node = |on: &LabelSelector| {
+        let view = handler.state.view();
+        view.is_ok_and(|view| view.nodes.values().any(|node| on.matches(&node.about.labels)))
+    };
+    while handler.state.uptime() < STARTUP_ROUTE_WAIT
+        && desired.route(host, path, any_node).is_none()
+    {
         tokio::time::sleep(Duration::from_millis(50)).await;
         desired = handler.state.desired();
     }
-    let Some(target) = desired.route(host, path) else {
+    let Some(target) = desired.route(host, path, any_node) else {
         let message = format!("no route for `{host}{path}`");
         return Err(CallError::new(ErrorKind::NotLinked, message));
     };

@@ -344,8 +344,9 @@ fn announce(
     );
 }
 
-/// The first release that reads records which version 0.1 can't.
-const READS_NEWER: Release = (0, 2);
+/// The wire versions that Wattle 0.1 does not read, each with the first release that does.
+const FIRST_READERS: [(u16, Release); 2] =
+    [(wire::OPEN_RECORDS, (0, 2)), (wire::RELEASE_0_3, (0, 3))];
 
 /// The mesh's records in the node's database.
 struct DiskRecords {
@@ -359,14 +360,16 @@ impl RecordStore for DiskRecords {
     }
 
     fn persist(&self, writes: &[Write]) -> Result<(), StoreError> {
-        // Wattle 0.1 would treat records that it can't read as damaged.
-        let is_newer = |write: &Write| match write {
-            Write::Current(record) | Write::Lost(record) => record.needs() > wire::VERSION,
-            Write::CurrentGone(_) | Write::LostGone(..) => false,
+        // Wattle 0.1 would treat records that it can't read as damaged, and 0.2 would ignore their new settings.
+        let needs = |write: &Write| match write {
+            Write::Current(record) | Write::Lost(record) => record.needs(),
+            Write::CurrentGone(_) | Write::LostGone(..) => wire::VERSION,
         };
-        let marked =
-            if writes.iter().any(is_newer) { self.lock.require(READS_NEWER) } else { Ok(()) };
-        marked
+        let needs = writes.iter().map(needs).max().unwrap_or(wire::VERSION);
+        FIRST_READERS
+            .into_iter()
+            .filter(|(version, _)| *version <= needs)
+            .try_for_each(|(_, release)| self.lock.require(release))
             .and_then(|()| self.desired.persist(writes))
             .map_err(|error| StoreError(format!("{error:#}")))
     }

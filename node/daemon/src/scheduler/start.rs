@@ -9,6 +9,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
 use wattle_mesh_core::reconciler::{START_RETRY_DELAY, StartRequest};
 use wattle_mesh_core::rollout::ProbeError;
+use wattle_mesh_core::sites;
 use wattle_mesh_net::Mesh;
 use wattle_node_api::Status;
 use wattle_node_storage::audit::Audit;
@@ -237,6 +238,7 @@ async fn read_config(
     id: &ComponentId,
     spec: &ComponentSpec,
 ) -> Result<ComponentConfig, String> {
+    sites::check_config(spec).map_err(|why| why.to_string())?;
     if spec.from_node.is_empty() {
         return Ok(spec.config.clone());
     }

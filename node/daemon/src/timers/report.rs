@@ -18,9 +18,12 @@ pub(crate) struct LastRun {
 pub(crate) fn last_runs(records: &RecordSnapshot) -> BTreeMap<TimerId, LastRun> {
     let mut last: BTreeMap<TimerId, LastRun> = BTreeMap::new();
     let now = WallClock::default().now();
-    let order = |run: &TimerRun| (!is_from_wrong_clock(run.planned, now), run.planned);
+    // One site's success must not hide another's failure.
+    let order = |run: &TimerRun| {
+        (!is_from_wrong_clock(run.planned, now), run.planned, run.failure.is_some())
+    };
     for record in records.iter() {
-        let Some(TimerRuns { app, timers }) = TimerRuns::of(record) else { continue };
+        let Some(TimerRuns { app, timers, .. }) = TimerRuns::of(record) else { continue };
         for (name, run) in timers {
             let id = TimerId { app: app.clone(), name };
             if last.get(&id).is_none_or(|known| order(&known.run) < order(&run)) {

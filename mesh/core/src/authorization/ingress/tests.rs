@@ -123,7 +123,7 @@ fn a_gateway_calls_only_routed_components_and_only_over_http() {
     let desired = DesiredState::new([&app(&[])]);
     let call = |target, contract, way| {
         let route = route(Source::Gateway, target, contract, "handle", way);
-        check_gateway(&desired, &route).err().map(|denial| denial.rule)
+        check_gateway(&desired, &route, &Labels::new()).err().map(|denial| denial.rule)
     };
     let incoming = "wasi:http/incoming-handler@0.2.0";
     assert_eq!(call("shop/web", incoming, Encoding::Message), None);

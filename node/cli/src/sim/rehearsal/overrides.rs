@@ -20,6 +20,7 @@ pub(super) fn lay_over(
         let Some(component) = next.components.get_mut(&value.component.name) else { continue };
         component.config.insert(value.name.clone(), value.value.clone());
         component.from_node.config.retain(|name, _| name.as_str() != value.name);
+        component.from_node.labels.retain(|name, _| name.as_str() != value.name);
     }
     let mut elsewhere = Vec::new();
     for link in around.links.iter().filter(|link| is_override(&link.from, &link.origin)) {

@@ -32,7 +32,8 @@ pub(super) async fn run(
         Ok(read) => read,
         Err(refused) => return *refused,
     };
-    let CommandRequest { target, arguments, environment, stdin, timeout_millis, .. } = request;
+    let CommandRequest { target, arguments, environment, stdin, timeout_millis, node, .. } =
+        request;
     let stdin = match STANDARD.decode(stdin) {
         Ok(stdin) if stdin.len() <= MAX_STDIN => stdin,
         Ok(stdin) => {
@@ -50,7 +51,7 @@ pub(super) async fn run(
     let deadline = Instant::now() + time.min(CallHeader::MAX_TIME_LEFT);
     let context = CallContext::new(Source::Operator, deadline);
     let start = CommandStart::new(arguments, environment, &stdin);
-    match router.run_command(context, &target, start, stdin.into(), signed).await {
+    match router.run_command(context, &target, start, stdin.into(), node, signed).await {
         // The response head is already sent, so a later failure becomes the last line.
         Ok(lines) => ndjson(Body::from_stream(lines.map(|line| {
             Ok::<_, Infallible>(line.unwrap_or_else(|error| CommandLine::Failed(error).to_bytes()))

@@ -55,6 +55,7 @@ fn all(state: &NodeState) -> ConfigReply {
             name: name.to_string(),
             value: setting.value.clone(),
             from_node: None,
+            from_label: None,
             origin: SettingOrigin::Record,
             writer: setting.version.writer,
             at: setting.version.at.written().0,
@@ -66,27 +67,34 @@ fn all(state: &NodeState) -> ConfigReply {
 }
 
 fn of_apps(desired: &DesiredState) -> impl Iterator<Item = ConfigInfo> {
-    desired.apps().flat_map(move |app| {
+    desired.apps().filter_map(|app| desired.unlocalized(&app.name)).flat_map(move |app| {
         let version = desired.version(&app.name);
         app.components.iter().flat_map(move |(local, spec)| {
             let component = ComponentId::new(app.name.clone(), local.clone());
-            let said = spec.config.iter().map(|(name, value)| (name.clone(), value.clone(), None));
+            let said =
+                spec.config.iter().map(|(name, value)| (name.clone(), value.clone(), None, None));
             let of_node = spec.from_node.config.iter();
             let of_node =
-                of_node.map(|(name, of)| (name.to_string(), String::new(), Some(of.clone())));
-            said.chain(of_node).filter_map(move |(name, value, from_node)| {
-                let version = version?;
-                Some(ConfigInfo {
-                    component: component.clone(),
-                    name,
-                    value,
-                    from_node,
-                    origin: SettingOrigin::Manifest,
-                    writer: version.writer,
-                    at: version.at.written().0,
-                    instead_of: None,
-                })
-            })
+                of_node.map(|(name, of)| (name.to_string(), String::new(), Some(of.clone()), None));
+            let labels = spec.from_node.labels.iter();
+            let labels =
+                labels.map(|(name, of)| (name.to_string(), String::new(), None, Some(of.clone())));
+            said.chain(of_node).chain(labels).filter_map(
+                move |(name, value, from_node, from_label)| {
+                    let version = version?;
+                    Some(ConfigInfo {
+                        component: component.clone(),
+                        name,
+                        value,
+                        from_node,
+                        from_label,
+                        origin: SettingOrigin::Manifest,
+                        writer: version.writer,
+                        at: version.at.written().0,
+                        instead_of: None,
+                    })
+                },
+            )
         })
     })
 }

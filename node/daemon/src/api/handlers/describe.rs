@@ -200,7 +200,7 @@ fn describe_app(
         ComponentInfo {
             digest: spec.digest,
             publisher: spec.publisher,
-            replicas: spec.replicas,
+            replicas: placed.wanted(),
             on: spec.on.clone(),
             placed: placed.nodes,
             running: current,

@@ -15,6 +15,7 @@ use wattle_node_api::{ChangeReply, SecretInfo, SecretNodes, SecretRequest, Secre
 use super::links::change_failure;
 use super::{Shared, failure};
 use crate::deploy::Deployer;
+use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
 use crate::state::NodeState;
 
@@ -27,16 +28,17 @@ pub(super) fn routes() -> Router<Shared> {
 
 async fn list(
     State(state): State<Arc<NodeState>>,
-    State(deployer): State<Arc<Deployer>>,
+    State(refresher): State<Arc<StateRefresher>>,
     State(secrets): State<Arc<SecretService>>,
 ) -> Json<SecretsReply> {
     let records = state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+    let desired = refresher.fresh_desired_state();
     let info = |record: &Record| {
         let (RecordKey::Secret(about), RecordBody::Secret(secret)) = (&record.key, &record.body)
         else {
             return None;
         };
-        let may = deployer.secret_nodes(&about.component).unwrap_or_default();
+        let may = secrets.may_have(&desired, &about.component).unwrap_or_default();
         Some(SecretInfo {
             component: about.component.clone(),
             name: about.name.to_string(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, ErrorKind, Source};
-use wattle_contracts::id::{ComponentId, ContractId, NodeId};
+use wattle_contracts::id::{ComponentId, ContractId, Labels, NodeId};
 use wattle_contracts::provider::KeyValueRequest;
 use wattle_contracts::record::{AccessRequest, Denial, Rule};
 use wattle_mesh_core::authorization::Granted;
@@ -22,7 +22,7 @@ use wattle_mesh_core::links::ImportTarget;
 use super::{CallAuthorizer, End};
 use crate::calls::import_route::is;
 use crate::calls::provider_calls::Provided;
-use crate::peers::is_question;
+use crate::peers::{is_question, not_running};
 use crate::state::homes;
 
 /// Lifetime of a cached decision, after which placement is checked again.
@@ -82,11 +82,11 @@ impl CallAuthorizer {
         let route = Arc::clone(&header.route);
         let mut outcome = self.decide(origin, &route);
         let (Err(denial), Some(mesh)) = (&outcome, self.state.mesh()) else {
-            return outcome.map_err(|denial| self.denied_route(End::In, &route, &denial));
+            return outcome.map_err(|denial| self.not_admitted(&route, &denial));
         };
         let Some(wait) = ingress::propagation_wait(denial, self.state.now(), header.time_left)
         else {
-            return Err(self.denied_route(End::In, &route, denial));
+            return Err(self.not_admitted(&route, denial));
         };
         let asked = Instant::now();
         let until = asked + wait;
@@ -100,12 +100,22 @@ impl CallAuthorizer {
                     news = changed(&mut view) => news,
                 }
             };
-            if outcome.is_ok() || !matches!(timeout_at(until, news).await, Ok(true)) {
+            let may_change = outcome.as_ref().is_err_and(|denial| denial.rule != Rule::Site);
+            if !may_change || !matches!(timeout_at(until, news).await, Ok(true)) {
                 break;
             }
         }
         header.time_left = header.time_left.saturating_sub(asked.elapsed());
-        outcome.map_err(|denial| self.denied_route(End::In, &route, &denial))
+        outcome.map_err(|denial| self.not_admitted(&route, &denial))
+    }
+
+    /// Counts and logs a call that is not admitted, and returns its error. A caller from another site retries at its own.
+    fn not_admitted(&self, route: &CallRoute, denial: &Denial) -> CallError {
+        let error = self.denied_route(End::In, route, denial);
+        if denial.rule != Rule::Site {
+            return error;
+        }
+        CallError::new(ErrorKind::Unreachable, not_running(&route.target, self.state.id()))
     }
 
     /// The cached decision for this route and node, if it is still valid.
@@ -123,6 +133,11 @@ impl CallAuthorizer {
 
     fn decide(&self, origin: NodeId, route: &Arc<CallRoute>) -> Result<AuthorizedCall, Denial> {
         let desired = self.state.desired();
+        let (view, unknown) = (self.state.view().unwrap_or_default(), Labels::new());
+        let labels = match view.node(origin) {
+            _ if origin == self.state.id() => desired.labels(),
+            node => node.map_or(&unknown, |node| &node.about.labels),
+        };
         let links: Arc<[(ContractId, ImportTarget)]> = match &route.source {
             Source::Component(caller) => {
                 let links_of = |route: &CallRoute| {
@@ -136,11 +151,13 @@ impl CallAuthorizer {
                     None => granted?,
                 };
                 self.check_caller_identity(&desired, origin, caller)?;
+                ingress::check_site(&desired, &route.target, labels)?;
                 links.into_iter().map(|(contract, link)| (contract.clone(), link.clone())).collect()
             }
             Source::Gateway => {
-                ingress::check_gateway(&desired, route)?;
+                ingress::check_gateway(&desired, route, labels)?;
                 self.check_gateway(origin)?;
+                ingress::check_site(&desired, &route.target, labels)?;
                 Arc::default()
             }
             Source::Operator => {

@@ -1,0 +1,74 @@
+//! Keeps the settings of Wattle 0.3 from nodes and command lines that would ignore them.
+
+use wattle_contracts::id::{AppName, NodeId};
+use wattle_contracts::record::{App, Record, RecordKey};
+use wattle_contracts::wire::RELEASE_0_3;
+use wattle_mesh_net::RecordSnapshot;
+use wattle_node_api::ApplyRequest;
+
+use super::Deployer;
+use super::versions::members_behind;
+
+/// Maximum number of nodes named in an error.
+const MAX_NAMED_NODES: usize = 8;
+
+/// A declaration that an earlier release would get wrong.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReleaseError {
+    /// Some members would ignore a setting.
+    #[error(
+        "this manifest has settings that need Wattle 0.3 on every node of the mesh, so nothing was changed. These \
+         nodes are not known to have it: {0}; update them, or revoke those that are gone for good (wattle revoke NODE)"
+    )]
+    OldNodes(String),
+    /// The client has read the app without its newer settings, and would drop them.
+    #[error(
+        "`{0}` has settings of Wattle 0.3, which this command line can't see and would drop, so nothing was changed: \
+         upgrade the command line"
+    )]
+    OldClient(AppName),
+}
+
+impl Deployer {
+    /// Checks that all members can read `app`, and that the client knows what it replaces.
+    pub(super) async fn check_releases(
+        &self,
+        app: &App,
+        request: &ApplyRequest,
+    ) -> Result<(), ReleaseError> {
+        let Some(mesh) = self.state.mesh() else { return Ok(()) };
+        if !app.needs_release_0_3() {
+            let drops =
+                request.reads < RELEASE_0_3 && is_misread(&mesh.records(), &app.name, request);
+            return if drops { Err(ReleaseError::OldClient(app.name.clone())) } else { Ok(()) };
+        }
+        let behind = members_behind(mesh, RELEASE_0_3).await;
+        if behind.is_empty() {
+            return Ok(());
+        }
+        let view = mesh.view();
+        let named = |id: &NodeId| match view.node(*id).and_then(|node| node.name.as_ref()) {
+            Some(name) => format!("{name} {}", id.short()),
+            None => id.short(),
+        };
+        let mut nodes =
+            behind.iter().take(MAX_NAMED_NODES).map(named).collect::<Vec<_>>().join(", ");
+        if behind.len() > MAX_NAMED_NODES {
+            nodes += &format!(" and {} more", behind.len() - MAX_NAMED_NODES);
+        }
+        Err(ReleaseError::OldNodes(nodes))
+    }
+}
+
+/// Whether an earlier client misreads the current version of `app`, or the one that it reverts to. `wattle revert`
+/// names that one instead of a file.
+fn is_misread(records: &RecordSnapshot, app: &AppName, request: &ApplyRequest) -> bool {
+    let is_newer = |record: &Record| record.needs() >= RELEASE_0_3;
+    let versions = records.versions(app);
+    let mut reverted = versions
+        .earlier
+        .iter()
+        .filter(|one| request.file == format!("version {} of {app}", one.number));
+    records.get(&RecordKey::App(app.clone())).is_some_and(is_newer)
+        || reverted.any(|one| one.record.as_deref().is_some_and(is_newer))
+}

@@ -1,0 +1,134 @@
+//! The secrets of per-site components and providers.
+//!
+//! Sites may not reach each other, so a new site can't ask another for a secret. It asks a custodian: a node that the
+//! secret is also sealed to, and that all sites reach. It does so as soon as it joins, and records the key that it
+//! gets, since it may be cut off when its component first reads the secret or when it restarts.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::{
+    ConfigKey, RecordBody, RecordKey, ResealedKey, ResealedKeys, Secret, Version,
+};
+use wattle_contracts::secret::SecretError;
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_net::Mesh;
+
+use super::{SecretService, owner};
+use crate::pace::Pace;
+use crate::refresh::StateRefresher;
+
+/// Maximum number of custodians of a secret, besides the node through which it is put.
+const CUSTODIANS: usize = 2;
+
+/// Interval between attempts to get a missing secret.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Maximum delay until a change of this node's labels is noticed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+impl SecretService {
+    /// The nodes to which a per-site secret is sealed: its custodians, and as many of the `eligible` ones as fit.
+    pub(crate) fn with_custodians(&self, eligible: Vec<NodeId>) -> Vec<NodeId> {
+        let (me, view) = (self.state.id(), self.state.view().unwrap_or_default());
+        let shops: BTreeSet<_> =
+            eligible.iter().filter_map(|node| Some(&view.node(*node)?.cell)).collect();
+        let others = view.alive().filter(|node| !node.is_self && !shops.contains(&node.cell));
+        let mut others: Vec<_> = others.collect();
+        others.sort_by_key(|node| node.from_summary);
+        let cell = others.first().map(|node| &node.cell);
+        let others = others.iter().filter(|node| Some(&node.cell) == cell).take(CUSTODIANS);
+        let custodians = [me].into_iter().chain(others.map(|node| node.id));
+        let eligible = eligible.into_iter().filter(|node| *node != me);
+        custodians.chain(eligible).take(Secret::MAX_NODES).collect()
+    }
+
+    /// The per-site secrets that this node may need, and that are not sealed to it.
+    fn site_secrets(
+        &self,
+        mesh: &Mesh,
+        desired: &DesiredState,
+    ) -> Vec<(ConfigKey, Secret, Version)> {
+        let records = mesh.records();
+        let secrets = records.iter().filter_map(|record| match (&record.key, &record.body) {
+            (RecordKey::Secret(about), RecordBody::Secret(secret)) => {
+                Some((about, secret, record.version))
+            }
+            _ => None,
+        });
+        let needed = secrets.filter(|(about, secret, _)| {
+            let owner = owner(desired, &about.component);
+            owner.is_ok_and(|owner| owner.per().is_some() && owner.may_run_on(desired.labels()))
+                && !secret.is_for(self.state.id())
+                && self.keys.open(about, secret) == Err(SecretError::NotForUs)
+        });
+        needed
+            .map(|(about, secret, version)| (about.clone(), (**secret).clone(), version))
+            .collect()
+    }
+}
+
+/// The version of `secret` that was re-sealed to this node in an earlier run.
+pub(super) fn recorded(
+    mesh: &Mesh,
+    about: &ConfigKey,
+    secret: &Secret,
+    version: Version,
+) -> Option<Secret> {
+    let is_it = |one: &ResealedKey| one.about == *about && one.version == version;
+    let key = own_keys(mesh).keys.into_iter().find(is_it)?.key;
+    Some(Secret { sealed: secret.sealed.clone(), keys: vec![key] })
+}
+
+fn own_keys(mesh: &Mesh) -> ResealedKeys {
+    let records = mesh.records();
+    records.get(&ResealedKeys::key(mesh.node_id())).and_then(ResealedKeys::of).unwrap_or_default()
+}
+
+/// Gets the per-site secrets that this node lacks, and records their keys, until `stop`.
+pub(crate) async fn fetch_site_secrets(
+    secrets: Arc<SecretService>,
+    refresher: Arc<StateRefresher>,
+    mesh: Mesh,
+    stop: CancellationToken,
+) {
+    let (mut records, mut pace) = (mesh.watch_records(), Pace::new());
+    loop {
+        records.mark_unchanged();
+        let needed = || secrets.site_secrets(&mesh, &refresher.fresh_desired_state());
+        let needed = pace.run_throttled(needed).await;
+        let (mut keys, mut pause) = (ResealedKeys::default(), CHECK_INTERVAL);
+        for (about, secret, version) in needed {
+            let is_open = tokio::select! {
+                () = stop.cancelled() => return,
+                opened = secrets.ask_for_reseal(&about, &secret, version) => opened.is_ok(),
+            };
+            let key = secrets.keys.resealed(&about, version).and_then(|mut one| one.keys.pop());
+            match key.filter(|_| is_open) {
+                Some(key) => keys.keys.push(ResealedKey { about, version, key }),
+                None => pause = RETRY_DELAY,
+            }
+        }
+        let (count, body) = (keys.keys.len(), keys.fit_into_body());
+        if count > 0 && keys != own_keys(&mesh) {
+            if keys.keys.len() < count {
+                tracing::warn!(
+                    "only {} of {count} re-sealed secrets can be kept for a restart; put the others again",
+                    keys.keys.len()
+                );
+            }
+            if let Err(error) = mesh.put_record(ResealedKeys::key(mesh.node_id()), body).await {
+                tracing::warn!(%error, "failed to record the keys of re-sealed secrets; trying again");
+                pause = RETRY_DELAY;
+            }
+        }
+        tokio::select! {
+            () = stop.cancelled() => return,
+            changed = records.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+}
