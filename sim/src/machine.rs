@@ -5,6 +5,7 @@
 //! time and an input, and returns effects.
 
 mod authorize;
+mod backlog;
 mod calls;
 mod connections;
 mod frame;
@@ -154,6 +155,7 @@ pub(crate) enum Wake {
     Timer(u64),
     Updates,
     Measure,
+    Backlog,
 }
 
 /// The volatile part of a node.
@@ -191,6 +193,7 @@ pub(crate) struct Machine {
     serving: serve::Serving,
     shutdown: Option<shutdown::Shutdown>,
     messages: messages::Messages,
+    backlog: backlog::SimBacklog,
     receiving: receive::Receiving,
     timers: timers::TimerRunner,
     updates: updates::Updates,
@@ -265,6 +268,7 @@ impl Machine {
             serving: serve::Serving::default(),
             shutdown: None,
             messages: messages::Messages::load(kept, settings.outbox.clone(), cx.wall),
+            backlog: backlog::SimBacklog::default(),
             receiving: receive::Receiving::load(kept),
             timers: timers::TimerRunner::new(id),
             updates: updates::Updates::new(id),
@@ -318,6 +322,7 @@ impl Machine {
             Wake::Timer(id) => self.timer_due(id, cx),
             Wake::Updates => self.step_updates(cx),
             Wake::Measure => self.measure(cx),
+            Wake::Backlog => self.sample_backlog(cx),
         }
         self.settle(cx);
     }
@@ -383,6 +388,7 @@ impl Machine {
             self.step_updates(cx);
             self.perform_outputs(cx);
         }
+        self.watch_backlog(cx);
         let was_bridge = self.is_bridge;
         self.is_bridge = self.node.cell_plan().bridges.contains(&self.me);
         self.bridge_terms += u64::from(self.is_bridge && !was_bridge);

@@ -30,6 +30,8 @@
 //! Bounds: [`MAX_CELLS`] other cells, [`Summary::MAX_MEMBERS`] nodes of each.
 
 pub mod author;
+pub mod fetch_turns;
+pub mod listing;
 mod plan_inputs;
 mod rank;
 mod remote_cell;
@@ -143,6 +145,21 @@ pub struct Cells {
     plan: Arc<CellPlan>,
 }
 
+/// The last trusted summary of another cell.
+#[derive(Debug, Clone, Copy)]
+pub struct KnownSummary<'a> {
+    /// The cell.
+    pub cell: &'a CellName,
+    /// The content.
+    pub summary: &'a Arc<Summary>,
+    /// The node that wrote it.
+    pub writer: NodeId,
+    /// The time at which it was written.
+    pub written: UnixMillis,
+    /// Whether it is recent enough to be evidence of liveness.
+    pub is_young: bool,
+}
+
 #[derive(Debug, Clone)]
 struct KnownCell {
     version: Version,
@@ -181,6 +198,17 @@ impl Cells {
     pub fn young(&self, wall: UnixMillis) -> impl Iterator<Item = (&CellName, &Arc<Summary>)> {
         let young = self.known.iter().filter(move |(_, known)| wall <= self.believed_until(known));
         young.map(|(cell, known)| (cell, &known.summary))
+    }
+
+    /// The summaries of all other cells, however old they are.
+    pub fn summaries(&self, wall: UnixMillis) -> impl Iterator<Item = KnownSummary<'_>> {
+        self.known.iter().map(move |(cell, known)| KnownSummary {
+            cell,
+            summary: &known.summary,
+            writer: known.version.writer,
+            written: at(known.version),
+            is_young: wall <= self.believed_until(known),
+        })
     }
 
     fn believed_until(&self, known: &KnownCell) -> UnixMillis {

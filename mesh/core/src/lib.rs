@@ -11,6 +11,7 @@
 pub mod admission;
 pub mod app_versions;
 pub mod authorization;
+pub mod backlog;
 pub mod cells;
 pub mod clock;
 pub mod desired_state;

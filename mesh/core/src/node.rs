@@ -10,15 +10,18 @@
 
 mod cells;
 mod connections;
+mod contact;
 mod dialling;
 mod hole_punching;
 mod liveness;
+mod own_summary;
+mod remote_members;
 mod statements;
 #[cfg(test)]
 mod tests;
 mod view;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,18 +31,20 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::Summary;
 use wattle_contracts::trust::UnixMillis;
 
+use super::membership::contacts::Contacts;
 use super::membership::reach::ReachReport;
 use super::membership::{Membership, MembershipChange};
 use super::redial::Dial;
 use super::time::Time;
 use cells::RemoteCells;
-pub use cells::RemoteMember;
 use connections::Connections;
 pub use connections::Host;
 pub use dialling::Dialled;
 use dialling::Dialling;
 use hole_punching::HolePunching;
 use liveness::Liveness;
+use own_summary::OwnSummary;
+pub use remote_members::{RemoteMember, SplitCell};
 pub use statements::Statements;
 
 /// The configuration of a node.
@@ -130,6 +135,12 @@ pub struct MeshNode<C> {
     membership: Membership,
     liveness: Liveness,
     cells: RemoteCells,
+    own_summary: OwnSummary,
+    contacts: Contacts,
+    /// The nodes whose status may have changed since the contacts were updated.
+    unobserved: BTreeSet<NodeId>,
+    /// The wall clock at the last timeout.
+    wall: UnixMillis,
     hole_punching: HolePunching,
     /// The relay for each node of this cell that is not reached directly.
     detours: BTreeMap<NodeId, NodeId>,
@@ -149,7 +160,11 @@ impl<C: Copy + Ord> MeshNode<C> {
             dialling: Dialling::new(&config, now, remembered),
             membership,
             liveness: Liveness::new(config.ping_interval),
-            cells: RemoteCells::new(config.id, config.cell.clone(), now),
+            cells: RemoteCells::new(config.id, config.cell.clone()),
+            own_summary: OwnSummary::new(config.id, now),
+            contacts: Contacts::default(),
+            unobserved: BTreeSet::new(),
+            wall: UnixMillis(0),
             hole_punching: HolePunching::default(),
             detours: BTreeMap::new(),
             gateways: Arc::default(),
@@ -167,6 +182,7 @@ impl<C: Copy + Ord> MeshNode<C> {
     pub fn poll_output(&mut self) -> Option<Output<C>> {
         if self.out.is_empty() && std::mem::take(&mut self.has_changed) {
             self.update_routes();
+            self.observe_contacts();
             self.remember();
             self.out.push_back(Output::Changed);
         }
@@ -181,6 +197,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         rng: &mut impl Rng,
         host: &impl Host<C>,
     ) {
+        self.wall = wall;
         self.close_superfluous(now, host);
         self.update_cells(now, wall, host);
         self.dial_due(now, rng);

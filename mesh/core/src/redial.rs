@@ -154,6 +154,13 @@ impl Redial {
         }
     }
 
+    /// Brings the next attempt on `node` forward to `latest`, whatever its backoff is.
+    pub fn hurry(&mut self, node: NodeId, latest: Time) {
+        if let Some(entry) = self.targets.get_mut(&DialTarget::Node(node)) {
+            entry.hurry(latest);
+        }
+    }
+
     /// Adds a hint that `target` may be reached at `addresses`. Returns whether any address is new.
     pub fn hint(
         &mut self,

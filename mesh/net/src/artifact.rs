@@ -4,9 +4,10 @@
 //! artifact. The response is a status byte, an 8-byte size (little-endian), and the artifact. If
 //! the fetcher can't reach the holder, a common neighbour forwards the request and the response. It
 //! can't forge anything, because the fetcher verifies the digest. A node of another cell does not
-//! know the holder, and asks a bridge node, which forwards the request within its cell.
+//! know the holder, so the node at which its request enters the cell forwards it to one.
 
 mod forwarding;
+mod turns;
 
 use std::io;
 use std::pin::Pin;
@@ -26,12 +27,16 @@ use super::metrics::Metrics;
 use super::service::{ArtifactSource, PeerService};
 use super::streams::{Opened, StreamError};
 pub(super) use forwarding::ArtifactForwarder;
+pub use turns::ArtifactClaim;
+pub(super) use turns::Fetches;
 
 const HERE: u8 = 0;
 const NOT_HERE: u8 = 1;
 const BUSY: u8 = 2;
 /// Sent by a forwarding node that can't reach the holder either.
 const UNREACHABLE: u8 = 3;
+/// Sent to a neighbour by a node that is fetching the artifact itself.
+const PENDING: u8 = 4;
 
 const FORGED: &str = "the received data does not match the digest";
 
@@ -138,6 +143,7 @@ pub(super) async fn fetch(
             silence: Box::pin(tokio::time::sleep(ARTIFACT_RESPONSE_TIMEOUT)),
         }),
         BUSY => Err(FetchError::Overloaded(node)),
+        PENDING => Err(FetchError::Pending(node)),
         UNREACHABLE => Err(FetchError::Unreachable(node)),
         _ => Err(FetchError::NotFound { node, digest }),
     }
@@ -174,6 +180,11 @@ pub(super) async fn serve(
 ) {
     let served = async {
         let (digest, holder) = with_timeout(read_request(&mut stream)).await?;
+        let is_for_me = holder == artifact_forwarder.me;
+        // Before the disk is checked, since a fetch may end in between.
+        let is_pending = is_for_me
+            && artifact_forwarder.cell_directory.is_near(peer)
+            && artifact_forwarder.fetches.handle_request(peer, digest);
         match service.artifact(digest).await {
             Some(ArtifactSource { size, reader }) => {
                 with_timeout(stream.write_all(&head(HERE, size))).await?;
@@ -181,13 +192,15 @@ pub(super) async fn serve(
                 with_timeout(stream.close()).await?;
                 artifact_forwarder.metrics.artifacts_served.one();
             }
-            None if holder != artifact_forwarder.me => {
-                artifact_forwarder.pass_on(&mut stream, digest, holder).await?
+            None if is_pending => refuse(&mut stream, PENDING).await?,
+            None => {
+                match service.artifact_holder(peer, digest).or((!is_for_me).then_some(holder)) {
+                    Some(holder) => {
+                        artifact_forwarder.pass_on(peer, &mut stream, digest, holder).await?;
+                    }
+                    None => refuse(&mut stream, NOT_HERE).await?,
+                }
             }
-            None => match service.artifact_holder(peer, digest) {
-                Some(holder) => artifact_forwarder.pass_on(&mut stream, digest, holder).await?,
-                None => refuse(&mut stream, NOT_HERE).await?,
-            },
         }
         io::Result::Ok(())
     };

@@ -3,6 +3,7 @@
 
 mod clocks;
 mod connections;
+mod contacts;
 mod dialling;
 mod duplicates;
 mod events;
@@ -25,10 +26,11 @@ use rand::rngs::SmallRng;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use wattle_contracts::control::PeerHint;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{Labels, NodeId};
+use wattle_mesh_core::backlog::{self, Backlogs};
 use wattle_mesh_core::cells::CellPlan;
 use wattle_mesh_core::clock::WrongClock;
-use wattle_mesh_core::node::MeshNode;
+use wattle_mesh_core::node::{MeshNode, SplitCell};
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::versions::Versions;
@@ -50,12 +52,13 @@ use super::streams::{Opened, StreamError};
 use super::view::View;
 use clocks::Clocks;
 use connections::{Connections, HostState, StreamEnd};
+use contacts::ContactsFile;
 use dialling::{Dialling, parse, texts};
 use duplicates::Duplicates;
 use eviction::EvictionState;
 use renewal::Renewing;
 pub(super) use start::start;
-use view::Shown;
+use view::{RemoteViews, Shown};
 
 /// A request from the mesh handle to the driver.
 #[derive(Debug)]
@@ -64,6 +67,8 @@ pub(super) enum Command {
     OpenArtifact { node: NodeId, answer: oneshot::Sender<Opened> },
     /// Publish a statement of this node.
     Publish(Box<PublishedStatement>),
+    /// Publish the backlog of this node's outbox.
+    Backlog(Backlogs),
     /// Accept and make no more connections, and return the links of all open ones.
     Drain(oneshot::Sender<BTreeMap<ConnectionId, Arc<PeerLink>>>),
     /// Close everything, and report completion.
@@ -90,6 +95,9 @@ pub(super) struct Driver {
     says: mpsc::Sender<GossipCommand>,
     publisher: Arc<StatementPublisher>,
     about: Arc<watch::Sender<AboutStatement>>,
+    /// The parts of this node's description that the driver adds to its labels.
+    backlogs: Backlogs,
+    labels_for_older_author: Labels,
     listening: watch::Sender<Vec<Multiaddr>>,
     /// The addresses advertised to other nodes.
     reachable: watch::Sender<Vec<Multiaddr>>,
@@ -97,6 +105,9 @@ pub(super) struct Driver {
     /// Whether the view needs to be rebuilt.
     is_view_stale: bool,
     shown: Shown,
+    remote_views: RemoteViews,
+    split_cells: watch::Sender<Vec<SplitCell>>,
+    contacts_file: ContactsFile,
     /// The cell plan that was logged last.
     logged_plan: CellPlan,
     /// The known peers, for the task that saves them.
@@ -152,6 +163,10 @@ impl Driver {
                 command = inputs.commands.recv() => match command {
                     Some(Command::OpenArtifact { node, answer }) => self.open_artifact(node, answer),
                     Some(Command::Publish(said)) => self.publish(*said),
+                    Some(Command::Backlog(backlogs)) => {
+                        self.backlogs = backlogs;
+                        self.publish_about();
+                    }
                     Some(Command::Drain(answer)) => {
                         self.swarm.behaviour_mut().rate_limiter.close();
                         self.leaving = true;
@@ -160,6 +175,8 @@ impl Driver {
                         let _ = answer.send(links.collect());
                     }
                     Some(Command::Stop(done)) => {
+                        self.save_contacts(Some(self.config.clock.now()));
+                        self.write_farewell().await;
                         self.say_goodbye().await;
                         break Some(done);
                     }
@@ -188,6 +205,11 @@ impl Driver {
         self.machine.handle_timeout(now, wall, &mut self.rng, &host);
         self.update_clocks(now);
         self.update_duplicates(now);
+        self.update_contacts(now);
+        if self.labels_for_older_author != *self.machine.labels_for_older_author() {
+            self.labels_for_older_author = self.machine.labels_for_older_author().clone();
+            self.publish_about();
+        }
         self.is_view_stale |= self.shown.is_outdated(now, &self.machine);
     }
 
@@ -253,6 +275,8 @@ impl Driver {
     fn publish_about(&mut self) {
         let mut statement = self.about.borrow().clone();
         Versions::announce(&mut statement.about.labels);
+        backlog::announce(&mut statement.about.labels, &self.backlogs);
+        statement.about.labels.extend(self.labels_for_older_author.clone());
         match self.publisher.sign(Topic::About, &statement) {
             Ok(said) => self.publish(said),
             Err(size) => tracing::warn!(size, "this node's description is too long to publish"),

@@ -71,6 +71,9 @@ pub enum FetchError {
         /// The requested artifact.
         digest: Digest,
     },
+    /// That node is fetching it, and can be asked again.
+    #[error("node {0} is still fetching the file")]
+    Pending(NodeId),
     /// That node is serving too many artifacts.
     #[error("node {0} is serving too many artifacts")]
     Overloaded(NodeId),

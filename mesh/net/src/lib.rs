@@ -10,6 +10,7 @@
 mod admission;
 mod artifact;
 mod audit;
+mod backlog;
 mod behaviour;
 mod body;
 mod calls;
@@ -38,8 +39,9 @@ mod transport;
 mod versions;
 mod view;
 
-pub use artifact::Artifact;
+pub use artifact::{Artifact, ArtifactClaim};
 pub use audit::{AuditSink, NoAudit};
+pub use backlog::announce_backlog;
 pub use body::{BodySender, BodyStream};
 pub use config::{HostDirectory, Limits, MeshConfig, Timing, WallClock};
 pub use discovery::{AddressError, JoinTarget};
@@ -57,4 +59,4 @@ pub use refusals::AdmissionRefusal;
 pub use service::{ArtifactSource, LoadedRecords, PeerService, RecordStore, Reply};
 pub use statement::{About, AboutStatement, ComponentLoad, Declaration, Load, Runs, StartFailure};
 pub use versions::oldest_known_version;
-pub use view::{FoundBy, NodeStatus, NodeView, ReachReport, Seen, View};
+pub use view::{FoundBy, NodeStatus, NodeView, NodeViews, ReachReport, Seen, View};

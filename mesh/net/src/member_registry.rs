@@ -131,6 +131,11 @@ impl MemberRegistry {
         self.versions.of(node)
     }
 
+    /// Whether `node` has ever reported a protocol version.
+    pub(super) fn has_reported(&self, node: NodeId) -> bool {
+        self.versions.has_reported(node)
+    }
+
     pub(super) fn me(&self) -> NodeId {
         self.me
     }

@@ -8,22 +8,24 @@ use bytes::Bytes;
 use libp2p::Multiaddr;
 use tokio::sync::{mpsc, oneshot, watch};
 use wattle_contracts::audit::Head;
-use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
+use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
 use wattle_contracts::id::{Digest, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{CausalContext, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_contracts::wire::WireError;
+use wattle_mesh_core::backlog::Backlogs;
 use wattle_mesh_core::clock::WrongClock;
 use wattle_mesh_core::drain::{Drain, DrainStep};
+use wattle_mesh_core::node::SplitCell;
 use wattle_mesh_core::replicator::Host as _;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::routing::relay::from_relay;
 use wattle_mesh_core::time::Time;
 
-use super::artifact::{self, Artifact};
+use super::artifact::{self, Artifact, ArtifactClaim, Fetches};
 use super::body::BodyStream;
-use super::config::{MeshConfig, Timing};
+use super::config::{MeshConfig, Timing, WallClock};
 use super::driver::{self, Command};
 use super::error::{FetchError, MeshError, PutError, SayError};
 use super::gossip::StatementPublisher;
@@ -35,10 +37,18 @@ use super::refusals::{AdmissionRefusal, Refusals};
 use super::relay::Relays;
 use super::service::{PeerService, RecordStore, Reply};
 use super::statement::{About, AboutStatement, Load, Runs, Topic};
-use super::view::View;
+use super::view::{NodeView, View};
 
 /// Timeout for dialling a node to fetch an artifact.
 const DIAL_FOR_ARTIFACT: Duration = Duration::from_secs(5);
+
+/// Maximum wait for a member that has just joined to report its version, and the interval at which
+/// that is checked.
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const FIRST_REPORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Age up to which a membership record shows that its node has just joined.
+const NEW_MEMBER_TIME: Duration = Duration::from_secs(30);
 
 /// A running mesh node. Cheap to clone. The node stops when the last clone is dropped.
 #[derive(Clone)]
@@ -66,6 +76,8 @@ pub(super) struct Inner {
     pub(super) leaving: AtomicBool,
     pub(super) registry: Arc<MemberRegistry>,
     pub(super) refusals: Arc<Refusals>,
+    pub(super) fetches: Arc<Fetches>,
+    pub(super) split_cells: watch::Receiver<Vec<SplitCell>>,
 }
 
 impl Mesh {
@@ -154,7 +166,10 @@ impl Mesh {
                 "this node is shutting down",
             ));
         }
-        let route = match self.inner.peers.route_for_call(to) {
+        // An operator may query every node, which is no reason to connect to all of them.
+        let is_operator = matches!(header.route.source, Source::Operator);
+        let known = if is_operator { self.inner.peers.route(to) } else { None };
+        let route = match known.or_else(|| self.inner.peers.route_for_call(to)) {
             Some(route) => route,
             None => {
                 let asked = Instant::now();
@@ -188,13 +203,31 @@ impl Mesh {
         digest: Digest,
         limit: u64,
     ) -> Result<Artifact, FetchError> {
+        if let Some(PeerRoute::Through(link)) = self.inner.peers.route(from) {
+            match self.request_artifact(link.peer(), from, digest, limit).await {
+                // A bridge of an older release forwards only to the nodes that it is connected to.
+                Err(FetchError::Unreachable(_)) => {}
+                outcome => return outcome,
+            }
+        }
         // A node of another cell must be connected first.
         let _ = self.inner.peers.link_soon(from, DIAL_FOR_ARTIFACT).await;
-        // Without a direct connection, a common neighbour forwards the request.
-        let asked = match self.inner.peers.route(from) {
-            Some(PeerRoute::Through(link)) => link.peer(),
-            _ => from,
-        };
+        self.request_artifact(from, from, digest, limit).await
+    }
+
+    /// Registers this node's intent to fetch an artifact, once no other task of it does.
+    pub async fn claim_artifact(&self, digest: Digest) -> ArtifactClaim {
+        self.inner.fetches.claim(digest).await
+    }
+
+    /// Sends a request for an artifact of `from` to the connected node `asked`.
+    async fn request_artifact(
+        &self,
+        asked: NodeId,
+        from: NodeId,
+        digest: Digest,
+        limit: u64,
+    ) -> Result<Artifact, FetchError> {
         let stream = artifact::open(&self.inner.commands, asked).await.map_err(|why| {
             tracing::debug!(node = %from, %asked, %why, "failed to open a stream for an artifact");
             FetchError::Unreachable(from)
@@ -210,6 +243,17 @@ impl Mesh {
     /// Subscribes to changes of the view.
     pub fn watch_view(&self) -> watch::Receiver<Arc<View>> {
         self.inner.view.clone()
+    }
+
+    /// The other cells that consist of two parts which don't reach each other.
+    pub fn split_cells(&self) -> Vec<SplitCell> {
+        self.inner.split_cells.borrow().clone()
+    }
+
+    /// Publishes the backlog of this node's outbox.
+    pub(super) async fn say_backlog(&self, backlogs: Backlogs) {
+        // This only fails if the node has stopped.
+        let _ = self.inner.commands.send(Command::Backlog(backlogs)).await;
     }
 
     /// Publishes this node's description.
@@ -288,6 +332,29 @@ impl Mesh {
             Vec::new()
         } else {
             registry.behind(version, now)
+        }
+    }
+
+    /// Like [`Mesh::behind`], but first waits a few seconds for members that have just joined and
+    /// have not reported their version yet.
+    pub async fn behind_once_reported(&self, version: u16) -> Vec<NodeId> {
+        let begun = Instant::now();
+        loop {
+            let now = WallClock::default().now();
+            let (behind, view, records) = (self.behind(version, now), self.view(), self.records());
+            let is_new = |node| {
+                let record = records.get(&RecordKey::Membership(self.first(node)));
+                record.is_none_or(|record| now <= record.version.at.written().plus(NEW_MEMBER_TIME))
+            };
+            let is_awaited = |node: &NodeId| {
+                let is_reachable = view.node(*node).is_some_and(NodeView::is_reachable);
+                !self.inner.registry.has_reported(*node)
+                    && (is_reachable || is_new(*node) || is_new(self.inner.node))
+            };
+            if !behind.iter().any(is_awaited) || begun.elapsed() >= FIRST_REPORT_TIMEOUT {
+                return behind;
+            }
+            tokio::time::sleep(FIRST_REPORT_POLL_INTERVAL).await;
         }
     }
 

@@ -47,8 +47,8 @@ pub trait PeerService: Send + Sync + 'static {
     /// The artifact with this digest, if this node holds it.
     fn artifact(&self, digest: Digest) -> BoxFuture<'_, Option<ArtifactSource>>;
 
-    /// A neighbour that holds an artifact which this node lacks, if `peer` is in another cell and
-    /// so can't know the holder.
+    /// A connected node that holds an artifact which this node lacks, if `peer` is in another cell
+    /// and so can't know the holder.
     fn artifact_holder(&self, _peer: NodeId, _digest: Digest) -> Option<NodeId> {
         None
     }

@@ -68,6 +68,10 @@ impl VersionsFile {
         self.versions.lock().unwrap_or_else(PoisonError::into_inner).of(node)
     }
 
+    pub(super) fn has_reported(&self, node: NodeId) -> bool {
+        self.versions.lock().unwrap_or_else(PoisonError::into_inner).said(node).is_some()
+    }
+
     pub(super) fn behind(
         &self,
         version: u16,

@@ -1,5 +1,7 @@
 //! A snapshot of what a node knows about the nodes of its mesh.
 
+mod nodes;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
 use wattle_mesh_core::statement::Backlog;
 
 use super::statement::{About, Load, Runs};
+pub use nodes::NodeViews;
 pub use wattle_mesh_core::membership::NodeStatus;
 pub use wattle_mesh_core::membership::reach::{ReachReport, Seen};
 
@@ -21,7 +24,7 @@ pub use wattle_mesh_core::membership::reach::{ReachReport, Seen};
 #[derive(Debug, Clone, Default)]
 pub struct View {
     /// The nodes, by id.
-    pub nodes: BTreeMap<NodeId, NodeView>,
+    pub nodes: NodeViews,
 }
 
 impl NodeView {

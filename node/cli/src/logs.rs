@@ -4,6 +4,8 @@ mod follow;
 mod merge;
 mod nodes;
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use futures::StreamExt as _;
@@ -12,12 +14,17 @@ use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_node_api::{AppsReply, Client, LogLine, Names, NodesReply};
 
 pub(super) use self::follow::follow_app;
-use self::nodes::LogReader;
+use self::nodes::{LogReader, site_of};
 use super::NodeArgs;
 use super::output::{print, shown};
 use super::questions::{Asker, name_unanswered};
+use super::site::{SiteArgs, listed};
 
 #[derive(Args)]
+#[command(
+    mut_arg("site_cell", |arg| arg.help("Only lines logged in this cell")),
+    mut_arg("site_label", |arg| arg.help("Only lines logged on nodes with this label"))
+)]
 pub(super) struct LogsVerb {
     /// An app or a component, on every node that runs or ran it. Default: all components on this node.
     #[arg(value_name = "APP[/COMPONENT]")]
@@ -29,8 +36,10 @@ pub(super) struct LogsVerb {
     #[arg(short = 'n', long, default_value_t = 100)]
     lines: usize,
     /// Only lines logged on this node.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["site_cell", "site_label"])]
     here: bool,
+    #[command(flatten)]
+    site: SiteArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -53,18 +62,31 @@ pub(super) struct NodeLine {
 
 impl LogsVerb {
     pub(super) async fn run(self) -> Result<()> {
-        let wanted = self.of.as_deref().map(Wanted::parse).transpose()?;
+        let mut wanted = self.of.as_deref().map(Wanted::parse).transpose()?;
         let client = self.node.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let here = nodes.nodes.iter().find(|node| node.is_self).map(|node| node.id);
         let here = here.context("the node's response does not identify the node")?;
+        let site = self.site.named();
+        if let Some(site) = &site {
+            let known: BTreeSet<&str> =
+                nodes.nodes.iter().filter_map(|node| site_of(node, &site.label)).collect();
+            if !known.contains(site.value.as_str()) {
+                let known =
+                    if known.is_empty() { "none".into() } else { listed(known.into_iter()) };
+                bail!("this node knows no node with {site}; it knows these sites: {known}");
+            }
+            if wanted.is_none() {
+                wanted = Some(Wanted::only_app(&client).await?);
+            }
+        }
         if let (Some(wanted), false) = (&wanted, self.here) {
             if self.follow {
                 // It may be declared soon.
                 wanted.check_declared(&client).await.unwrap_or_else(|error| eprintln!("{error}"));
             }
             let reader = LogReader::new(Asker::new(&self.node, &nodes)?, wanted.clone(), here);
-            let any = self.show_all(reader, &nodes).await?;
+            let any = self.show_all(reader.at(site), &nodes).await?;
             return if any { Ok(()) } else { wanted.check_declared(&client).await };
         }
         let of = self.of.as_ref().map(|of| format!("&of={of}")).unwrap_or_default();
@@ -145,6 +167,19 @@ impl Wanted {
         let (app, any): (AppName, LocalName) =
             (text.parse().with_context(no_name)?, text.parse().with_context(no_name)?);
         Ok(Self { target: ComponentId::new(app, any), whole_app: true })
+    }
+
+    /// The app of a mesh that has only one.
+    async fn only_app(client: &Client) -> Result<Self> {
+        let reply: AppsReply = client.get("/v1/apps").await?;
+        match reply.apps.as_slice() {
+            [] => bail!("no app is declared"),
+            [app] => Self::parse(app.name.as_str()),
+            apps => bail!(
+                "name the app whose logs to show: {}",
+                listed(apps.iter().map(|app| app.name.as_str()))
+            ),
+        }
     }
 
     fn covers(&self, component: &ComponentId) -> bool {

@@ -1,7 +1,10 @@
 //! `wattle nodes`.
 
-use anyhow::Result;
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
 use clap::Args;
+use wattle_contracts::id::CellName;
 use wattle_mesh_core::membership::duplicates::REMEDY;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{
@@ -10,29 +13,54 @@ use wattle_node_api::{
 
 use super::NodeArgs;
 use super::output::{labels, print, print_json, rfc3339, table, terminal_width};
+use super::questions::first_few;
 
 #[derive(Args)]
 pub(super) struct Nodes {
+    /// Only the nodes of this cell.
+    #[arg(long, value_name = "NAME")]
+    pub(super) cell: Option<CellName>,
     #[command(flatten)]
     pub(super) node: NodeArgs,
 }
 
 impl Nodes {
     pub(super) async fn run(self) -> Result<()> {
-        let reply: NodesReply = self.node.client()?.get("/v1/nodes").await?;
+        let mut reply: NodesReply = self.node.client()?.get("/v1/nodes").await?;
+        // Relays are in other cells, too.
+        let names = reply.names();
+        if let Some(cell) = &self.cell {
+            keep_cell(&mut reply, cell)?;
+        }
         if self.node.json {
             return print_json(&reply);
         }
-        let table = if terminal_width().is_some() { overview(&reply) } else { details(&reply) };
+        let table = if terminal_width().is_some() { overview } else { details };
+        let table = table(&reply, &names);
         let (reach, certificates) = (reach(&reply), certificates(&reply));
         let clock = reply.clock_off.as_ref().map(|off| format!("\n{off}: correct the clock\n"));
         let (versions, clock) = (versions(&reply), clock.unwrap_or_default());
-        let (duplicates, refusals) = (duplicates(&reply), refusals(&reply) + &damage(&reply));
+        let (duplicates, refusals) =
+            (duplicates(&reply) + &splits(&reply), refusals(&reply) + &damage(&reply));
         print(&format!(
             "{}\n{table}{reach}{refusals}{duplicates}{certificates}{versions}{clock}",
             reply.mesh
         ))
     }
+}
+
+/// Removes everything about other cells.
+fn keep_cell(reply: &mut NodesReply, cell: &CellName) -> Result<()> {
+    let cells: BTreeSet<String> = reply.nodes.iter().map(|node| node.cell.to_string()).collect();
+    ensure!(
+        cells.contains(cell.as_str()),
+        "this node knows no cell `{cell}`, only {}",
+        first_few(cells.into_iter().collect())
+    );
+    reply.nodes.retain(|node| node.cell == *cell);
+    reply.differs.retain(|one| reply.nodes.iter().any(|node| node.id == one.of));
+    reply.split_cells.retain(|other, _| other == cell);
+    Ok(())
 }
 
 /// The nodes by cell and name.
@@ -43,24 +71,23 @@ fn sorted(reply: &NodesReply) -> Vec<&NodeInfo> {
 }
 
 /// The table for pipes and files. Scripts depend on its columns.
-fn details(reply: &NodesReply) -> String {
-    let names = reply.names();
-    let rows: Vec<_> = sorted(reply).into_iter().map(|node| row(node, &names)).collect();
+fn details(reply: &NodesReply, names: &Names) -> String {
+    let rows: Vec<_> = sorted(reply).into_iter().map(|node| row(node, names)).collect();
     table(["NODE", "NAME", "CELL", "STANDING", "RTT", "LABELS", "RUNS", "HTTP", "ADDRESS"], &rows)
 }
 
 /// The table for terminals.
-fn overview(reply: &NodesReply) -> String {
-    let names = reply.names();
+fn overview(reply: &NodesReply, names: &Names) -> String {
     let row = |node: &NodeInfo| {
-        let [_, name, _, status, rtt, labels, _, _, address] = row(node, &names);
+        let [_, name, _, status, rtt, labels, _, http, address] = row(node, names);
         let cell = format!("{}{}", node.cell, if node.bridge { " (bridge)" } else { "" });
         let address = address.parse::<JoinTarget>().map_or(address, |to| to.host_and_port());
-        [name, node.id.short(), cell, status, rtt, node.runs.len().to_string(), address, labels]
+        let runs = node.runs.len().to_string();
+        [name, node.id.short(), cell, status, rtt, runs, address, http, labels]
     };
     let rows: Vec<_> = sorted(reply).into_iter().map(row).collect();
-    table(["NAME", "ID", "CELL", "STATUS", "RTT", "RUNS", "ADDRESS", "LABELS"], &rows)
-        + "(full ids, components and HTTP addresses: wattle nodes | cat, or --json)\n"
+    table(["NAME", "ID", "CELL", "STATUS", "RTT", "RUNS", "ADDRESS", "HTTP", "LABELS"], &rows)
+        + "(full ids and components: wattle nodes | cat, or --json)\n"
 }
 
 /// Lists the members that refuse the responding node, with their reasons.
@@ -105,6 +132,20 @@ fn duplicates(reply: &NodesReply) -> String {
     text.collect()
 }
 
+/// Lists the cells that are split, with the likely causes.
+fn splits(reply: &NodesReply) -> String {
+    let names = reply.names();
+    let text = reply.split_cells.iter().map(|(cell, [one, other])| {
+        format!(
+            "\nthe cell {cell} is split: {} and {} don't reach each other. Check its network; if \
+             they are at different sites, give each site its own cell\n",
+            names.short(*one),
+            names.short(*other)
+        )
+    });
+    text.collect()
+}
+
 /// Lists the certificates that expire soon, with the remedy.
 fn certificates(reply: &NodesReply) -> String {
     let mut text = String::new();
@@ -135,7 +176,9 @@ fn certificates(reply: &NodesReply) -> String {
 fn reach(reply: &NodesReply) -> String {
     let own = reply.nodes.iter().find(|node| node.is_self).map(|node| &node.cell);
     let is_near = |node: &&NodeInfo| Some(&node.cell) == own;
-    let members = || reply.nodes.iter().filter(|n| n.status != MemberStatus::Left).filter(is_near);
+    // The table shows the nodes that are down, and their own reports are outdated.
+    let is_up = |node: &&NodeInfo| node.status == MemberStatus::Alive || node.one_way;
+    let members = || reply.nodes.iter().filter(is_up).filter(is_near);
     let whole = members().all(|from| {
         let reaches =
             |to: &NodeInfo| from.sees.get(&to.id).is_some_and(|seen| *seen == Reachability::Direct);
@@ -145,7 +188,8 @@ fn reach(reply: &NodesReply) -> String {
     if !whole {
         text.push_str("\nwho reaches whom:\n");
         for from in members().filter(|node| !node.sees.is_empty()) {
-            let seen = from.sees.iter().map(|(to, seen)| format!("{} {seen}", names.short(*to)));
+            let seen = members().filter_map(|to| Some((to.id, from.sees.get(&to.id)?)));
+            let seen = seen.map(|(to, seen)| format!("{} {seen}", names.short(to)));
             let seen: Vec<String> = seen.collect();
             text.push_str(&format!("  {}: {}\n", names.short(from.id), seen.join(", ")));
         }
@@ -161,8 +205,13 @@ fn reach(reply: &NodesReply) -> String {
 fn versions(reply: &NodesReply) -> String {
     let names = reply.names();
     let newest = reply.nodes.iter().filter_map(|node| node.reads).max();
+    // A node that has just joined is listed before it has described itself.
+    let is_new = |node: &NodeInfo| {
+        node.status == MemberStatus::Alive && node.version.is_empty() && node.name.is_none()
+    };
     let behind =
         reply.nodes.iter().filter(|node| node.reads < newest && node.status != MemberStatus::Left);
+    let behind = behind.filter(|node| !is_new(node));
     let behind: Vec<String> = behind
         .map(|node| match node.version.as_str() {
             "" => names.short(node.id),
@@ -182,6 +231,9 @@ fn versions(reply: &NodesReply) -> String {
 fn row(node: &NodeInfo, names: &Names) -> [String; 9] {
     let status = match (&node.via, node.connected) {
         _ if node.is_self => "this node".to_string(),
+        (None, false) if let Some(at) = node.last_contact.filter(|_| !node.one_way) => {
+            format!("{} (no contact since {})", node.status, rfc3339(at))
+        }
         (None, false) if node.from_summary => format!("{} (by its cell's summary)", node.status),
         (Some(via), _) => format!("{} (via {})", node.status, names.short(*via)),
         _ if node.one_way => format!("{} (it does not hear this node)", node.status),
@@ -232,15 +284,27 @@ mod tests {
             text.lines().nth(1).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
         };
 
-        let text = overview(&reply);
-        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+        let text = overview(&reply, &reply.names());
+        assert!(text.lines().all(|line| line.len() <= 90), "{text}");
         let short = office.short();
         assert_eq!(
             first_row(&text),
-            format!("office {short} default alive 1.2 ms 1 192.0.2.1:4747 role=store")
+            format!("office {short} default alive 1.2 ms 1 192.0.2.1:4747 0.0.0.0:8080 role=store")
         );
         let [id, name, cell, ..] = row(&reply.nodes[1], &reply.names());
         assert_eq!([id, name, cell], [office.to_string(), "office".into(), "default".into()]);
-        assert!(details(&reply).starts_with("NODE "));
+        assert!(details(&reply, &reply.names()).starts_with("NODE "));
+
+        // A node that was killed has its last contact, and no row in the reachability.
+        let mut reply = reply;
+        let [me, dead] = &mut reply.nodes[..] else { unreachable!() };
+        (me.is_self, me.sees) = (true, [(office, Reachability::Unreachable)].into());
+        (dead.status, dead.connected) = (MemberStatus::Unreachable, false);
+        (dead.last_contact, dead.sees) = (Some(0), [(till, Reachability::Direct)].into());
+        let [_, _, _, status, ..] = row(&reply.nodes[1], &reply.names());
+        assert_eq!(status, format!("unreachable (no contact since {})", rfc3339(0)));
+        assert_eq!(reach(&reply), "");
+        let error = keep_cell(&mut reply, &"north".parse().unwrap()).unwrap_err();
+        assert_eq!(error.to_string(), "this node knows no cell `north`, only default");
     }
 }

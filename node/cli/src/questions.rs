@@ -1,5 +1,6 @@
 //! Queries any node, through the node that the command line is connected to.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
 use wattle_contracts::call::{OperatorCall, OperatorCallProof};
 use wattle_contracts::id::{ComponentId, ContractId, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
@@ -23,6 +25,9 @@ use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::output::shown;
+
+/// Maximum number of nodes that a note names, and of notes about missing responses.
+const MAX_NAMED: usize = 5;
 
 /// Queries the nodes of one mesh. With an operator's key, it signs each query for the node that will answer it.
 pub(super) struct Asker {
@@ -111,7 +116,8 @@ impl Asker {
         Ok(lines.map_ok(answer).boxed())
     }
 
-    /// The lines that arrive within `patience`, and the reasons for missing or incomplete responses.
+    /// The lines that arrive, and the reasons for missing or incomplete responses. Gives up if no response ends
+    /// within `patience`.
     pub(super) async fn gather<T: DeserializeOwned + Send + 'static>(
         &self,
         mut questions: Vec<QuestionRequest>,
@@ -122,12 +128,14 @@ impl Asker {
         let all = async {
             while !questions.is_empty() {
                 let next = questions.split_off(questions.len().saturating_sub(MAX_QUESTIONS));
-                let mut answers = self.ask_all(next).await?;
-                while let Some((node, answer)) = answers.try_next().await? {
+                let mut until = Instant::now() + patience;
+                let mut answers = timeout_at(until, self.ask_all(next)).await??;
+                while let Some((node, answer)) = timeout_at(until, answers.try_next()).await?? {
                     match answer {
                         Answer::Line(line) => lines.push((node, line)),
                         Answer::Failed(why) => _ = failed.insert(node, why),
                         Answer::End => {
+                            until = Instant::now() + patience;
                             if let Some(at) = pending.iter().position(|other| *other == node) {
                                 pending.swap_remove(at);
                             }
@@ -135,12 +143,12 @@ impl Asker {
                     }
                 }
             }
-            Ok::<_, ClientError>(())
+            anyhow::Ok(())
         };
-        let why = match timeout(patience, all).await {
-            Ok(Ok(())) => "its response was interrupted".into(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response within {patience:?}"),
+        let why = match all.await {
+            Ok(()) => "its response was interrupted".into(),
+            Err(error) if error.is::<Elapsed>() => format!("no response within {patience:?}"),
+            Err(error) => error.to_string(),
         };
         for node in pending {
             failed.entry(node).or_insert_with(|| why.clone());
@@ -151,13 +159,32 @@ impl Asker {
 
 /// Reports the nodes whose responses are missing from `what`, grouped by reason.
 pub(super) fn name_unanswered(what: &str, failed: &BTreeMap<NodeId, String>, names: &Names) {
+    for note in unanswered_notes(what, failed, names) {
+        eprintln!("{note}");
+    }
+}
+
+fn unanswered_notes(what: &str, failed: &BTreeMap<NodeId, String>, names: &Names) -> Vec<String> {
     let mut reasons: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (node, why) in failed {
         reasons.entry(why).or_default().push(names.short(*node));
     }
-    for (why, nodes) in reasons {
-        eprintln!("{what} of {} are missing: {}", nodes.join(", "), shown(why));
+    let mut reasons: Vec<_> = reasons.into_iter().collect();
+    reasons.sort_by_key(|(_, nodes)| Reverse(nodes.len()));
+    let rare = reasons.split_off(reasons.len().min(MAX_NAMED));
+    if !rare.is_empty() {
+        reasons.push(("various reasons", rare.into_iter().flat_map(|(_, nodes)| nodes).collect()));
     }
+    let note = |(why, nodes)| format!("{what} of {} are missing: {}", first_few(nodes), shown(why));
+    reasons.into_iter().map(note).collect()
+}
+
+/// The first few of these names in alphabetical order, and the number of the others.
+pub(super) fn first_few(mut names: Vec<String>) -> String {
+    names.sort();
+    let more = names.split_off(names.len().min(MAX_NAMED)).len();
+    let names = names.join(", ");
+    if more == 0 { names } else { format!("{names} and {more} more") }
 }
 
 fn sign(key: &SigningKey, asks: &OperatorCall<'_>) -> Result<Base64Wire, String> {
@@ -165,4 +192,19 @@ fn sign(key: &SigningKey, asks: &OperatorCall<'_>) -> Result<Base64Wire, String>
     OperatorCallProof::sign(key, nonce, now, asks)
         .and_then(|proof| Base64Wire::of(&proof))
         .map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_missing_responses_take_a_few_short_lines() {
+        let why = |byte| if byte < 200 { "unreachable".into() } else { format!("error {byte}") };
+        let failed = (0..=255).map(|byte| (NodeId::from_bytes([byte; 32]), why(byte))).collect();
+        let notes = unanswered_notes("log lines", &failed, &Names::default());
+        assert_eq!(notes.len(), MAX_NAMED + 1);
+        assert!(notes[0].ends_with(" and 195 more are missing: unreachable"), "{notes:?}");
+        assert!(notes[5].ends_with(" and 47 more are missing: various reasons"), "{notes:?}");
+    }
 }

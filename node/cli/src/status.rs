@@ -47,7 +47,9 @@ struct AppStatus {
 
 impl Status {
     pub(super) async fn run(self) -> Result<()> {
-        let Some(name) = &self.app else { return Nodes { node: self.node }.run().await };
+        let Some(name) = &self.app else {
+            return Nodes { cell: None, node: self.node }.run().await;
+        };
         let client = self.node.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let mut reply: AppsReply = client.get("/v1/apps").await?;

@@ -5,9 +5,9 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, ErrorKind, Source};
-use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, PeerService, Reply};
+use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, NodeView, PeerService, Reply};
 use wattle_node_storage::state::ArtifactStore;
 
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided};
@@ -92,8 +92,26 @@ impl PeerService for NodeService {
         if view.node(peer).is_some_and(|peer| peer.cell == *cell) {
             return None;
         }
-        let mut neighbours = view.others().filter(|other| other.connected && other.cell == *cell);
-        neighbours.find(|other| other.runs.artifacts.contains(&digest)).map(|other| other.id)
+        let connected = || view.others().filter(|other| other.connected && other.id != peer);
+        let holds =
+            |other: &&NodeView| other.cell == *cell && other.runs.artifacts.contains(&digest);
+        if let Some(neighbour) = connected().find(holds) {
+            return Some(neighbour.id);
+        }
+        // Two sites may know only this cell, and not each other.
+        let (desired, theirs) = (dispatcher.state.desired(), &view.node(peer)?.cell);
+        let users = desired.apps().flat_map(|app| {
+            let components = app.components.iter();
+            let users =
+                components.filter(|(_, spec)| spec.artifacts().any(|(own, _)| own == digest));
+            users.map(|(name, _)| ComponentId::new(app.name.clone(), name.clone()))
+        });
+        let users: Vec<_> = users.filter_map(|id| Some((desired.declaration(&id)?, id))).collect();
+        let runs = |other: &&NodeView| {
+            users.iter().any(|(declared, id)| other.runs.components.get(id) == Some(declared))
+        };
+        let mut third = connected().filter(|other| other.cell != *cell && other.cell != *theirs);
+        third.find(runs).map(|other| other.id)
     }
 }
 

@@ -363,7 +363,7 @@ impl Node {
         tasks.spawn(fetch_site_secrets(secrets, refresher, mesh.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
-        tasks.spawn(messenger::run(messenger.clone(), stop.clone()));
+        tasks.spawn(messenger::run(messenger.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(brokers::run(
             self.providers.clone(),
             mesh.clone(),

@@ -27,7 +27,7 @@ pub(crate) type Settling = (Group, u64, Settled);
 /// The outbox of a node.
 #[derive(Debug)]
 pub(super) struct Messages {
-    outbox: Outbox,
+    pub(super) outbox: Outbox,
     /// The components that wait for a message to be persisted.
     publishing: BTreeMap<u64, (u64, u64)>,
     wakes: Time,

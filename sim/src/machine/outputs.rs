@@ -103,7 +103,8 @@ impl Machine {
     }
 
     pub(super) fn publish_about(&mut self, cx: &mut Cx<'_>) {
-        let labels = self.labels_to_say(&self.labels);
+        let mut labels = self.labels_to_say(&self.labels);
+        labels.extend(self.backlog.labels.clone());
         let about = About { labels, http: Some(address(self.me)), ..About::default() };
         let statement = AboutStatement { about, addresses: vec![address(self.me)] };
         self.publish_statement(Topic::About.name(), &statement, cx);

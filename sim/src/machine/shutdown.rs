@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use wattle_contracts::control::Control;
+use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_mesh_core::drain::{Drain, DrainStep, GOODBYE_TIMEOUT, local_work_timeout};
 use wattle_mesh_core::membership::LEFT;
 use wattle_mesh_core::node::Host as _;
@@ -108,6 +109,9 @@ impl Machine {
     }
 
     fn say_goodbye(&mut self, cx: &mut Cx<'_>) {
+        if let Some(summary) = self.node.farewell_summary(cx.now, cx.wall, &self.streams) {
+            self.put_record(RecordKey::Cell(self.cell.clone()), RecordBody::Cell(summary), cx);
+        }
         let Some(statement) = self.sign_statement(LEFT, &(), cx) else { return };
         for peer in self.node.peers() {
             self.tell(peer, Control::Goodbye(Box::new(statement.clone())), cx);

@@ -5,11 +5,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use wattle_contracts::id::{CellName, Labels, NodeId};
-use wattle_contracts::record::{CellMember, Record, RecordBody, RecordKey, Summary};
+use wattle_contracts::record::{Record, RecordBody, RecordKey};
 use wattle_contracts::trust::UnixMillis;
 
+use super::remote_members::{RemoteMember, RemoteMembers, SplitCell};
 use super::{Host, MeshNode, Output};
-use crate::cells::author::{Author, Current, draft};
+use crate::cells::listing::{Presence, Sighting};
 use crate::cells::{CellPlan, Cells, Config, Near};
 use crate::live_nodes::{LiveNode, LiveNodes};
 use crate::membership::{self, NodeStatus};
@@ -28,83 +29,31 @@ pub(super) struct RemoteCells {
     /// by the number of signed certificates.
     announced: BTreeMap<NodeId, CellName>,
     cells: Cells,
-    author: Author,
     plan: Arc<CellPlan>,
     last_check: Time,
     /// The summary records, if they have changed since they were last read.
     news: Option<Vec<Arc<Record>>>,
-    /// The summary of this node's own cell.
-    summary: Option<Arc<Record>>,
     /// Nodes of other cells that were called since the last check.
     called: BTreeSet<NodeId>,
     /// Whether no node of another cell is known, so that there is nothing to do.
     is_alone: bool,
-    members: BTreeMap<NodeId, RemoteMember>,
-    /// The summaries from which `members` was built, each with whether its cell is reached.
-    merged: Vec<(Arc<Summary>, bool)>,
+    members: RemoteMembers,
     /// The cell and the writer of each rejected summary.
     refused: Vec<(CellName, NodeId)>,
 }
 
-/// A node of another cell, as that cell's summary describes it.
-#[derive(Debug)]
-pub struct RemoteMember {
-    cell: CellName,
-    summary: Arc<Summary>,
-    /// Its index in the summary.
-    place: usize,
-    /// The components that it serves; `None` if it serves nothing, as most nodes do.
-    runs: Option<Box<Runs>>,
-    is_reached: bool,
-}
-
-impl RemoteMember {
-    /// The cell that it is in.
-    pub fn cell(&self) -> &CellName {
-        &self.cell
-    }
-
-    /// Whether this cell reaches that one.
-    pub fn is_reached(&self) -> bool {
-        self.is_reached
-    }
-
-    /// Its labels.
-    pub fn labels(&self) -> Option<&Labels> {
-        self.member().map(|member| &member.labels)
-    }
-
-    /// Its addresses.
-    pub fn addresses(&self) -> &[String] {
-        self.member().map(|member| member.addresses.as_slice()).unwrap_or_default()
-    }
-
-    /// The components that it serves.
-    pub fn runs(&self) -> &Runs {
-        static NOTHING: LazyLock<Runs> = LazyLock::new(Runs::default);
-        self.runs.as_deref().unwrap_or(&NOTHING)
-    }
-
-    fn member(&self) -> Option<&CellMember> {
-        self.summary.members.get(self.place)
-    }
-}
-
 impl RemoteCells {
-    pub(super) fn new(me: NodeId, own: CellName, now: Time) -> Self {
+    pub(super) fn new(me: NodeId, own: CellName) -> Self {
         Self {
             announced: BTreeMap::new(),
             cells: Cells::new(me, own.clone(), Config::default()),
             own,
-            author: Author::new(me, now),
             plan: Arc::default(),
             last_check: Time::ZERO,
             news: None,
-            summary: None,
             called: BTreeSet::new(),
             is_alone: true,
-            members: BTreeMap::new(),
-            merged: Vec::new(),
+            members: RemoteMembers::default(),
             refused: Vec::new(),
         }
     }
@@ -119,6 +68,11 @@ impl RemoteCells {
 
     pub(super) fn is_near(&self, node: NodeId) -> bool {
         self.announced.get(&node).is_none_or(|cell| *cell == self.own)
+    }
+
+    /// Whether two nodes have announced the same cell.
+    pub(super) fn are_neighbours(&self, one: NodeId, other: NodeId) -> bool {
+        self.announced.get(&one) == self.announced.get(&other)
     }
 
     pub(super) fn exchanges_records_with(&self, node: NodeId) -> bool {
@@ -139,33 +93,10 @@ impl RemoteCells {
         }
     }
 
-    /// Rebuilds the remote members from the summaries. Returns whether they have changed.
-    fn merge_summaries(&mut self, wall: UnixMillis) -> bool {
-        let Self { cells, plan, members, merged, .. } = self;
-        let is_reached = |cell: &CellName| plan.cells.get(cell).copied().unwrap_or(false);
-        let young: Vec<(&CellName, Arc<Summary>, bool)> = cells
-            .young(wall)
-            .map(|(cell, summary)| (cell, Arc::clone(summary), is_reached(cell)))
-            .collect();
-        let mut pairs = young.iter().zip(&*merged);
-        let are_same = pairs.all(|((_, summary, is_reached), (before, was_reached))| {
-            Arc::ptr_eq(summary, before) && is_reached == was_reached
-        });
-        if young.len() == merged.len() && are_same {
-            return false;
-        }
-        members.clear();
-        for (cell, summary, is_reached) in &young {
-            for (place, member) in summary.members.iter().enumerate() {
-                let runs = Runs { components: member.serves.clone(), ..Runs::default() };
-                let runs = (!runs.components.is_empty()).then(|| Box::new(runs));
-                let (cell, summary) = (CellName::clone(cell), Arc::clone(summary));
-                let remote = RemoteMember { cell, summary, place, runs, is_reached: *is_reached };
-                members.insert(member.node, remote);
-            }
-        }
-        *merged = young.into_iter().map(|(_, summary, reached)| (summary, reached)).collect();
-        true
+    /// Updates the remote members from the summaries. Returns those that may have changed.
+    fn merge_summaries(&mut self, wall: UnixMillis) -> Vec<NodeId> {
+        let is_reached = |cell: &CellName| self.plan.cells.get(cell).copied().unwrap_or(false);
+        self.members.merge(wall, self.cells.summaries(wall), is_reached)
     }
 }
 
@@ -179,31 +110,42 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// A node's entry in a summary, unless this node has a better, direct view of it in its own
     /// cell.
     pub fn remote_member(&self, node: NodeId) -> Option<&RemoteMember> {
-        let member = self.cells.members.get(&node).filter(|_| node != self.config.id)?;
+        let member = self.cells.members.get(node).filter(|_| node != self.config.id)?;
         let is_seen = |known: &membership::MemberState| known.status() != NodeStatus::Unreachable;
         let is_seen = self.membership.node(node).is_some_and(is_seen);
-        (!self.is_near(node) || !is_seen).then_some(member)
+        // The cell that it has moved here from may never write again.
+        let is_newer = |own: Sighting| {
+            !member.is_current() && (own.presence == Presence::Up, own.at) > member.weight()
+        };
+        let is_here = is_seen || self.own_summary.sighting(node).is_some_and(is_newer);
+        (!is_here || !self.is_near(node)).then_some(member)
     }
 
-    /// The nodes of other cells of which this one knows by their summaries alone.
+    /// The nodes that the trusted summaries of other cells list as alive.
     pub fn remote_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.cells.members.keys().copied().filter(|node| self.remote_member(*node).is_some())
+        let current = self.cells.members.iter().filter(|(_, member)| member.is_current());
+        current.map(|(node, _)| node).filter(|node| self.remote_member(*node).is_some())
     }
 
     /// Every node that this one knows of, of whatever cell.
     pub fn everybody(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let remote = self.cells.members.keys();
-        let remote = remote.filter(|node| self.membership.node(**node).is_none());
-        self.membership.nodes().map(membership::MemberState::id).chain(remote.copied())
+        let remote = self.cells.members.iter().filter(|(_, member)| !member.is_gone());
+        let remote = remote.map(|(node, _)| node);
+        let remote = remote.filter(|node| self.membership.node(*node).is_none());
+        self.membership.nodes().map(membership::MemberState::id).chain(remote)
     }
 
     /// The status of a node in any cell.
     pub fn status(&self, node: NodeId) -> Option<NodeStatus> {
         match self.remote_member(node).filter(|_| !self.is_connected(node)) {
-            Some(remote) if remote.is_reached => Some(NodeStatus::Alive),
-            Some(_) => Some(NodeStatus::Unreachable),
+            Some(remote) => Some(remote.status()),
             None => self.membership.node(node).map(membership::MemberState::status),
         }
+    }
+
+    /// The other cells that consist of two parts which don't reach each other.
+    pub fn split_cells(&self) -> impl Iterator<Item = SplitCell> + '_ {
+        self.cells.members.split_cells()
     }
 
     /// The labels of a node, as far as they are known.
@@ -256,11 +198,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         if now < self.cells.wake_at() {
             return;
         }
-        let news = self.cells.news.take();
-        let has_news = news.is_some();
-        if let Some(summaries) = news {
-            self.read_summaries(summaries);
-        }
+        let has_news = self.read_pending_summaries(now);
         let called = std::mem::take(&mut self.cells.called);
         if self.cells.is_alone {
             return;
@@ -285,13 +223,24 @@ impl<C: Copy + Ord> MeshNode<C> {
         }
         // Also needed if the plan is unchanged: a summary expires under a clock that is ahead, and
         // is valid again once that is corrected.
-        self.has_changed |= self.cells.merge_summaries(wall);
+        let changed = self.cells.merge_summaries(wall);
+        self.has_changed |= !changed.is_empty();
+        self.unobserved.extend(changed);
+        self.observe_contacts();
+        self.hurry_bridges(now);
         self.write_summary(now, wall, host);
     }
 
-    fn read_summaries(&mut self, records: Vec<Arc<Record>>) {
+    /// Reads the summaries if they have changed. Returns whether they have.
+    pub(super) fn read_pending_summaries(&mut self, now: Time) -> bool {
+        let Some(records) = self.cells.news.take() else { return false };
+        self.read_summaries(now, records);
+        true
+    }
+
+    fn read_summaries(&mut self, now: Time, records: Vec<Arc<Record>>) {
         let own = RecordKey::Cell(self.cells.own.clone());
-        self.cells.summary = records.iter().find(|record| record.key == own).cloned();
+        self.read_own_summary(now, records.iter().find(|record| record.key == own));
         let others = records.iter().any(|record| record.key != own);
         self.cells.is_alone &= !others;
         let summaries = records.iter().filter_map(|record| match (&record.key, &record.body) {
@@ -337,10 +286,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         // Most nodes need no connection to another cell.
         let all = (!plan.wanted.is_empty()).then(|| self.cells.cells.addresses());
         let remote = all.into_iter().flatten().filter(|(node, _)| plan.wanted.contains(node));
-        let own = match self.cells.summary.as_ref().map(|record| &record.body) {
-            Some(RecordBody::Cell(summary)) => summary.members.as_slice(),
-            _ => &[],
-        };
+        let own = self.own_summary.current().map(|current| current.summary.members.as_slice());
+        let own = own.unwrap_or_default();
         let own = own.iter().map(|member| (member.node, member.addresses.as_slice()));
         let redial = self.addresses();
         let is_new = |(node, addresses): &(NodeId, &[String])| {
@@ -353,42 +300,6 @@ impl<C: Copy + Ord> MeshNode<C> {
             .collect();
         for (node, addresses) in new {
             self.add_hint(now, DialTarget::Node(node), addresses, HintSource::Told);
-        }
-    }
-
-    /// Writes the summary of this node's cell, if that is this node's task and is due.
-    fn write_summary(&mut self, now: Time, wall: UnixMillis, host: &impl Host<C>) {
-        let is_author = self.cells.plan.is_author(self.cells.summary.is_some());
-        if !is_author || !host.may_write_records() {
-            return;
-        }
-        let is_there = |node: &&membership::MemberState| {
-            matches!(node.status(), NodeStatus::Alive | NodeStatus::Suspect)
-                && self.is_near(node.id())
-                && host.is_member(node.id())
-        };
-        let member = |node: &membership::MemberState| {
-            let said = self.statements(node.id());
-            let addresses = said.map(|said| said.about.addresses.as_slice()).unwrap_or_default();
-            CellMember {
-                node: node.id(),
-                addresses: addresses.iter().take(Summary::MAX_ADDRESSES).cloned().collect(),
-                labels: said.map(|said| said.about.about.labels.clone()).unwrap_or_default(),
-                serves: said.map(|said| said.runs.components.clone()).unwrap_or_default(),
-            }
-        };
-        let members = self.membership.nodes().filter(is_there).map(member).collect();
-        let (mine, bytes) = draft(&self.cells.own, members);
-        let current = self.cells.summary.as_ref().and_then(|record| match &record.body {
-            RecordBody::Cell(summary) => {
-                let at = UnixMillis(record.version.at.millis);
-                Some(Current { writer: record.version.writer, at, summary })
-            }
-            _ => None,
-        });
-        if self.cells.author.is_due(now, wall, current, &mine, bytes) {
-            self.cells.author.wrote(now);
-            self.out.push_back(Output::WriteSummary(mine));
         }
     }
 }

@@ -240,6 +240,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         if !was_connected && self.is_connected(peer) && is_near {
             self.send_all_hints(peer);
             self.out.push_back(Output::Greet(peer));
+        } else if !was_connected && self.is_connected(peer) {
+            self.introduce_neighbours(peer);
         }
     }
 
@@ -411,6 +413,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.out.push_back(Output::Use { peer, connection });
         if before.is_some() != best.is_some() {
             self.has_changed = true;
+            self.unobserved.insert(peer);
             self.out.push_back(Output::RecordPeers);
         }
     }

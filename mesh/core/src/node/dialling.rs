@@ -8,7 +8,7 @@ use rand::Rng;
 use wattle_contracts::control::{Control, PeerHint};
 use wattle_contracts::id::NodeId;
 
-use super::{Config, MeshNode, Output};
+use super::{Config, MeshNode, Output, RemoteMember};
 use crate::redial::{self, DialTarget, HintSource, MAX_HINTS, PeerExchange, Redial, hints_for};
 use crate::time::Time;
 
@@ -87,6 +87,12 @@ impl Dialling {
         self.redial.need(now, node);
     }
 
+    /// Brings the next attempt on `node` forward to `latest`.
+    pub(super) fn hurry(&mut self, node: NodeId, latest: Time) {
+        self.due = self.due.min(latest);
+        self.redial.hurry(node, latest);
+    }
+
     /// Leaves these nodes of other cells to others.
     pub(super) fn leave_to_others(&mut self, nodes: &Arc<BTreeSet<NodeId>>) {
         if self.left_to_others != *nodes {
@@ -127,8 +133,9 @@ impl<C: Copy + Ord> MeshNode<C> {
         hints: Vec<PeerHint>,
         rng: &mut impl Rng,
     ) {
-        // Nodes of other cells are learned from summaries instead.
-        if !self.is_near(from) {
+        // Nodes of other cells are learned from summaries instead. Their hints only introduce a
+        // node that is alone to its neighbours.
+        if !self.is_near(from) && self.near_peers().next().is_some() {
             return;
         }
         for PeerHint { node, addresses } in hints.into_iter().take(MAX_HINTS) {
@@ -203,6 +210,18 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Sends all other nodes to one peer.
     pub(super) fn send_all_hints(&mut self, peer: NodeId) {
         self.send_hints(peer, self.hints(self.dialling.redial.to_remember()));
+    }
+
+    /// Tells a node that its cell does not list yet about the connected nodes of that cell. The
+    /// nodes of a new site know only the address in their invitation.
+    pub(super) fn introduce_neighbours(&mut self, peer: NodeId) {
+        if self.remote_member(peer).is_some_and(RemoteMember::is_current) {
+            return;
+        }
+        let neighbours = self.remote_peers().filter(|node| self.cells.are_neighbours(*node, peer));
+        let hint = |node| PeerHint { node, addresses: self.addresses().addresses(node) };
+        let hints = neighbours.map(hint).collect();
+        self.send_hints(peer, hints);
     }
 
     fn send_hints(&mut self, peer: NodeId, known: Vec<PeerHint>) {

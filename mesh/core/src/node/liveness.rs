@@ -253,6 +253,9 @@ impl<C: Copy + Ord> MeshNode<C> {
         for change in changes {
             (self.has_changed, self.liveness.has_moved) = (true, true);
             self.hole_punching.schedule_check();
+            if let MembershipChange::NodeStatus { node, .. } = &change {
+                self.unobserved.insert(*node);
+            }
             if let MembershipChange::SignedStatement { node, topic } = &change
                 && let Some(statement) =
                     self.membership.node(*node).and_then(|known| known.signed_statement(topic))

@@ -184,6 +184,10 @@ impl Entry {
         }
     }
 
+    pub(super) fn hurry(&mut self, latest: Time) {
+        self.next = self.next.min(latest);
+    }
+
     pub(super) fn lost(&mut self, now: Time) {
         self.lost = now;
     }

@@ -302,20 +302,22 @@ fn a_summary_is_written_when_it_changes_or_gets_old_and_not_too_often() {
         let current = current.map(|(writer, summary)| Current { writer, at: WALL, summary });
         author.is_due(now, wall, current, mine, 500)
     };
-    // Another node's summary lists more than a node that has just started can know.
-    assert!(!due(&author, at(5_000), WALL, Some((other, &large)), &small));
-    assert!(due(&author, at(21_000), WALL, Some((other, &large)), &small));
     assert!(!due(&author, at(0), WALL, None, &small));
-    assert!(due(&author, at(2_000), WALL, None, &small));
+    assert!(due(&author, at(500), WALL, None, &small));
     author.wrote(at(30_000));
-    assert!(!due(&author, at(31_000), WALL, Some((me, &small)), &large));
-    assert!(due(&author, at(30_000).plus(MIN_WRITE_INTERVAL), WALL, Some((me, &small)), &large));
+    assert!(!due(&author, at(31_000), WALL, Some((me, &large)), &small));
+    assert!(due(&author, at(30_000).plus(MIN_WRITE_INTERVAL), WALL, Some((me, &large)), &small));
+    // A new node is introduced sooner.
+    assert!(!due(&author, at(30_100), WALL, Some((me, &small)), &large));
+    assert!(due(&author, at(30_250), WALL, Some((me, &small)), &large));
     // Nothing has changed.
     assert!(!due(&author, at(90_000), WALL, Some((me, &small)), &small));
     assert!(due(&author, at(90_000), WALL.plus(REWRITE_INTERVAL), Some((me, &small)), &small));
     // Another one, which sees other nodes, writes too.
     assert!(!due(&author, at(40_000), WALL, Some((other, &large)), &small));
     assert!(due(&author, at(60_000), WALL, Some((other, &large)), &small));
+    // That ends as soon as this node reaches it again.
+    assert!(due(&author, at(31_000), WALL, Some((other, &summary([other]))), &large));
     // A large summary is written less often.
     let much = Current { writer: me, at: WALL, summary: &small };
     assert!(!author.is_due(at(39_000), WALL, Some(much), &large, 10 * 1024));

@@ -1,6 +1,6 @@
 //! Forwards artifacts between two nodes that can't reach each other.
 //!
-//! There is at most one intermediate node: a request is forwarded only to the holder itself. The
+//! A request is forwarded to the holder itself, or out of this cell to a bridge of the holder's. The
 //! limits of both sides apply, and only one chunk is buffered here.
 
 use std::io;
@@ -11,9 +11,13 @@ use libp2p::Stream;
 use tokio::sync::mpsc;
 use wattle_contracts::id::{Digest, NodeId};
 
-use super::{CHUNK_BYTES, HERE, UNREACHABLE, head, open, refuse, send_request, with_timeout};
+use super::{
+    CHUNK_BYTES, Fetches, HERE, UNREACHABLE, head, open, refuse, send_request, with_timeout,
+};
+use crate::cell_directory::CellDirectory;
 use crate::driver::Command;
 use crate::metrics::Metrics;
+use crate::peers::{PeerRoute, Peers};
 
 /// Forwards artifact requests to other nodes.
 #[derive(Debug, Clone)]
@@ -22,17 +26,21 @@ pub(crate) struct ArtifactForwarder {
     /// Weak, so that the mesh stops when its last handle is dropped.
     pub(crate) commands: mpsc::WeakSender<Command>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) cell_directory: Arc<CellDirectory>,
+    pub(crate) fetches: Arc<Fetches>,
 }
 
 impl ArtifactForwarder {
-    /// Fetches an artifact from the connected node `holder`, for the peer on `stream`.
+    /// Fetches an artifact from `holder`, for the `peer` on `stream`.
     pub(super) async fn pass_on(
         &self,
+        peer: NodeId,
         stream: &mut Stream,
         digest: Digest,
         holder: NodeId,
     ) -> io::Result<()> {
-        let Some(mut source) = self.open(holder).await else {
+        let Some(mut source) = self.open(self.next_hop(peer, holder)).await else {
             return refuse(stream, UNREACHABLE).await;
         };
         let (status, size) = match with_timeout(send_request(&mut source, digest, holder)).await {
@@ -60,6 +68,15 @@ impl ArtifactForwarder {
         with_timeout(stream.close()).await?;
         self.metrics.artifacts_relayed.one();
         Ok(())
+    }
+
+    /// The node to which a request of `peer` is forwarded.
+    fn next_hop(&self, peer: NodeId, holder: NodeId) -> NodeId {
+        let is_near = |node| self.cell_directory.is_near(node);
+        match self.peers.route(holder) {
+            Some(PeerRoute::Through(link)) if is_near(peer) && !is_near(link.peer()) => link.peer(),
+            _ => holder,
+        }
     }
 
     async fn open(&self, holder: NodeId) -> Option<Stream> {

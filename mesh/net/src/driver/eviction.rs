@@ -13,7 +13,7 @@ use super::Driver;
 use crate::gossip::GossipUpdate;
 use crate::member_registry::MembershipEnded;
 use crate::records::Put;
-use crate::view::View;
+use crate::view::NodeView;
 
 /// The state of evictions.
 #[derive(Debug, Default)]
@@ -28,6 +28,7 @@ impl Driver {
         let wall = self.config.clock.now();
         if self.registry.take_news() {
             self.is_view_stale = true;
+            self.remote_views.clear();
             self.machine.exclude(Arc::new(self.registry.rights().revoked_nodes().collect()));
             if let Some(successor) = self.registry.rights().successor(self.node) {
                 tracing::error!(
@@ -57,9 +58,12 @@ impl Driver {
                 Err(_) => {}
             }
         }
-        // Every connected node sees the new member, so they need not all write its record at once.
-        let is_mine = came.is_empty() || self.rng.random_ratio(1, size(connected.len()));
-        for admitted in came.into_iter().filter(|_| is_mine) {
+        // All nodes of a cell see its new member, so they need not all write its record at once. A
+        // node of another cell may have met only this one.
+        let neighbours = self.machine.near_peers().count();
+        let is_mine = came.is_empty() || self.rng.random_ratio(1, size(neighbours));
+        came.retain(|one| is_mine || !self.machine.is_near(one.first_certificate.body.node));
+        for admitted in came {
             let (answer, _) = oneshot::channel();
             let node = admitted.first_certificate.body.node;
             let body = RecordBody::Membership(Box::new(admitted));
@@ -88,20 +92,11 @@ impl Driver {
         heard
     }
 
-    /// Removes non-members from the view, and overrides the members' own labels with those of their
-    /// invitations. A node that never connected to this one appears once its membership record
-    /// arrives.
-    pub(super) fn bind(&self, view: &mut View) {
-        let wall = self.config.clock.now();
-        view.nodes.retain(|node, _| self.registry.is_member(*node, wall));
-        for (id, node) in &mut view.nodes {
-            let labels = if *id == self.node {
-                self.registry.own_labels()
-            } else {
-                self.registry.labels(*id)
-            };
-            node.about.labels.extend(labels.unwrap_or_default());
-        }
+    /// Overrides a member's own labels with those of its invitation.
+    pub(super) fn bind(&self, node: &mut NodeView) {
+        let labels =
+            if node.is_self { self.registry.own_labels() } else { self.registry.labels(node.id) };
+        node.about.labels.extend(labels.unwrap_or_default());
     }
 }
 

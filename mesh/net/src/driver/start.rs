@@ -19,14 +19,15 @@ use wattle_mesh_core::time::Time;
 
 use super::clocks::Clocks;
 use super::connections::Connections;
+use super::contacts::ContactsFile;
 use super::dialling::{Dialling, texts};
 use super::duplicates::Duplicates;
 use super::eviction::EvictionState;
 use super::renewal::Renewing;
-use super::view::Shown;
+use super::view::{RemoteViews, Shown};
 use super::{Driver, Inputs};
 use crate::admission::AdmissionHandler;
-use crate::artifact::ArtifactForwarder;
+use crate::artifact::{ArtifactForwarder, Fetches};
 use crate::behaviour::Behaviour;
 use crate::calls::LinkConfig;
 use crate::cell_directory::CellDirectory;
@@ -83,6 +84,7 @@ pub(crate) async fn start(
     let host = host_files(&config)?;
     let registry = Arc::new(MemberRegistry::new(&config));
     let refusals = Arc::new(Refusals::default());
+    let fetches = Arc::new(Fetches::new(node));
     let remembered = config.data.as_deref().map(|data| PeersFile::new(data, config.limits.nodes));
     let publisher =
         Arc::new(StatementPublisher::new(config.key.clone(), config.clock, config.data.as_deref()));
@@ -128,6 +130,9 @@ pub(crate) async fn start(
             me: node,
             commands: commands_in.downgrade(),
             metrics: metrics.clone(),
+            peers: peers.clone(),
+            cell_directory: cell_directory.clone(),
+            fetches: fetches.clone(),
         },
         inbound,
         connections: Connections::default(),
@@ -136,11 +141,16 @@ pub(crate) async fn start(
         says,
         publisher: publisher.clone(),
         about: about.clone(),
+        backlogs: Default::default(),
+        labels_for_older_author: Default::default(),
         listening: watch::channel(Vec::new()).0,
         reachable: watch::channel(Vec::new()).0,
         view: watch::channel(Arc::new(View::default())).0,
         is_view_stale: true,
         shown: Shown::default(),
+        remote_views: RemoteViews::default(),
+        split_cells: watch::channel(Vec::new()).0,
+        contacts_file: ContactsFile::new(config.data.as_deref()),
         logged_plan: CellPlan::default(),
         remember: watch::channel(Vec::new()).0,
         leaving: false,
@@ -156,6 +166,7 @@ pub(crate) async fn start(
         registry: registry.clone(),
         config,
     };
+    driver.machine.restore_contacts(driver.contacts_file.read());
     // Before any peer can connect: the records say which nodes were revoked.
     let config = &driver.config;
     let replicator = records::start(
@@ -217,6 +228,8 @@ pub(crate) async fn start(
         leaving: AtomicBool::new(false),
         registry,
         refusals,
+        fetches,
+        split_cells: driver.split_cells.subscribe(),
     };
     // The driver keeps a sender alive, because without discovery nothing else holds one.
     let inputs = Inputs { commands, said, hints, heard, about: about_changes, _hints: hints_in };

@@ -4,20 +4,51 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use tokio::time::Instant;
-use wattle_contracts::control::Control;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+use wattle_contracts::control::{Control, RecordMessage};
 use wattle_contracts::id::NodeId;
+use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_mesh_core::drain::GOODBYE_TIMEOUT;
 use wattle_mesh_core::time::Time;
 
 use super::Driver;
+use super::connections::HostState;
+use crate::records::Put;
 use crate::statement::Topic;
 
 /// Maximum time to wait for new or pending connections to become ready for the leave message.
 const OPENING_GRACE_TIME: Duration = Duration::from_millis(500);
 
+/// Timeout for writing the last summary.
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time for the last summary of a neighbour that leaves at the same moment to arrive.
+const FAREWELL_CROSSING_TIME: Duration = Duration::from_millis(50);
+
 impl Driver {
+    /// Writes a last summary, so that other cells don't take this node for unreachable. It is
+    /// written again if that of a neighbour has replaced it.
+    pub(super) async fn write_farewell(&mut self) {
+        for _ in 0..2 {
+            self.read_summaries();
+            let (now, wall) = (self.now(), self.config.clock.now());
+            let host = HostState { connections: &self.connections, registry: &self.registry, wall };
+            let Some(summary) = self.machine.farewell_summary(now, wall, &host) else { return };
+            let (answer, written) = oneshot::channel();
+            let key = RecordKey::Cell(self.cell_directory.own().clone());
+            self.put(Put::Sign { key, body: RecordBody::Cell(summary), answer });
+            let Ok(Ok(Ok(record))) = timeout(FAREWELL_TIMEOUT, written).await else { return };
+            // Summaries are usually offered, but this node will not be there to serve a request.
+            for (peer, _) in self.machine.record_peers() {
+                let push = RecordMessage::Push { current: vec![record.clone()], lost: Vec::new() };
+                self.peers.tell(peer, Control::Records(push));
+            }
+            sleep(FAREWELL_CROSSING_TIME).await;
+        }
+    }
+
     /// Tells every peer that this node is leaving, including peers that have only just connected.
     pub(super) async fn say_goodbye(&mut self) {
         let statement = match self.publisher.sign(Topic::Left, &()) {
@@ -74,11 +105,11 @@ impl Driver {
         for connection in self.connections.values_mut() {
             connection.control = None;
         }
-        if tokio::time::timeout(GOODBYE_TIMEOUT, self.until_closed()).await.is_err() {
+        if timeout(GOODBYE_TIMEOUT, self.until_closed()).await.is_err() {
             for id in self.connections.keys() {
                 self.swarm.close_connection(*id);
             }
-            let _ = tokio::time::timeout(GOODBYE_TIMEOUT, self.until_closed()).await;
+            let _ = timeout(GOODBYE_TIMEOUT, self.until_closed()).await;
         }
     }
 

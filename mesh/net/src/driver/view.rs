@@ -8,19 +8,40 @@ use libp2p::swarm::ConnectionId;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::VERSION;
-use wattle_mesh_core::cells::{Config as CellConfig, ranked};
-use wattle_mesh_core::names;
-use wattle_mesh_core::node::MeshNode;
+use wattle_mesh_core::cells::listing;
+use wattle_mesh_core::node::{MeshNode, RemoteMember};
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::versions::Versions;
+use wattle_mesh_core::{backlog, names};
 
 use super::Driver;
 use super::dialling::parse;
-use crate::view::{FoundBy, NodeStatus, NodeView, View};
+use crate::view::{FoundBy, NodeStatus, NodeView, NodeViews, View};
 
 /// Round-trip changes smaller than this are ignored.
 const ROUND_TRIP_NOISE: Duration = Duration::from_micros(500);
+
+/// Time after which an unchanged entry is rebuilt, since certificates expire and addresses are
+/// learned.
+const ENTRY_LIFETIME: Duration = Duration::from_secs(60);
+
+/// The inputs of the last view's entries for the nodes of other cells. An entry is reused while its
+/// inputs are the same.
+pub(super) type RemoteViews = BTreeMap<NodeId, (RemoteInputs, Time)>;
+
+/// The inputs of the entry for a node of another cell.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct RemoteInputs {
+    revision: u64,
+    status: Option<NodeStatus>,
+    connected: bool,
+    via: Option<NodeId>,
+    rtt: Option<Duration>,
+    one_way: bool,
+    duplicate_key: bool,
+    last_contact: Option<UnixMillis>,
+}
 
 /// The parts of the last view that can change without an output from the state machine.
 #[derive(Debug, Default)]
@@ -45,6 +66,12 @@ impl Shown {
         !self.round_trips.get(&node).is_some_and(is_like)
     }
 
+    /// The round trip in the view, unless `measured` differs significantly.
+    fn without_noise(&self, node: NodeId, measured: Duration) -> Duration {
+        let shown = self.round_trips.get(&node).copied();
+        shown.filter(|_| !self.is_other_round_trip(node, Some(measured))).unwrap_or(measured)
+    }
+
     fn of(view: &View) -> Self {
         let nodes = view.nodes.values();
         Self {
@@ -65,15 +92,50 @@ impl Driver {
             return;
         }
         let (now, wall) = (self.now(), self.config.clock.now());
-        let mut view = View { nodes: BTreeMap::new() };
-        for node in self.machine.everybody() {
-            view.nodes.insert(node, self.node_view(now, node));
+        let before = Arc::clone(&self.view.borrow());
+        let mut remote_views = std::mem::take(&mut self.remote_views);
+        let (mut nodes, mut built) = (Vec::new(), Vec::new());
+        for id in self.machine.everybody() {
+            let remote = self.machine.remote_member(id);
+            if remote.is_some_and(RemoteMember::is_gone) && !self.machine.is_connected(id) {
+                continue;
+            }
+            let inputs = remote.map(|remote| self.remote_inputs(now, id, remote));
+            let is_same = remote_views
+                .get(&id)
+                .is_some_and(|(old, until)| Some(old) == inputs.as_ref() && now < *until);
+            if let Some(entry) = before.nodes.0.get(&id).filter(|_| is_same) {
+                nodes.push((id, Arc::clone(entry)));
+            } else if self.registry.is_member(id, wall) {
+                // A node that never connected to this one appears once its membership record arrives.
+                built.push(self.node_view(now, id));
+                match inputs {
+                    Some(inputs) => remote_views.insert(id, (inputs, now.plus(ENTRY_LIFETIME))),
+                    None => remote_views.remove(&id),
+                };
+            }
         }
-        self.mark_bridges(&mut view);
+        self.read_labels(wall, &mut built);
+        nodes.extend(built.into_iter().map(|node| (node.id, Arc::new(node))));
+        let view = View { nodes: NodeViews(nodes.into_iter().collect()) };
+        self.remote_views = remote_views;
         self.shown = Shown::of(&view);
-        self.read_labels(wall, &mut view);
-        self.bind(&mut view);
         self.view.send_replace(Arc::new(view));
+        self.publish_split_cells();
+    }
+
+    fn remote_inputs(&self, now: Time, id: NodeId, remote: &RemoteMember) -> RemoteInputs {
+        let machine = &self.machine;
+        RemoteInputs {
+            revision: remote.revision(),
+            status: machine.status(id),
+            connected: machine.is_connected(id),
+            via: machine.via(id),
+            rtt: machine.round_trip(id).map(|rtt| self.shown.without_noise(id, rtt)),
+            one_way: machine.membership().is_one_way(now, id),
+            duplicate_key: self.duplicates.contains(id),
+            last_contact: machine.last_contact(id),
+        }
     }
 
     fn node_view(&self, now: Time, id: NodeId) -> NodeView {
@@ -81,19 +143,22 @@ impl Driver {
         let remote = machine.remote_member(id);
         let known = machine.membership().node(id);
         let said = machine.statements(id);
-        let mut about = said.map(|said| said.about.about.clone()).unwrap_or_default();
-        if remote.is_some() {
-            about.labels.clone_from(machine.labels(id));
-        }
-        let runs = machine.runs(id).cloned().unwrap_or_default();
+        let status = machine.status(id).unwrap_or(NodeStatus::Unreachable);
+        // After a restart, only the summary of this cell remembers a neighbour that is down.
+        let is_silent = remote.is_none() && said.is_none() && status == NodeStatus::Unreachable;
+        let neighbour = is_silent.then(|| machine.listed_neighbour(id)).flatten();
+        let listed = remote.and_then(RemoteMember::member).or(neighbour.as_ref());
+        let (about, runs) = match (listed, said) {
+            (Some(listed), _) => (listing::about(listed), listing::runs(listed)),
+            (None, Some(said)) => (said.about.about.clone(), said.runs.clone()),
+            (None, None) => Default::default(),
+        };
         let mut addresses =
             if is_self { self.reachable_at() } else { parse(&machine.addresses().addresses(id)) };
-        if let Some(remote) = remote.filter(|_| addresses.is_empty()) {
-            addresses = parse(remote.addresses());
+        if let Some(listed) = listed.filter(|_| addresses.is_empty()) {
+            addresses = parse(&listed.addresses);
         }
         NodeView {
-            backlog: Default::default(),
-            last_contact: None,
             id,
             name: None,
             is_self,
@@ -102,8 +167,11 @@ impl Driver {
                 None => self.cell_directory.of(id),
             },
             from_summary: remote.is_some(),
-            bridge: false,
-            status: machine.status(id).unwrap_or(NodeStatus::Unreachable),
+            bridge: match remote {
+                Some(remote) => remote.is_bridge(),
+                None => machine.cell_plan().bridges.contains(&id),
+            },
+            status,
             connected: !is_self && machine.is_connected(id),
             via: machine.via(id),
             one_way: machine.membership().is_one_way(now, id),
@@ -124,40 +192,43 @@ impl Driver {
             about,
             runs,
             load: said.and_then(|said| said.load.as_deref().cloned()).unwrap_or_default(),
+            backlog: BTreeMap::new(),
+            last_contact: machine.last_contact(id),
             audit: said.and_then(|said| said.audit.as_deref().cloned()),
         }
     }
 
-    /// Marks the bridge nodes: this cell's from the plan, other cells' by rank.
-    fn mark_bridges(&self, view: &mut View) {
-        let mut bridges = self.machine.cell_plan().bridges.clone();
-        let mut others = BTreeMap::<_, Vec<NodeId>>::new();
-        for node in view.nodes.values().filter(|node| node.from_summary) {
-            others.entry(node.cell.clone()).or_default().push(node.id);
-        }
-        for (cell, nodes) in others {
-            bridges.extend(ranked(&cell, nodes).into_iter().take(CellConfig::default().bridges));
-        }
-        for bridge in bridges {
-            if let Some(node) = view.nodes.get_mut(&bridge) {
-                node.bridge = true;
-            }
-        }
-    }
-
-    /// Extracts each node's name and protocol version from its labels, and saves the versions.
-    fn read_labels(&self, wall: UnixMillis, view: &mut View) {
+    /// Extracts each node's name, backlog and protocol version from its labels, and saves the versions.
+    fn read_labels(&self, wall: UnixMillis, nodes: &mut [NodeView]) {
         let mut said = Vec::new();
-        for node in view.nodes.values_mut() {
-            node.name = names::take(&mut node.about.labels);
-            let has_spoken = node.from_summary || !node.about.version.is_empty();
-            let reads = Versions::take(&mut node.about.labels).or(has_spoken.then_some(VERSION));
+        for node in nodes.iter_mut() {
+            let labels = &mut node.about.labels;
+            // A summary may list a new node before that has described itself.
+            let has_spoken = !labels.is_empty() || !node.about.version.is_empty();
+            node.name = names::take(labels);
+            node.backlog = backlog::take(labels);
+            listing::remove_details(labels);
+            let reads = Versions::take(labels).or(has_spoken.then_some(VERSION));
             said.extend(reads.map(|reads| (node.id, reads)));
+            self.bind(node);
         }
         self.registry.hear_versions(said, wall);
         // For a node that has not reported since this node started, use its last saved version.
-        for node in view.nodes.values_mut() {
+        for node in nodes {
             node.reads = self.registry.reads(node.id);
+        }
+    }
+
+    fn publish_split_cells(&self) {
+        let cells: Vec<_> = self.machine.split_cells().collect();
+        let before = self.split_cells.send_replace(cells.clone());
+        for split in cells.iter().filter(|split| !before.contains(split)) {
+            let [one, other] = split.writers;
+            tracing::warn!(
+                cell = %split.cell, %one, %other,
+                "two nodes of another cell don't reach each other; if they are at different \
+                 sites, give each site its own cell"
+            );
         }
     }
 }

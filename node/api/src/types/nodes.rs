@@ -24,6 +24,9 @@ pub struct NodesReply {
     /// The peers that refuse to admit the responding node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused_by: Vec<RefusalInfo>,
+    /// The other cells that consist of two parts which don't reach each other, with a node of each part.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub split_cells: BTreeMap<CellName, [NodeId; 2]>,
 }
 
 impl NodesReply {
@@ -95,6 +98,9 @@ pub struct NodeInfo {
     /// Its membership status.
     #[serde(rename = "standing")]
     pub status: MemberStatus,
+    /// The time of the last contact, in milliseconds since the Unix epoch, if it is not alive and that is known.
+    #[serde(default)]
+    pub last_contact: Option<u64>,
     /// Whether the responding node has a connection to it.
     pub connected: bool,
     /// The node that relays calls to it, if it is not reached directly.

@@ -69,6 +69,7 @@ pub(super) async fn follow(
         };
         tokio::select! {
             _ = look.tick() => {
+                name_unanswered("log lines", &std::mem::take(&mut nodes.unreported), &nodes.names);
                 let Ok(reply) = reader.nodes().await else { break };
                 let unread = nodes.take_unread(&reader, &reply);
                 for nodes in unread.into_iter().filter(|nodes| !nodes.is_empty()) {
@@ -100,6 +101,8 @@ struct FollowedNodes {
     followed: BTreeSet<NodeId>,
     /// The nodes that failed, and the time of the next attempt.
     failed: BTreeMap<NodeId, Instant>,
+    /// The failures since the last note. One note covers all nodes that a partition has cut off.
+    unreported: BTreeMap<NodeId, String>,
     names: Names,
 }
 
@@ -111,6 +114,7 @@ impl FollowedNodes {
             start: u64::try_from(start.as_micros())?,
             followed: BTreeSet::new(),
             failed: last.failed.into_keys().map(|node| (node, Instant::now())).collect(),
+            unreported: BTreeMap::new(),
             names: Names::default(),
         })
     }
@@ -144,7 +148,7 @@ impl FollowedNodes {
             Answer::Failed(why) => {
                 // Reported once, until it has responded again.
                 if self.failed.insert(node, Instant::now() + RETRY_INTERVAL).is_none() {
-                    name_unanswered("log lines", &BTreeMap::from([(node, why)]), &self.names);
+                    self.unreported.insert(node, why);
                 }
             }
             Answer::End => _ = self.followed.remove(&node),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::timeout;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_node_api::{
     ClientError, LogLine, LogQuery, MemberStatus, NodeInfo, NodesReply, QuestionRequest,
 };
@@ -13,6 +13,7 @@ use wattle_node_api::{
 use super::merge::in_order;
 use super::{NodeLine, Wanted};
 use crate::questions::{Answer, Answers, Asker};
+use crate::site::SiteName;
 
 /// Timeout for the nodes to send their last lines.
 const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,6 +24,8 @@ pub(super) struct LogReader {
     wanted: Wanted,
     /// The node that the command line is connected to.
     here: NodeId,
+    /// The only site whose nodes are read.
+    site: Option<SiteName>,
 }
 
 /// The last lines of all nodes.
@@ -37,7 +40,16 @@ pub(super) struct LastLines {
 
 impl LogReader {
     pub(super) fn new(asker: Asker, wanted: Wanted, here: NodeId) -> Self {
-        Self { asker, wanted, here }
+        Self { asker, wanted, here, site: None }
+    }
+
+    /// Reads only the nodes of `site`, if there is one.
+    pub(super) fn at(self, site: Option<SiteName>) -> Self {
+        Self { site, ..self }
+    }
+
+    fn selects(&self, node: &NodeInfo) -> bool {
+        self.site.as_ref().is_none_or(|site| site_of(node, &site.label) == Some(&site.value))
     }
 
     /// The nodes as the connected node sees them now.
@@ -47,7 +59,7 @@ impl LogReader {
 
     /// Whether a selected component is known to run on `node`.
     pub(super) fn runs_on(&self, node: &NodeInfo) -> bool {
-        node.runs.iter().any(|id| self.wanted.covers(id))
+        self.selects(node) && node.runs.iter().any(|id| self.wanted.covers(id))
     }
 
     /// The last `count` lines of each live node.
@@ -59,11 +71,15 @@ impl LogReader {
         let query = LogQuery { lines: count, ..LogQuery::default() };
         // An unreachable node only matters if the components run there.
         let asked = nodes.nodes.iter().filter(|node| is_there(node) || self.runs_on(node));
-        let asked: Vec<NodeId> = asked.map(|node| node.id).collect();
+        let asked: Vec<NodeId> =
+            asked.filter(|node| self.selects(node)).map(|node| node.id).collect();
         let others = asked.iter().filter(|node| **node != self.here);
         let questions: Result<Vec<_>, _> =
             others.map(|node| self.question(*node, &query)).collect();
         let here = timeout(LAST_LINES_TIMEOUT, async {
+            if !asked.contains(&self.here) {
+                return Ok(Vec::new());
+            }
             let lines = self.asker.client().lines::<LogLine>(&self.path(&query)).await?;
             lines.try_collect::<Vec<_>>().await
         });
@@ -115,6 +131,15 @@ impl LogReader {
     fn path(&self, LogQuery { lines, follow, after, .. }: &LogQuery) -> String {
         let after = after.map(|after| format!("&after={after}")).unwrap_or_default();
         format!("/v1/logs?lines={lines}&follow={follow}&of={}{after}", self.wanted.name())
+    }
+}
+
+/// The value of a node's `label`. Every node is in a cell, even without that label.
+pub(super) fn site_of<'a>(node: &'a NodeInfo, label: &str) -> Option<&'a str> {
+    if label == CellName::LABEL {
+        Some(node.cell.as_str())
+    } else {
+        node.labels.get(label).map(String::as_str)
     }
 }
 

@@ -232,6 +232,7 @@ mod tests {
             from_summary: false,
             bridge: false,
             status: MemberStatus::Alive,
+            last_contact: None,
             connected: true,
             via: None,
             one_way: false,

@@ -1,15 +1,16 @@
-//! Fetches artifacts from the nodes that hold them.
+//! Fetches artifacts from the nodes that hold them. One node of a cell fetches a file from another cell, and its
+//! neighbours get it from that node.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::id::{ComponentId, Digest, NodeId, PublisherKey};
 use wattle_contracts::record::RecordKey;
-use wattle_mesh_net::{Mesh, NodeView, View};
+use wattle_mesh_net::{Artifact, ArtifactClaim, FetchError, Mesh, NodeView, View};
 use wattle_node_storage::state::ArtifactStore;
 
 /// Timeout for a holder's first byte, and its minimum rate in bytes per second. A slower holder is skipped for the
@@ -20,6 +21,19 @@ const MIN_BYTES_PER_SECOND: u64 = 16 * 1024;
 /// Maximum wait for other nodes to announce their artifacts.
 const HOLDER_WAIT: Duration = Duration::from_secs(3);
 
+/// Interval at which nodes that may soon have an artifact are asked again.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Timeout for a neighbour to respond whether it has an artifact.
+const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum wait for a neighbour that is fetching an artifact, after which this node fetches it too.
+const NEIGHBOUR_WAIT: Duration = Duration::from_secs(15 * 60);
+
+/// Maximum number of nodes that are asked on a guess, besides bridges. A bridge knows the holders in its cell, unless
+/// it runs an older release.
+const MAX_BLIND_GUESSES: usize = 16;
+
 /// A failure to fetch an artifact.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ArtifactFetchError {
@@ -28,7 +42,7 @@ pub(crate) enum ArtifactFetchError {
     NoHolder(Digest),
     /// The holder refused the request, or it could not be sent.
     #[error(transparent)]
-    Request(#[from] wattle_mesh_net::FetchError),
+    Request(#[from] FetchError),
     /// The transfer broke off or was too slow.
     #[error("fetching {digest} from {holder} failed: {why}")]
     Transfer { digest: Digest, holder: NodeId, why: String },
@@ -90,33 +104,31 @@ pub(crate) async fn fetch(
     digest: Digest,
     publishers: &[PublisherKey],
 ) -> Result<(), ArtifactFetchError> {
-    let view = mesh.view();
-    let mut holders: Vec<_> = holders(mesh, &view, id, digest)
-        .map(|(other, is_guess)| {
-            let detour = (!other.connected, other.via.is_some());
-            (failed_sources.count(other.id), is_guess, detour, other.id)
-        })
-        .collect();
-    // Prefer direct holders in this cell, and try those that failed before last.
-    holders.sort_unstable();
-    let mut why = ArtifactFetchError::NoHolder(digest);
-    for (_, is_guess, _, holder) in holders {
-        match fetch_from(artifacts, mesh, holder, digest, publishers).await {
-            Ok(()) => {
-                failed_sources.forget(holder);
-                return Ok(());
-            }
-            Err(error) => {
-                failed_sources.note(holder, |node| mesh.view().node(node).is_some());
-                if is_guess {
-                    tracing::debug!(%holder, error = error.to_string(), "failed to fetch the artifact from another cell");
-                } else {
-                    why = error;
-                }
-            }
-        }
+    let claim = mesh.claim_artifact(digest).await;
+    // Another task may have fetched it meanwhile.
+    if artifacts.holds(digest) {
+        return Ok(());
     }
-    Err(why)
+    let download = Download { artifacts, mesh, failed_sources, id, digest, publishers };
+    let mut why = ArtifactFetchError::NoHolder(digest);
+    if download.ask_holders(Holders::Near, &mut why).await {
+        return Ok(());
+    }
+    if download.sorted(Holders::Remote).is_empty() {
+        return Err(why);
+    }
+    if download.await_turn(&claim).await {
+        return Ok(());
+    }
+    // The bridges of another cell hear of its holders later than the record arrives here.
+    let until = Instant::now() + HOLDER_WAIT;
+    while !download.ask_holders(Holders::Remote, &mut why).await {
+        if Instant::now() >= until {
+            return Err(why);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// The reachable nodes that may provide an artifact, and whether that is only a guess.
@@ -127,38 +139,149 @@ fn holders<'a>(
     digest: Digest,
 ) -> impl Iterator<Item = (&'a NodeView, bool)> {
     // A node that signed the app held its files then. An operator's key is no node's.
-    let records = mesh.records();
-    let writer = records.get(&RecordKey::App(id.app.clone())).map(|record| record.version.writer);
+    let version = mesh.records().get(&RecordKey::App(id.app.clone())).map(|record| record.version);
     let cell = view.node(mesh.node_id()).map(|me| &me.cell);
     view.others().filter(|other| other.is_reachable()).filter_map(move |other| {
-        // The summary of another cell lists what its nodes run, and not their files. Its bridge nodes know these.
+        // The summary of another cell lists what its nodes run, and not their files.
         let is_remote = Some(&other.cell) != cell;
-        let runs = is_remote && other.runs.components.contains_key(id);
-        let holds = Some(other.id) == writer || runs || other.runs.artifacts.contains(&digest);
-        (holds || (is_remote && other.bridge)).then_some((other, !holds))
+        let runs = other.runs.components.get(id).filter(|_| is_remote).map(|runs| runs.app);
+        let holds = other.runs.artifacts.contains(&digest)
+            || version
+                .is_some_and(|version| version.writer == other.id || runs == Some(version.at));
+        (holds || is_remote).then_some((other, !holds))
     })
 }
 
-async fn fetch_from(
-    artifacts: &ArtifactStore,
-    mesh: &Mesh,
-    holder: NodeId,
+/// The holders in this cell, or those in others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Holders {
+    Near,
+    Remote,
+}
+
+/// The fetch of one artifact.
+struct Download<'a> {
+    artifacts: &'a ArtifactStore,
+    mesh: &'a Mesh,
+    failed_sources: &'a FailedSources,
+    id: &'a ComponentId,
     digest: Digest,
-    publishers: &[PublisherKey],
-) -> Result<(), ArtifactFetchError> {
-    let source =
-        timeout(FIRST_BYTE_TIMEOUT, mesh.fetch_artifact(holder, digest, MAX_ARTIFACT as u64));
-    let failed = |why| ArtifactFetchError::Transfer { digest, holder, why };
-    let source = source
-        .await
-        .map_err(|_| failed(format!("no response within {FIRST_BYTE_TIMEOUT:?}")))??;
-    let bytes = read_in_time(source).await.map_err(failed)?;
-    let (artifacts, publishers) = (artifacts.clone(), publishers.to_vec());
-    let keep = move || artifacts.put(digest, &bytes, &publishers).map(drop);
-    tokio::task::spawn_blocking(keep)
-        .await
-        .map_err(|error| ArtifactFetchError::Store(error.to_string()))?
-        .map_err(|error| ArtifactFetchError::Store(error.to_string()))
+    publishers: &'a [PublisherKey],
+}
+
+impl Download<'_> {
+    /// The nodes to ask in order, each with whether it is only a guess. Those that failed before are last.
+    fn sorted(&self, which: Holders) -> Vec<(NodeId, bool)> {
+        let view = self.mesh.view();
+        let cell = view.node(self.mesh.node_id()).map(|me| &me.cell);
+        let mut nodes: Vec<_> = holders(self.mesh, &view, self.id, self.digest)
+            .filter(|(other, _)| (Some(&other.cell) == cell) == (which == Holders::Near))
+            .map(|(other, is_guess)| {
+                let is_blind = is_guess && !other.bridge;
+                let detour = (!other.connected, other.via.is_some());
+                (self.failed_sources.count(other.id), is_guess, detour, is_blind, other.id)
+            })
+            .collect();
+        nodes.sort_unstable();
+        let mut blind = 0;
+        nodes.retain(|(.., is_blind, _)| {
+            blind += usize::from(*is_blind);
+            !is_blind || blind <= MAX_BLIND_GUESSES
+        });
+        nodes.into_iter().map(|(_, is_guess, .., node)| (node, is_guess)).collect()
+    }
+
+    /// Tries each holder once, and returns whether the artifact is here now. If not, `why` has the last failure.
+    async fn ask_holders(&self, which: Holders, why: &mut ArtifactFetchError) -> bool {
+        for (holder, is_guess) in self.sorted(which) {
+            let fetched = match self.request(holder, FIRST_BYTE_TIMEOUT).await {
+                Ok(source) => self.keep(holder, source).await,
+                Err(error) => Err(error),
+            };
+            let Err(error) = fetched else {
+                self.failed_sources.forget(holder);
+                return true;
+            };
+            let view = self.mesh.view();
+            self.failed_sources.note(holder, |node| view.node(node).is_some());
+            if is_guess && matches!(error, ArtifactFetchError::Request(_)) {
+                tracing::debug!(%holder, error = error.to_string(), "failed to fetch the artifact from another cell");
+            } else {
+                *why = error;
+            }
+        }
+        false
+    }
+
+    /// Waits until it is this node's turn to fetch the artifact from another cell. Returns true if a neighbour has
+    /// provided it instead.
+    async fn await_turn(&self, claim: &ArtifactClaim) -> bool {
+        let (until, mut awaited) = (Instant::now() + NEIGHBOUR_WAIT, None);
+        while Instant::now() < until {
+            let mut neighbours = self.neighbours();
+            let first = awaited.take();
+            neighbours.sort_by_key(|node| Some(*node) != first);
+            for neighbour in neighbours {
+                match self.request(neighbour, NEIGHBOUR_TIMEOUT).await {
+                    Ok(source) => match self.keep(neighbour, source).await {
+                        Ok(()) => return true,
+                        Err(error) => {
+                            tracing::debug!(%neighbour, error = error.to_string(), "failed to fetch the artifact from a neighbour");
+                        }
+                    },
+                    Err(ArtifactFetchError::Request(
+                        FetchError::Pending(_) | FetchError::Overloaded(_),
+                    )) => {
+                        awaited = Some(neighbour);
+                        break;
+                    }
+                    Err(_) => {}
+                }
+            }
+            if awaited.is_none() && claim.take_turn() {
+                break;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        false
+    }
+
+    /// The live nodes of this cell with a direct connection.
+    fn neighbours(&self) -> Vec<NodeId> {
+        let view = self.mesh.view();
+        let cell = view.node(self.mesh.node_id()).map(|me| &me.cell);
+        let direct = view.alive().filter(|other| other.connected && other.via.is_none());
+        direct.filter(|other| Some(&other.cell) == cell).map(|other| other.id).collect()
+    }
+
+    async fn request(
+        &self,
+        holder: NodeId,
+        patience: Duration,
+    ) -> Result<Artifact, ArtifactFetchError> {
+        let digest = self.digest;
+        let source =
+            timeout(patience, self.mesh.fetch_artifact(holder, digest, MAX_ARTIFACT as u64));
+        let why = || format!("no response within {patience:?}");
+        Ok(source.await.map_err(|_| ArtifactFetchError::Transfer {
+            digest,
+            holder,
+            why: why(),
+        })??)
+    }
+
+    /// Reads, verifies and saves the artifact.
+    async fn keep(&self, holder: NodeId, source: Artifact) -> Result<(), ArtifactFetchError> {
+        let digest = self.digest;
+        let failed = |why| ArtifactFetchError::Transfer { digest, holder, why };
+        let bytes = read_in_time(source).await.map_err(failed)?;
+        let (artifacts, publishers) = (self.artifacts.clone(), self.publishers.to_vec());
+        let keep = move || artifacts.put(digest, &bytes, &publishers).map(drop);
+        tokio::task::spawn_blocking(keep)
+            .await
+            .map_err(|error| ArtifactFetchError::Store(error.to_string()))?
+            .map_err(|error| ArtifactFetchError::Store(error.to_string()))
+    }
 }
 
 /// Reads to the end, and fails if the rate drops below [`MIN_BYTES_PER_SECOND`].

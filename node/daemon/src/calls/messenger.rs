@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use tokio_util::sync::CancellationToken;
 use wattle_mesh_core::outbox::Config;
-use wattle_mesh_net::{Mesh, Messenger};
+use wattle_mesh_net::{Mesh, Messenger, announce_backlog};
 use wattle_node_storage::state::MessageTables;
 
 use super::CallRouter;
@@ -25,10 +25,11 @@ pub(crate) fn start(
     Ok(messenger)
 }
 
-/// Delivers until `stop`.
-pub(crate) async fn run(messenger: Messenger, stop: CancellationToken) {
+/// Delivers, and announces the backlog, until `stop`.
+pub(crate) async fn run(messenger: Messenger, mesh: Mesh, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
         () = messenger.run() => {}
+        () = announce_backlog(&mesh, &messenger) => {}
     }
 }

@@ -1,23 +1,17 @@
 //! The version history of apps: a version is saved before it is replaced, so that it can be reverted to.
 
-use std::time::Duration;
-
-use tokio::time::timeout;
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_contracts::record::{App, AppVersion, ComponentSpec, Record, RecordKey, VersionHealth};
 use wattle_contracts::wire::OPEN_RECORDS;
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_core::routing::carries;
-use wattle_mesh_net::{Mesh, NodeView, WallClock};
+use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_local::timestamp::rfc3339;
 
 use super::apply::ApplyError;
 use super::{Deployer, drafts};
 use crate::apps::signer;
-
-/// Maximum wait for a node that has just joined to report its version.
-const FIRST_WORD_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Deployer {
     /// Saves the current version of `app` if `next` differs from it. If a member of the mesh can't read versions, none
@@ -110,18 +104,5 @@ pub(crate) async fn counts_versions(mesh: &Mesh) -> bool {
 
 /// The members that don't read this wire version. Waits for a member that has just joined and not reported yet.
 pub(super) async fn members_behind(mesh: &Mesh, version: u16) -> Vec<NodeId> {
-    let (mut view, behind) =
-        (mesh.watch_view(), || mesh.behind(version, WallClock::default().now()));
-    let said = async {
-        loop {
-            view.mark_unchanged();
-            let (unread, now) = (behind(), mesh.view());
-            let is_silent = |node: &NodeView| node.is_reachable() && node.about.version.is_empty();
-            let waits = unread.iter().any(|node| now.node(*node).is_some_and(is_silent));
-            if !waits || view.changed().await.is_err() {
-                return unread;
-            }
-        }
-    };
-    timeout(FIRST_WORD_TIMEOUT, said).await.unwrap_or_else(|_| behind())
+    mesh.behind_once_reported(version).await
 }

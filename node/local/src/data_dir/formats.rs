@@ -20,10 +20,11 @@ const CHECKSUMS: &str = "checksums";
 const SQL_CHECKSUMS: &str = "checksums";
 
 /// The formats that this release writes, which are also the newest that it reads.
-const OWN: [(&str, u32); 13] = [
+const OWN: [(&str, u32); 14] = [
     (CHECKSUMS, 1),
     ("artifacts", 1),
     ("audit", 1),
+    ("contacts", 1),
     ("handoffs", 1),
     ("homes", 1),
     ("keyvalue", 1),

@@ -39,6 +39,7 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
         renewers: mesh.rights().renewers(now).collect(),
         clock_off: mesh.wrong_clock().map(|off| off.to_string()),
         refused_by: mesh.refusals().into_iter().map(describe_refusal).collect(),
+        split_cells: mesh.split_cells().into_iter().map(|one| (one.cell, one.writers)).collect(),
     })
 }
 
@@ -100,6 +101,7 @@ fn describe(node: &NodeView, view: &View, certificate: Option<CertificateInfo>) 
         from_summary: node.from_summary,
         bridge: node.bridge,
         status: node.status.into(),
+        last_contact: node.last_contact.map(|at| at.0),
         connected: node.connected,
         via: node.via,
         one_way: node.one_way,

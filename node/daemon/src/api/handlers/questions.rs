@@ -13,6 +13,7 @@ use futures::StreamExt as _;
 use futures::stream::{BoxStream, iter, once};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
@@ -24,6 +25,9 @@ use crate::api::caller::Caller;
 use crate::peers::Question;
 use crate::questions::QuestionService;
 use crate::telemetry::Logs;
+
+/// Maximum number of nodes of one request that have been queried and have not begun to respond.
+const MAX_FAN_OUT: usize = 64;
 
 /// Queries any node through this one.
 pub(super) async fn ask(
@@ -62,7 +66,9 @@ pub(super) async fn ask_all(
         return failure(StatusCode::FORBIDDEN, why);
     }
 
-    let answers = iter(requests).map(move |request| lines_of(Arc::clone(&questions), request));
+    let fan_out = Arc::new(Semaphore::new(MAX_FAN_OUT));
+    let answers = iter(requests)
+        .map(move |request| lines_of(Arc::clone(&questions), Arc::clone(&fan_out), request));
     ndjson(Body::from_stream(answers.flatten_unordered(None).map(Ok::<_, Infallible>)))
 }
 
@@ -88,6 +94,7 @@ async fn answer(
 /// The response lines of one node, followed by an end marker.
 fn lines_of(
     questions: Arc<QuestionService>,
+    fan_out: Arc<Semaphore>,
     request: QuestionRequest,
 ) -> BoxStream<'static, String> {
     let from = request.node;
@@ -95,7 +102,11 @@ fn lines_of(
     let broken = |why: String| {
         CallError::new(ErrorKind::Internal, format!("its response can't be read: {why}"))
     };
-    let values = once(async move { answer(&questions, request).await }).flat_map(move |answer| {
+    let begun = async move {
+        let _permit = fan_out.acquire().await;
+        answer(&questions, request).await
+    };
+    let values = once(begun).flat_map(move |answer| {
         // Parse and serialize again, so that one node can't forge the response of another.
         match answer {
             Ok(answer) => json_lines::<Value, _>(answer, broken).boxed(),

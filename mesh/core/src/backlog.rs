@@ -1,0 +1,159 @@
+//! Decides when a node announces the numbers of durable messages in its outbox.
+//!
+//! They are sent as labels, which older nodes pass on, and each change rewrites the summary of the
+//! cell. So messages that are merely in transit don't count, and while the numbers only drift, the
+//! interval between two announcements doubles. The last announcement is exact.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use wattle_contracts::id::{AppName, Labels};
+
+use crate::outbox::GroupStatus;
+use crate::statement::Backlog;
+use crate::time::Time;
+
+/// The backlog of a node, by the app that is to receive the messages.
+pub type Backlogs = BTreeMap<AppName, Backlog>;
+
+/// Interval at which a driver passes the status of the outbox to [`BacklogAnnouncer::handle`].
+pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The prefix of the label that carries the backlog for an app.
+const LABEL: &str = "wattle.backlog.";
+
+/// Age of its oldest message from which a queue counts as waiting.
+const MIN_AGE: Duration = Duration::from_secs(3);
+
+/// The least and the most time between two announcements of changed numbers.
+const MIN_INTERVAL: Duration = Duration::from_secs(4);
+const MAX_INTERVAL: Duration = Duration::from_secs(120);
+
+/// Maximum number of apps in an announcement. Those with the most messages are kept.
+const MAX_APPS: usize = 64;
+
+/// The last announcement of one node.
+#[derive(Debug, Default)]
+pub struct BacklogAnnouncer {
+    announced: Backlogs,
+    at: Option<Time>,
+    /// The time after it for which a drift is not announced.
+    interval: Duration,
+}
+
+impl BacklogAnnouncer {
+    /// Handles the current status of the outbox. Returns the backlog if it is to be announced.
+    pub fn handle(&mut self, now: Time, groups: &[GroupStatus]) -> Option<&Backlogs> {
+        self.handle_backlogs(now, count(groups))
+    }
+
+    /// Whether the last announcement was that no message waits.
+    pub fn is_empty(&self) -> bool {
+        self.announced.is_empty()
+    }
+
+    fn handle_backlogs(&mut self, now: Time, backlogs: Backlogs) -> Option<&Backlogs> {
+        let waited = self.at.map_or(Duration::MAX, |at| now.since(at));
+        let is_urgent = !kinds(&backlogs).eq(kinds(&self.announced));
+        if backlogs == self.announced
+            || waited < if is_urgent { MIN_INTERVAL } else { self.interval }
+        {
+            return None;
+        }
+        self.interval = if is_urgent || waited >= 2 * MAX_INTERVAL {
+            MIN_INTERVAL
+        } else {
+            (2 * self.interval).min(MAX_INTERVAL)
+        };
+        (self.announced, self.at) = (backlogs, Some(now));
+        Some(&self.announced)
+    }
+}
+
+/// The apps with a backlog, each with whether messages wait and whether any are parked.
+fn kinds(backlogs: &Backlogs) -> impl Iterator<Item = (&AppName, bool, bool)> {
+    backlogs.iter().map(|(app, backlog)| (app, backlog.waiting > 0, backlog.parked > 0))
+}
+
+fn count(groups: &[GroupStatus]) -> Backlogs {
+    let mut backlogs = Backlogs::new();
+    for group in groups {
+        let waiting =
+            if group.oldest.is_some_and(|age| age >= MIN_AGE) { group.waiting } else { 0 };
+        if waiting > 0 || group.parked > 0 {
+            let backlog = backlogs.entry(group.group.app.clone()).or_default();
+            backlog.waiting += waiting as u64;
+            backlog.parked += group.parked as u64;
+        }
+    }
+    let mut largest: Vec<_> = backlogs.into_iter().collect();
+    largest.sort_by_key(|(_, backlog)| Reverse((backlog.parked, backlog.waiting)));
+    largest.into_iter().take(MAX_APPS).collect()
+}
+
+/// Adds a node's backlog to its labels.
+pub fn announce(labels: &mut Labels, backlogs: &Backlogs) {
+    for (app, Backlog { waiting, parked }) in backlogs {
+        labels.insert(format!("{LABEL}{app}"), format!("{waiting}/{parked}"));
+    }
+}
+
+/// Removes a node's backlog from its labels, and returns it.
+pub fn take(labels: &mut Labels) -> Backlogs {
+    let read = |(key, text): (&String, &String)| {
+        let app = key.strip_prefix(LABEL)?.parse().ok()?;
+        let (waiting, parked) = text.split_once('/')?;
+        // Narrow numbers, so that no node can make a sum overflow.
+        let number = |text: &str| Some(text.parse::<u64>().ok()?.min(u32::MAX.into()));
+        Some((app, Backlog { waiting: number(waiting)?, parked: number(parked)? }))
+    };
+    let backlogs = labels.iter().filter_map(read).take(MAX_APPS).collect();
+    labels.retain(|key, _| !key.starts_with(LABEL));
+    backlogs
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn at(seconds: u64) -> Time {
+        Time::since_start(Duration::from_secs(seconds))
+    }
+
+    fn backlogs(waiting: u64, parked: u64) -> Backlogs {
+        let one = ("chain".parse().unwrap(), Backlog { waiting, parked });
+        Some(one).filter(|_| waiting + parked > 0).into_iter().collect()
+    }
+
+    #[test]
+    fn a_growing_backlog_is_announced_ever_more_seldom_and_its_end_at_once() {
+        let mut announcer = BacklogAnnouncer::default();
+        let mut announces =
+            |second, waiting| announcer.handle_backlogs(at(second), backlogs(waiting, 0)).is_some();
+        let times: Vec<u64> = (0..400).filter(|second| announces(*second, second + 1)).collect();
+        assert_eq!(times, [0, 4, 12, 28, 60, 124, 244, 364]);
+        assert!(announces(400, 0));
+    }
+
+    proptest! {
+        #[test]
+        fn announcements_are_spaced_and_the_last_is_exact(
+            samples in prop::collection::vec((0u64..4, 0u64..2), 1..100),
+        ) {
+            let (mut announcer, mut last) = (BacklogAnnouncer::default(), None);
+            let (mut labels, end) = (Labels::new(), *samples.last().unwrap());
+            for (second, (waiting, parked)) in (0..).zip(samples.into_iter().chain([end; 121])) {
+                if let Some(news) = announcer.handle_backlogs(at(second), backlogs(waiting, parked)) {
+                    prop_assert!(last.replace(second).is_none_or(|last| second >= last + 4));
+                    labels.clear();
+                    announce(&mut labels, news);
+                }
+            }
+            prop_assert_eq!(take(&mut labels), backlogs(end.0, end.1));
+            prop_assert!(labels.is_empty());
+        }
+    }
+}
