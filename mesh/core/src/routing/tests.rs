@@ -161,8 +161,10 @@ proptest! {
         seed in any::<u64>(),
     ) {
         let far = |c: &RouteCandidate| Some(c.rtt? + if c.detour { DETOUR_PENALTY } else { Duration::ZERO });
-        let nearest = candidates.iter().filter_map(far).min();
         let picked = Router::new().pick(START, &candidates, &mut random(seed)).unwrap();
+        let leaves_cell = candidates.iter().all(|c| c.in_other_cell);
+        let candidates: Vec<_> = candidates.into_iter().filter(|c| c.in_other_cell == leaves_cell).collect();
+        let nearest = candidates.iter().filter_map(far).min();
         let is_near = |candidate: &RouteCandidate| match (far(candidate), nearest) {
             (_, None) => true,
             (None, Some(_)) => false,
