@@ -47,6 +47,8 @@ pub struct Node {
     /// `alive`, `suspect`, `unreachable` or `left`.
     #[serde(rename = "standing")]
     pub status: String,
+    /// The time of the last contact, in milliseconds since the Unix epoch, if it is not alive.
+    pub last_contact: Option<u64>,
     /// Whether there is a connection to it.
     pub connected: bool,
     /// The node that relays calls to it.

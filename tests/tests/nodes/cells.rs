@@ -271,4 +271,13 @@ async fn calls_go_through_the_bridges_where_nobody_else_may_use_the_link() {
     }
     println!("{detoured} calls through bridges, passed on {relayed} times");
     assert!(detoured >= 20 && relayed >= 2 * 20);
+
+    // Files and logs take the same way.
+    let (from, to) = (cells.node(north), cells.node(south));
+    let app = ManifestText::of_example("counter").named("far").at_host("far");
+    let app = app.on("component.counter", south).on("provider.counts", south);
+    from.run(&app.write(&cells.mesh, "far.toml").await, "far/counter", to).await;
+    let logs = from.verb(["logs", "far", "--cell", "south"]).await;
+    assert_eq!(logs.stderr, "");
+    logs.ok();
 }

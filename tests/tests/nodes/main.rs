@@ -23,6 +23,7 @@ mod broker_sessions;
 mod brokers;
 mod captured;
 mod cells;
+mod cells_from_afar;
 mod clocks;
 mod combinations;
 mod commands;
