@@ -18,6 +18,7 @@ pub mod rng;
 pub mod run;
 pub mod scenario;
 pub mod simulated_mesh;
+pub mod sites;
 pub mod trace;
 pub mod wasm;
 

@@ -18,6 +18,7 @@ mod plan;
 mod quic;
 mod record_traffic;
 mod request;
+mod scopes;
 mod slots;
 pub(crate) mod ticks;
 mod view;
@@ -134,6 +135,8 @@ struct SimulatedNode {
     /// Counts starts and stops, so that events for an earlier incarnation are dropped.
     life: u64,
     bytes: u64,
+    /// The bytes that were sent to it.
+    bytes_received: u64,
 }
 
 /// A scheduled event.
@@ -202,6 +205,7 @@ impl SimulatedMesh {
                 machine: None,
                 life: 0,
                 bytes: 0,
+                bytes_received: 0,
             }
         };
         let quic = (settings.fidelity == Fidelity::Quic)

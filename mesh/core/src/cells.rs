@@ -21,6 +21,8 @@
 //! reported as unreachable. A summary stops counting as evidence of liveness after
 //! [`Config::lifetime`]; its nodes are dialled forever.
 //!
+//! That holds between hubs. A leaf ([`role`]) connects only to hubs, and knows no other leaf (`leaves`).
+//!
 //! A summary is trusted if its writer is in that cell, as far as this node can know
 //! ([`Cells::hear`]).
 //!
@@ -31,10 +33,13 @@
 
 pub mod author;
 pub mod fetch_turns;
+pub mod hub_limit;
+mod leaves;
 pub mod listing;
 mod plan_inputs;
 mod rank;
 mod remote_cell;
+pub mod role;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -49,11 +54,13 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::membership::reach::{self, ReachReport};
 use super::time::Time;
+pub use leaves::MAX_SOUGHT_LEAVES;
 use plan_inputs::PlanInputs;
 pub use rank::ranked;
+use role::CellRole;
 
 /// Maximum number of other cells whose summaries a node keeps.
-pub const MAX_CELLS: usize = 256;
+pub const MAX_CELLS: usize = 2048;
 
 /// Maximum number of remote nodes that stay connected because they were called recently.
 const MAX_CALLED: usize = 256;
@@ -102,13 +109,21 @@ pub struct CellPlan {
     pub is_first: bool,
     /// Whether it has a connection to another cell.
     pub is_bridge: bool,
+    /// Whether this cell is a leaf.
+    pub is_leaf: bool,
+    /// Whether it is a leaf that reaches no hub.
+    pub is_stranded: bool,
+    /// The other cells that are leaves. A leaf counts every cell among them that it does not know as a hub.
+    pub leaves: BTreeSet<CellName>,
     /// The known other cells, each with whether this cell reaches it.
     pub cells: BTreeMap<CellName, bool>,
-    /// Nodes of other cells with which this one keeps a connection and exchanges records.
+    /// Nodes of other cells with which this one exchanges records.
     pub remote_peers: BTreeSet<NodeId>,
-    /// Nodes of other cells with which it keeps a connection: the remote peers, and the nodes that
+    /// Nodes of other cells that it dials and stays connected to: the remote peers in hubs, and the nodes that
     /// it calls.
     pub wanted: BTreeSet<NodeId>,
+    /// Nodes of leaves that it stays connected to, but does not dial.
+    pub kept: BTreeSet<NodeId>,
     /// Nodes of other cells that are not to be dialled.
     pub not_dialled: Arc<BTreeSet<NodeId>>,
     /// The relay for each node of another cell, used while there is no direct connection.
@@ -134,6 +149,7 @@ pub struct Cells {
     me: NodeId,
     cell: CellName,
     config: Config,
+    is_leaf: bool,
     known: BTreeMap<CellName, KnownCell>,
     /// The cell of each node in a summary, keyed by the short id that reports use.
     names: BTreeMap<u64, CellName>,
@@ -165,6 +181,7 @@ struct KnownCell {
     version: Version,
     summary: Arc<Summary>,
     ranked: Vec<NodeId>,
+    role: CellRole,
 }
 
 impl Cells {
@@ -174,6 +191,7 @@ impl Cells {
             me,
             cell,
             config,
+            is_leaf: false,
             known: BTreeMap::new(),
             names: BTreeMap::new(),
             unreached: BTreeMap::new(),
@@ -259,15 +277,32 @@ impl Cells {
             CellPlan { is_first: self.inputs.own.first() == Some(&self.me), ..CellPlan::default() };
         let mut until = Time::NEVER;
         self.unreached.retain(|cell, _| remote_cells.contains_key(cell));
+        (plan.is_leaf, plan.is_stranded) = (self.is_leaf, self.is_leaf);
+        let (mut leaves, mut hub_step) = (Vec::new(), None::<usize>);
         for (cell, remote) in &remote_cells {
             let reached = !remote.linked.is_empty() || !remote.holders.is_empty();
-            plan.cells.insert((*cell).clone(), reached);
+            let is_leaf = remote.members.is_leaf || (self.is_leaf && !remote.members.has_summary);
+            if reached || !(is_leaf && self.is_leaf) {
+                plan.cells.insert((*cell).clone(), reached);
+            }
             plan.is_bridge |= !remote.linked.is_empty();
             let (step, next) = step(&mut self.unreached, self.config, now, cell, reached);
             until = until.min(next);
-            self.plan_links(remote, step, &mut plan);
+            if is_leaf {
+                plan.leaves.insert((*cell).clone());
+                leaves.push((*cell, remote, step));
+            } else {
+                plan.is_stranded &= !reached;
+                hub_step = Some(hub_step.map_or(step, |lowest| lowest.min(step)));
+                self.plan_links(remote, step, &mut plan);
+            }
         }
         plan.wanted.extend(&plan.remote_peers);
+        if self.is_leaf {
+            self.plan_as_leaf(hub_step, &leaves, &mut plan);
+        } else {
+            until = until.min(self.plan_as_hub(now, &leaves, &mut plan));
+        }
         let linger = self.config.linger;
         self.called.retain(|_, at| now.since(*at) < linger);
         plan.wanted.extend(self.called.keys());

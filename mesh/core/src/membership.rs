@@ -279,7 +279,20 @@ impl Membership {
     /// This node's reachability report. A connected node is reported as reached only if it is
     /// `usable`, since its connection may have just come up.
     pub fn report(&self, now: Time, usable: impl Fn(NodeId) -> bool) -> ReachReport {
-        let others = self.nodes.values().filter(|node| node.id() != self.me);
+        self.report_within(now, |_| true, usable)
+    }
+
+    /// Like [`Membership::report`], for the nodes of this cell and, as far as there is room, the connected nodes of
+    /// other cells.
+    pub fn report_within(
+        &self,
+        now: Time,
+        is_near: impl Fn(NodeId) -> bool,
+        usable: impl Fn(NodeId) -> bool,
+    ) -> ReachReport {
+        let others = || self.nodes.values().filter(|node| node.id() != self.me);
+        let remote = others().filter(|node| node.is_linked() && !is_near(node.id()));
+        let others = others().filter(|node| is_near(node.id())).chain(remote);
         let seen = |node: &MemberState| match node.seen(now, self.config) {
             Seen::Direct { .. } if !usable(node.id()) => Seen::Heard,
             seen => seen,
@@ -292,6 +305,9 @@ impl Membership {
     pub fn detours(&self) -> BTreeMap<NodeId, NodeId> {
         let neighbours: Vec<&MemberState> =
             self.nodes.values().filter(|node| node.id() != self.me && node.answers()).collect();
+        // Most peers of a hub are in other cells, and send no report.
+        let reporting: Vec<&&MemberState> =
+            neighbours.iter().filter(|near| near.report().is_some()).collect();
         let away = self.nodes.values().filter(|node| {
             node.id() != self.me && !node.answers() && node.status() != NodeStatus::Left
         });
@@ -304,7 +320,7 @@ impl Membership {
                 _ => None,
             };
             let relay = asked.map(|near| near.id()).or_else(|| {
-                let ways = neighbours.iter().filter_map(|near| way(near, node.id()));
+                let ways = reporting.iter().filter_map(|near| way(near, node.id()));
                 ways.min().map(|(_, relay)| relay)
             });
             relay.map(|relay| (node.id(), relay))

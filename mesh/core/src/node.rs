@@ -16,6 +16,7 @@ mod hole_punching;
 mod liveness;
 mod own_summary;
 mod remote_members;
+mod roles;
 mod statements;
 #[cfg(test)]
 mod tests;
@@ -45,6 +46,7 @@ use hole_punching::HolePunching;
 use liveness::Liveness;
 use own_summary::OwnSummary;
 pub use remote_members::{RemoteMember, SplitCell};
+use roles::Roles;
 pub use statements::Statements;
 
 /// The configuration of a node.
@@ -141,6 +143,7 @@ pub struct MeshNode<C> {
     unobserved: BTreeSet<NodeId>,
     /// The wall clock at the last timeout.
     wall: UnixMillis,
+    roles: Roles,
     hole_punching: HolePunching,
     /// The relay for each node of this cell that is not reached directly.
     detours: BTreeMap<NodeId, NodeId>,
@@ -165,6 +168,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             contacts: Contacts::default(),
             unobserved: BTreeSet::new(),
             wall: UnixMillis(0),
+            roles: Roles::default(),
             hole_punching: HolePunching::default(),
             detours: BTreeMap::new(),
             gateways: Arc::default(),

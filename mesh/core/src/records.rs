@@ -29,7 +29,8 @@
 //! outside of the set, until this node's clock catches up or the writer's is corrected
 //! ([`future`]).
 //!
-//! For replication between cells, see [`remote_peers`].
+//! For replication between cells, see [`remote_peers`]. A leaf holds only a part of the records
+//! ([`leaves`]).
 //!
 //! **The driver's duties.** For each batch of outputs, first make every [`Output::Persist`]
 //! durable, atomically, and then execute the rest. So nothing is acknowledged, shown or forwarded
@@ -46,6 +47,8 @@ mod accept;
 mod batch;
 mod disseminate;
 mod future;
+mod leaf_mark;
+mod leaves;
 mod limits;
 mod output;
 mod ranges;
@@ -54,12 +57,16 @@ mod reconcile;
 mod remote_peers;
 mod rights;
 mod rumours;
+mod scopes;
 mod set;
 #[cfg(test)]
 mod tests;
 
+pub use leaf_mark::{is_scoped, leaf_of};
+pub use leaves::FOREIGN_REPORT_LIFETIME;
 pub use limits::Limits;
 pub use output::{Output, RecordRefusal, Stored, Write};
+pub use scopes::RecordScope;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -76,6 +83,7 @@ use super::clock::Clock;
 use super::rights::{Rights, certificate_hlc};
 use super::time::Time;
 use future::Corrections;
+use leaves::LeafState;
 use rumours::Rumours;
 use set::Set;
 
@@ -154,6 +162,7 @@ pub struct Records {
     /// Peers of other cells ([`remote_peers`]).
     remote_peers: BTreeSet<NodeId>,
     next_remote_round: Time,
+    leaves: LeafState,
     /// The newly connected peers that have not been compared with yet.
     fresh: BTreeSet<NodeId>,
     /// The peer of the comparison that may be in progress, and the time of its last step. There is
@@ -210,6 +219,7 @@ impl Records {
             peers: BTreeSet::new(),
             remote_peers: BTreeSet::new(),
             next_remote_round: Time::ZERO,
+            leaves: LeafState::default(),
             fresh: BTreeSet::new(),
             comparing: None,
             asked: None,
@@ -228,8 +238,9 @@ impl Records {
         wall: UnixMillis,
         signer: &SigningKey,
         key: RecordKey,
-        body: RecordBody,
+        mut body: RecordBody,
     ) -> Result<Record, RecordError> {
+        self.mark(&key, &mut body);
         let at = match &body {
             RecordBody::Renewed(certificate) => certificate_hlc(certificate),
             _ => self.next_reading(wall, &key),
@@ -288,6 +299,7 @@ impl Records {
             return;
         }
         let (moment, before) = ((now, wall), out.len());
+        self.set.select(&self.scope_with(from));
         match message {
             RecordMessage::Push { current, lost } => {
                 self.pushed(moment, from, current, lost, rng, out);
@@ -360,11 +372,13 @@ impl Records {
     pub fn peer_down(&mut self, peer: NodeId) {
         self.peers.remove(&peer);
         self.remote_peers.remove(&peer);
+        self.leaves.peer_down(peer);
         self.fresh.remove(&peer);
     }
 
     /// Does the work that is due: a round, and the release of held-back records.
     pub fn tick(&mut self, now: Time, wall: UnixMillis, rng: &mut impl Rng, out: &mut Vec<Output>) {
+        self.offer_to_leaves(now, &[], out);
         if self.rumours.next_at() <= now {
             self.tell(now, None, rng, out);
         }
@@ -403,15 +417,18 @@ impl Records {
         self.fresh.is_empty()
     }
 
-    /// Sends the hash of everything to a peer.
+    /// Sends the hash of everything that both hold to a peer.
     fn ask(&mut self, now: Time, to: NodeId, out: &mut Vec<Output>) {
-        self.asked = Some((to, now));
-        let message = RecordMessage::Root(self.set.root());
+        if !self.is_leaf_peer(to) {
+            self.asked = Some((to, now));
+        }
+        let message = RecordMessage::Root(self.root_within(&self.scope_with(to)));
         out.push(Output::Send { to, message });
     }
 
     /// The next time at which [`Records::tick`] has work.
     pub fn wake_at(&self) -> Time {
-        self.next_round.min(self.rumours.next_at()).min(self.revalidate_at)
+        let spreads = self.rumours.next_at().min(self.leaves.wake_at());
+        self.next_round.min(spreads).min(self.revalidate_at)
     }
 }

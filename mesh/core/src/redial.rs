@@ -308,6 +308,19 @@ impl Redial {
         self.learned(Time::ZERO)
     }
 
+    /// The nodes of [`Redial::to_remember`] that pass `filter`.
+    pub fn admitted(
+        &self,
+        filter: impl Fn(NodeId) -> bool,
+    ) -> impl Iterator<Item = (NodeId, Vec<String>)> {
+        self.targets.iter().filter_map(move |(target, entry)| match target {
+            DialTarget::Node(node) if entry.was_admitted() && filter(*node) => {
+                Some((*node, entry.addresses()))
+            }
+            _ => None,
+        })
+    }
+
     /// The nodes of [`Redial::to_remember`] about which something was learned at `since` or later.
     pub fn learned(&self, since: Time) -> impl Iterator<Item = (NodeId, Vec<String>)> + '_ {
         self.targets.iter().filter_map(move |(target, entry)| match target {

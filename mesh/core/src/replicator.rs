@@ -25,13 +25,13 @@ use std::time::Duration;
 
 use rand::Rng;
 use wattle_contracts::control::RecordMessage;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{CausalContext, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 
-use super::records::{self, Records, Write};
+use super::records::{self, RecordScope, Records, Write};
 use super::time::Time;
 pub use error::{PutError, StoreError};
 
@@ -114,14 +114,19 @@ pub struct Batch<P> {
     pub received: usize,
     /// The accepted declarations, each with the receiver of its result. These are answered last.
     pub taken: Vec<(P, Record)>,
-    /// The clock correction that the replicator has written by itself.
-    correction: Option<Box<Record>>,
+    /// The records that the replicator has written by itself: a clock correction, and reports with a new mark.
+    own: Vec<Record>,
 }
 
 /// The facts that only the driver knows. They are queried for each record that is declared here.
 pub trait Host {
     /// The members that can't read this wire version, as far as this node knows.
     fn behind(&self, version: u16, wall: UnixMillis) -> Vec<NodeId>;
+
+    /// The cell of this node or of a peer.
+    fn cell_of(&self, _: NodeId) -> CellName {
+        CellName::default()
+    }
 
     /// The membership record that must be written before this certificate record, if it is missing.
     fn missing_membership(&self, _: &Record) -> Option<(RecordKey, RecordBody)> {
@@ -245,7 +250,7 @@ impl<P, C> Replicator<P, C> {
             return;
         }
         let (mut out, mut received, mut taken) = (Vec::new(), 0, Vec::new());
-        self.update_peers(now, &mut out);
+        self.update_peers(now, host, &mut out);
         let Some(set) = &mut self.set else {
             if self.retry_at <= now {
                 self.retry_at = Time::NEVER;
@@ -254,11 +259,15 @@ impl<P, C> Replicator<P, C> {
             return;
         };
         let writer = Writer { now, wall, signer: &self.signer, needs: self.needs, host };
+        let marked = set.follow_role(now, &self.signer, &mut out).into_iter();
+        let mut own: Vec<Record> =
+            marked.filter_map(|record| writer.put(set, record, rng, &mut out).ok()).collect();
         let count = self.waiting.len().min(MAX_BATCH);
         for input in self.waiting.drain(..count) {
             let (signed, to) = match input {
                 Input::Message(from, message) => {
                     let before = out.len();
+                    set.set_cell(from, host.cell_of(from));
                     set.handle(now, wall, from, message, rng, &mut out);
                     let new = out.iter().skip(before);
                     let is_change = |output: &&records::Output| {
@@ -286,13 +295,13 @@ impl<P, C> Replicator<P, C> {
             }
         }
         // If it is refused, because a member can't read it yet, it is due again.
-        let correction = set.due_correction(now, wall).and_then(|correction| {
+        own.extend(set.due_correction(now, wall).and_then(|correction| {
             let (key, body) = correction.to_record(NodeId::from_bytes(self.signer.public()));
             let record = set.sign(wall, &self.signer, key, body).ok()?;
-            writer.put(set, record, rng, &mut out).ok().map(Box::new)
-        });
+            writer.put(set, record, rng, &mut out).ok()
+        }));
         set.tick(now, wall, rng, &mut out);
-        self.write(Batch { outputs: out, received, taken, correction });
+        self.write(Batch { outputs: out, received, taken, own });
     }
 
     /// Whether inputs are left after the last batch, and can be processed now.
@@ -322,6 +331,11 @@ impl<P, C> Replicator<P, C> {
         self.set.as_mut().map(Records::root)
     }
 
+    /// The hash of the records within `scope`.
+    pub fn root_within(&mut self, scope: &RecordScope) -> Option<[u8; 32]> {
+        self.set.as_mut().map(|set| set.root_within(scope))
+    }
+
     /// The wire version that is needed to read the stored records. It never decreases.
     pub fn needs(&self) -> u16 {
         self.needs
@@ -330,19 +344,21 @@ impl<P, C> Replicator<P, C> {
     /// The declarations that the write under way is to make durable. A crash may keep them,
     /// although nobody was answered.
     pub fn unacknowledged(&self) -> impl Iterator<Item = &Record> {
-        self.writing.iter().flat_map(|batch| {
-            batch.taken.iter().map(|(_, record)| record).chain(batch.correction.as_deref())
-        })
+        self.writing
+            .iter()
+            .flat_map(|batch| batch.taken.iter().map(|(_, record)| record).chain(&batch.own))
     }
 
-    /// Informs the set of connected and disconnected peers.
-    fn update_peers(&mut self, now: Time, out: &mut Vec<records::Output>) {
+    /// Informs the set of this node's cell, and of connected and disconnected peers.
+    fn update_peers(&mut self, now: Time, host: &impl Host, out: &mut Vec<records::Output>) {
         let Some(set) = &mut self.set else { return };
+        set.set_cell(set.id(), host.cell_of(set.id()));
         let Some(connected) = self.connected.take() else { return };
         for (gone, _) in self.up.difference(&connected) {
             set.peer_down(*gone);
         }
         for (come, is_near) in connected.difference(&self.up) {
+            set.set_cell(*come, host.cell_of(*come));
             if *is_near {
                 set.peer_up(now, *come, out)
             } else {

@@ -183,7 +183,11 @@ impl Rights {
             }
             (RecordKey::Membership(node), RecordBody::Membership(admitted)) => {
                 let admission_order = self.admission_order(record);
-                for invited in self.by_invitation.values_mut() {
+                let before = self.admitted.get(node);
+                let before = before.and_then(|known| known.first_certificate.invitation.as_ref());
+                if let Some(invited) =
+                    before.and_then(|by| self.by_invitation.get_mut(&by.body.key))
+                {
                     invited.retain(|(_, other)| other != node);
                 }
                 if let Some(invitation) = &admitted.first_certificate.invitation {

@@ -176,7 +176,7 @@ impl Default for Limits {
             calls: 1024,
             held_bytes: 64 * 1024 * 1024,
             outgoing_bytes: 8 * 1024 * 1024,
-            connections: 512,
+            connections: 4096,
             pending: 128,
             artifacts_out: 8,
             nodes: 512,

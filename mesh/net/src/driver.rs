@@ -104,6 +104,8 @@ pub(super) struct Driver {
     view: watch::Sender<Arc<View>>,
     /// Whether the view needs to be rebuilt.
     is_view_stale: bool,
+    /// The earliest time of the next view.
+    next_view: Time,
     shown: Shown,
     remote_views: RemoteViews,
     split_cells: watch::Sender<Vec<SplitCell>>,
@@ -218,6 +220,7 @@ impl Driver {
         let Some(records) = &mut self.records else { return };
         if records.has_changed().unwrap_or(false) {
             let records = records.borrow_and_update().clone();
+            self.machine.handle_declarations(records.shared());
             self.machine.handle_summaries(records.shared());
         }
     }

@@ -7,13 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, watch};
-use wattle_contracts::id::{InviteKey, Labels, MeshId, NodeId};
+use wattle_contracts::id::{CellName, InviteKey, Labels, MeshId, NodeId};
 use wattle_contracts::record::{MembershipRecord, Record, RecordBody, RecordKey, Right};
 use wattle_contracts::trust::{NodeCertificate, NodeCertificateError, UnixMillis};
 use wattle_contracts::wire;
 use wattle_mesh_core::replicator::Host;
 use wattle_mesh_core::rights::{NotAMember, Rights, Verifier};
 
+use super::cell_directory::CellDirectory;
 use super::config::MeshConfig;
 use super::versions::VersionsFile;
 
@@ -36,6 +37,9 @@ pub(super) struct MemberRegistry {
     /// The protocol version that the records require.
     needs: AtomicU16,
     versions: VersionsFile,
+    cells: Arc<CellDirectory>,
+    /// Whether this node's cell is a leaf, which does not hear the versions of other leaves.
+    is_in_leaf: AtomicBool,
     /// Whether this node is a renewer, or sees one alive.
     reaches_renewer: AtomicBool,
     /// The peers' time at some instant, while this machine's clock is known to be behind.
@@ -52,7 +56,7 @@ pub(super) enum MembershipEnded {
 }
 
 impl MemberRegistry {
-    pub(super) fn new(config: &MeshConfig) -> Self {
+    pub(super) fn new(config: &MeshConfig, cells: Arc<CellDirectory>) -> Self {
         let mesh = config.mesh();
         Self {
             me: config.node(),
@@ -64,6 +68,8 @@ impl MemberRegistry {
             known: Notify::new(),
             needs: AtomicU16::new(wire::VERSION),
             versions: VersionsFile::open(config.data.as_deref()),
+            cells,
+            is_in_leaf: AtomicBool::new(false),
             reaches_renewer: AtomicBool::new(false),
             peer_time: Mutex::default(),
         }
@@ -71,6 +77,18 @@ impl MemberRegistry {
 
     pub(super) fn set_reaches_renewer(&self, reaches: bool) {
         self.reaches_renewer.store(reaches, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_in_leaf(&self, is_in_leaf: bool) {
+        self.is_in_leaf.store(is_in_leaf, Ordering::Relaxed);
+    }
+
+    /// The date of the certificate with which `node` joined.
+    pub(super) fn joined_at(&self, node: NodeId) -> Option<UnixMillis> {
+        let rights = self.rights();
+        let recorded = rights.admitted(rights.first(node));
+        let recorded = recorded.map(|admitted| admitted.first_certificate.body.issued);
+        recorded.or_else(|| Some(self.certificate(node)?.body.issued))
     }
 
     pub(super) fn set_peer_time(&self, time: Option<UnixMillis>) {
@@ -349,8 +367,16 @@ impl MemberRegistry {
 
 impl Host for MemberRegistry {
     fn behind(&self, version: u16, now: UnixMillis) -> Vec<NodeId> {
+        // There are leaves only after all members have read this version.
+        if version <= wire::RELEASE_0_3 && self.is_in_leaf.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
         let members = self.members(now).into_iter().filter(|node| *node != self.me);
         self.versions.behind(version, members)
+    }
+
+    fn cell_of(&self, node: NodeId) -> CellName {
+        self.cells.of(node)
     }
 
     fn missing_membership(&self, record: &Record) -> Option<(RecordKey, RecordBody)> {

@@ -149,6 +149,11 @@ impl Peers {
         self.changes.subscribe()
     }
 
+    /// The number of changes so far.
+    pub(super) fn changes(&self) -> u64 {
+        *self.changes.borrow()
+    }
+
     /// The peers in this node's cell.
     pub(super) fn near(&self) -> Vec<NodeId> {
         self.read().peers.iter().filter(|(_, peer)| peer.near).map(|(node, _)| *node).collect()

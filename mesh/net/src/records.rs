@@ -70,6 +70,7 @@ pub(super) async fn start(
         audit: config.audit.clone(),
         replicator: Replicator::new(config.key.clone()),
         shown,
+        peer_changes: None,
         warned: (Time::ZERO, 0),
     };
     driver.load().await?;
@@ -91,6 +92,8 @@ struct Driver {
     audit: Arc<dyn AuditSink>,
     replicator: Replicator<Answer, oneshot::Sender<CausalContext>>,
     shown: watch::Sender<Arc<RecordSnapshot>>,
+    /// The change count of the peer table when the replicator last got it.
+    peer_changes: Option<u64>,
     /// The start of the current warning period, and the number of refusals in it.
     warned: (Time, usize),
 }
@@ -137,7 +140,10 @@ impl Driver {
 
     /// Lets the replicator process its input, and executes its outputs.
     async fn advance(&mut self) {
-        self.replicator.handle_peers(self.peers.for_records());
+        let changes = Some(self.peers.changes());
+        if std::mem::replace(&mut self.peer_changes, changes) != changes {
+            self.replicator.handle_peers(self.peers.for_records());
+        }
         let (now, wall) = (self.now(), self.registry.record_time(self.clock.now()));
         self.replicator.handle_timeout(now, wall, &mut self.rng, &*self.registry);
         while let Some(output) = self.replicator.poll_output() {
@@ -283,6 +289,7 @@ impl Driver {
             self.registry.publish(Arc::new(rights.clone()));
         }
         self.replicator.handle_loaded(self.now(), Some(set));
+        self.peer_changes = None;
         self.registry.need(self.replicator.needs());
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 mod nodes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +25,10 @@ pub use wattle_mesh_core::membership::reach::{ReachReport, Seen};
 pub struct View {
     /// The nodes, by id.
     pub nodes: NodeViews,
+    /// Whether this node is in a leaf, and so knows only its own cell and the hubs.
+    pub is_partial: bool,
+    /// The other cells that are known to be leaves.
+    pub leaves: BTreeSet<CellName>,
 }
 
 impl NodeView {

@@ -42,8 +42,9 @@ impl Nodes {
         let (versions, clock) = (versions(&reply), clock.unwrap_or_default());
         let (duplicates, refusals) =
             (duplicates(&reply) + &splits(&reply), refusals(&reply) + &damage(&reply));
+        let partial = reply.partial_note().map(|note| format!("\n{note}\n")).unwrap_or_default();
         print(&format!(
-            "{}\n{table}{reach}{refusals}{duplicates}{certificates}{versions}{clock}",
+            "{}\n{table}{partial}{reach}{refusals}{duplicates}{certificates}{versions}{clock}",
             reply.mesh
         ))
     }

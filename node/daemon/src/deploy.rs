@@ -3,6 +3,7 @@
 mod apply;
 mod downgrade;
 mod drafts;
+mod hubs;
 mod overrides;
 mod provider_settings;
 mod publishers;

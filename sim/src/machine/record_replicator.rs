@@ -5,7 +5,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{Hlc, Record, RecordBody, RecordKey};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::outbox::Subscriptions;
-use wattle_mesh_core::records::{Output as SetOutput, Records};
+use wattle_mesh_core::records::{Output as SetOutput, RecordScope, Records};
 use wattle_mesh_core::replicator::{Output, Put, PutError, StoreError};
 use wattle_mesh_core::time::Time;
 
@@ -26,6 +26,11 @@ impl Machine {
         self.replicator.root()
     }
 
+    /// The hash of this node's records within `scope`.
+    pub(crate) fn records_root_within(&mut self, scope: &RecordScope) -> Option<[u8; 32]> {
+        self.replicator.root_within(scope)
+    }
+
     /// Reads the records from the disk.
     pub(crate) fn load_records(&mut self, cx: &mut Cx<'_>) {
         let mut stored = cx.disk.records();
@@ -36,6 +41,7 @@ impl Machine {
         let set = Records::load(self.me, self.settings.records, stored, &mut out);
         self.replicator.handle_loaded(cx.now, Some(set));
         self.refresh_desired_state(cx.now);
+        self.read_declarations();
         self.read_summaries();
         let reports = self.records().into_iter().flat_map(Records::iter).map(|record| &record.key);
         let reports = reports.filter(|key| matches!(key, RecordKey::Other(_))).cloned();
@@ -69,6 +75,12 @@ impl Machine {
     fn read_summaries(&mut self) {
         let records = self.replicator.records().into_iter().flat_map(Records::iter);
         self.node.handle_summaries(records);
+    }
+
+    /// Hands the state machine the apps, from which it decides the role of its cell.
+    fn read_declarations(&mut self) {
+        let records = self.replicator.records().into_iter().flat_map(Records::iter);
+        self.node.handle_declarations(records);
     }
 
     /// Handles a change in the set of replication peers.
@@ -213,6 +225,7 @@ impl Machine {
             self.read_summaries();
         }
         if declares {
+            self.read_declarations();
             self.refresh_desired_state(cx.now);
             self.changed = true;
         }

@@ -3,11 +3,13 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use rand::Rng as _;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Relay};
 use wattle_contracts::id::NodeId;
+use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::mux::OpenError;
 use wattle_mesh_core::node::{Host, Route};
 use wattle_mesh_core::outbox::Sending;
@@ -16,6 +18,7 @@ use wattle_mesh_core::routing::relay::from_relay;
 use super::frame::{Body, ResponseBody, SimFrame};
 use super::{Cx, Effect, Machine, Payload, Wake};
 use crate::mutant::Mutant;
+use crate::simulated_mesh::SimulatedMesh;
 
 /// The state of all call streams. The node's state machine changes a part of it through a shared reference, as its [`Host`].
 #[derive(Debug, Default)]
@@ -110,6 +113,13 @@ impl Host<u64> for Streams {
 
     fn may_write_records(&self) -> bool {
         true
+    }
+
+    /// The first node of a simulated mesh has founded it, and the others joined together.
+    fn joined_at(&self, node: NodeId) -> Option<UnixMillis> {
+        static FOUNDER: LazyLock<Option<NodeId>> =
+            LazyLock::new(|| SimulatedMesh::ids_of(1).next());
+        Some(UnixMillis(u64::from(*FOUNDER != Some(node))))
     }
 }
 

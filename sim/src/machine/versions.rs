@@ -3,7 +3,7 @@
 //! If all nodes have the same version, none is tracked or announced.
 
 use wattle_contracts::control::{Control, RecordMessage};
-use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 use wattle_mesh_core::node::{MeshNode, RemoteMember};
@@ -76,6 +76,10 @@ pub(super) struct Readers<'a> {
 }
 
 impl Host for Readers<'_> {
+    fn cell_of(&self, node: NodeId) -> CellName {
+        self.node.cell_of(node).clone()
+    }
+
     fn behind(&self, version: u16, _: UnixMillis) -> Vec<NodeId> {
         let Some(mixed) = self.mixed else { return Vec::new() };
         let mut versions = mixed.versions.clone();

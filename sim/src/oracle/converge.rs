@@ -54,6 +54,7 @@ impl Oracle for Converge {
             }
             let holds = |number: &usize| {
                 !scene.mesh.has_records(*number)
+                    || !scene.mesh.is_meant_for(*number, *by, key)
                     || scene.mesh.record(*number, key).is_some_and(|r| r.version >= *version)
             };
             self.findings.checked();
@@ -81,19 +82,16 @@ impl Oracle for Converge {
             return;
         }
         let nodes = scene.steady(within);
-        let mut first = None;
-        for number in nodes {
-            let Some(root) = scene.mesh.root_of(number) else { continue };
-            let (other, known) = *first.get_or_insert((number, root));
+        for _ in nodes.iter().filter(|number| scene.mesh.has_records(**number)) {
             self.findings.checked();
-            if root != known {
-                let text = format!(
-                    "{} and {} have different records at the end",
-                    scene.mesh.name_of(number),
-                    scene.mesh.name_of(other)
-                );
-                self.findings.breach(now, number, Some(other), text);
-            }
+        }
+        for (number, other) in scene.mesh.disagreements(nodes) {
+            let text = format!(
+                "{} and {} have different records at the end",
+                scene.mesh.name_of(number),
+                scene.mesh.name_of(other)
+            );
+            self.findings.breach(now, number, Some(other), text);
         }
     }
 

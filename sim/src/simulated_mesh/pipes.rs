@@ -119,6 +119,9 @@ impl SimulatedMesh {
             return;
         }
         let transit = fabric.transit(*now, (from, to), bytes, rng);
+        if let Some(node) = nodes.get_mut(to) {
+            node.bytes_received += bytes as u64;
+        }
         let slow = nodes.get(to).map_or(Duration::ZERO, |node| node.slow);
         let mut at = now.plus(transit.takes + slow);
         // QUIC never duplicates or reorders calls. Control messages suffer both here, which is harsher than

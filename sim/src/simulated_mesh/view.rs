@@ -1,7 +1,5 @@
 //! Queries on a simulated mesh.
 
-use std::collections::BTreeSet;
-
 use wattle_contracts::id::{CellName, ComponentId, Digest, Labels, NodeId};
 use wattle_contracts::message::{Group, MessageId};
 use wattle_contracts::record::{Record, RecordKey};
@@ -53,6 +51,11 @@ impl SimulatedMesh {
     /// The bytes that a node has sent so far.
     pub fn bytes_of(&self, number: usize) -> u64 {
         self.nodes.get(number).map_or(0, |node| node.bytes)
+    }
+
+    /// The bytes that were sent to a node so far, over pipes.
+    pub fn bytes_to(&self, number: usize) -> u64 {
+        self.nodes.get(number).map_or(0, |node| node.bytes_received)
     }
 
     /// Takes the events since the last call.
@@ -116,11 +119,9 @@ impl SimulatedMesh {
         self.nodes.get_mut(number).and_then(machine)
     }
 
-    /// Whether all nodes that are up hold the same records.
+    /// Whether all nodes that are up hold the same records, each as far as its scope goes.
     pub fn records_agree(&mut self) -> bool {
-        let roots: BTreeSet<_> =
-            (0..self.len()).filter_map(|number| self.root_of(number)).collect();
-        roots.len() <= 1
+        self.disagreements((0..self.len()).collect()).is_empty()
     }
 
     /// The records of a node that is up and has a working disk.

@@ -14,6 +14,7 @@ mod quic;
 mod records;
 mod simulated_cells;
 mod simulated_mesh;
+mod sites;
 mod timers;
 mod versions;
 mod wasm;

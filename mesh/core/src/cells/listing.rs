@@ -15,6 +15,7 @@ use wattle_contracts::record::{CellMember, Declaration, Hlc, Summary};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 
+use super::role::ROLE_LABEL;
 use crate::statement::{About, Runs, StartFailure};
 
 const RELEASE: &str = "wattle.release";
@@ -110,6 +111,7 @@ pub(super) fn has_left(member: &CellMember) -> bool {
 pub(super) fn remove_marks(labels: &mut Labels) {
     labels.remove(ABSENT);
     labels.remove(LEFT);
+    labels.remove(ROLE_LABEL);
 }
 
 /// Replaces the reserved labels with a node's release, gateway and failures.
@@ -127,7 +129,7 @@ pub fn add_details(labels: &mut Labels, about: &About, runs: &Runs) {
 
 /// Removes all labels that only summaries use.
 pub fn remove_details(labels: &mut Labels) {
-    let is_reserved = |key: &str| [RELEASE, HTTP, ABSENT, LEFT].contains(&key);
+    let is_reserved = |key: &str| [RELEASE, HTTP, ABSENT, LEFT, ROLE_LABEL].contains(&key);
     labels.retain(|key, _| !is_reserved(key) && !key.starts_with(FAILS));
 }
 

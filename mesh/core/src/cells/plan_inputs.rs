@@ -45,7 +45,7 @@ pub(super) struct Neighbour {
     pub(super) linked: bool,
     /// The cells to which it holds a connection, according to `report`.
     pub(super) holds: BTreeSet<CellName>,
-    report: Option<Arc<ReachReport>>,
+    pub(super) report: Option<Arc<ReachReport>>,
 }
 
 /// The nodes of another cell.
@@ -53,6 +53,8 @@ pub(super) struct Neighbour {
 pub(super) struct CellMembers {
     /// Whether there is a summary of it.
     pub(super) has_summary: bool,
+    /// Whether its summary states that it is a leaf.
+    pub(super) is_leaf: bool,
     /// Its nodes, in the order in which they become bridges.
     pub(super) ranked: Vec<NodeId>,
     /// The nodes that announced themselves as its members.
@@ -196,8 +198,12 @@ impl Cells {
         let mut members_of = BTreeMap::<CellName, CellMembers>::new();
         for (cell, known) in &self.known {
             let members = known.ranked.iter().copied().filter(|node| !live.contains_key(node));
-            let members =
-                CellMembers { has_summary: true, ranked: members.collect(), strangers: Vec::new() };
+            let members = CellMembers {
+                has_summary: true,
+                is_leaf: known.role.is_leaf(),
+                ranked: members.collect(),
+                strangers: Vec::new(),
+            };
             members_of.insert(cell.clone(), members);
         }
         for (node, cell) in &self.inputs.announced_cells {

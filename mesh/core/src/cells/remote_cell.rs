@@ -12,7 +12,7 @@ use super::{CellPlan, Cells, rank};
 /// Another cell, seen from here.
 #[derive(Debug)]
 pub(super) struct RemoteCell<'a> {
-    members: &'a CellMembers,
+    pub(super) members: &'a CellMembers,
     /// Its nodes to which this node has a connection.
     pub(super) linked: BTreeSet<NodeId>,
     /// The other nodes of this cell that are connected to it, each with whether this node is
@@ -63,7 +63,11 @@ impl Cells {
         // Use the same order as the other side, which does not know who holds which connection.
         ours.sort_by_key(|node| own.iter().position(|other| other == node));
         plan.bridges.extend(&ours);
-        let theirs: Vec<NodeId> = members.ranked.iter().copied().take(count).collect();
+        let mut theirs = members.ranked.clone();
+        if self.is_leaf {
+            theirs = rank::ranked(&self.cell, theirs);
+        }
+        theirs.truncate(count);
         let place = ours.iter().position(|node| *node == self.me);
         let mut remote_peers = BTreeSet::new();
         if let Some(place) = place {
@@ -148,12 +152,12 @@ fn are_a_pair(ours: usize, theirs: usize, our_count: usize, their_count: usize) 
 }
 
 /// The node that dials in a step of the search.
-fn seeker(own: &[NodeId], step: usize) -> Option<NodeId> {
+pub(super) fn seeker(own: &[NodeId], step: usize) -> Option<NodeId> {
     own.get(step.checked_rem(own.len())?).copied()
 }
 
 /// The node that is dialled in a step of the search. Over all steps, every member tries every node.
-fn sought(own: &[NodeId], members: &CellMembers, step: usize) -> Option<NodeId> {
+pub(super) fn sought(own: &[NodeId], members: &CellMembers, step: usize) -> Option<NodeId> {
     let (round, place) = (step.checked_div(own.len())?, step.checked_rem(own.len())?);
     let turn = round.saturating_add(place);
     members.ranked.get(turn.checked_rem(members.ranked.len())?).copied()

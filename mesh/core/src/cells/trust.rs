@@ -1,7 +1,7 @@
 //! Decides which summaries are trusted: those written by a member of the cell, as far as this node
 //! can know.
 //!
-//! All nodes hold the same records, but the summaries that a node trusts depend on the nodes that
+//! All hubs hold the same records, but the summaries that a node trusts depend on the nodes that
 //! it has met. Nodes may differ in that without affecting replication.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{Summary, Version};
 
-use super::{Cells, KnownCell, MAX_CELLS, at, ranked, reach};
+use super::{CellRole, Cells, KnownCell, MAX_CELLS, at, ranked, reach};
 
 impl Cells {
     /// Updates the known summaries, each with the version of its record. This cell's own may be
@@ -44,8 +44,8 @@ impl Cells {
             } else if self.is_in(version, cell, announced_cells) {
                 let nodes = summary.members.iter().map(|member| member.node);
                 let ranked = ranked(cell, nodes.filter(|node| *node != self.me));
-                let summary = Arc::new(summary.clone());
-                known.insert(cell.clone(), KnownCell { version, summary, ranked });
+                let (role, summary) = (CellRole::of(summary), Arc::new(summary.clone()));
+                known.insert(cell.clone(), KnownCell { version, summary, ranked, role });
                 is_news = true;
             } else {
                 known.extend(old.map(|old| (cell.clone(), old.clone())));

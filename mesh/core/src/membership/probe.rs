@@ -11,7 +11,7 @@
 //!
 //! Bounds: [`Config::at_once`] probes of this node's own, [`MAX_RELAYED`] for other nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::Rng;
@@ -94,6 +94,8 @@ pub struct Prober {
     watched: BTreeMap<NodeId, Watch>,
     asked: BTreeMap<u64, Asked>,
     relayed: BTreeMap<u64, Relayed>,
+    /// The peers that are not asked to relay probes.
+    excluded: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -128,7 +130,18 @@ struct Relayed {
 impl Prober {
     /// A prober without probes in flight.
     pub fn new(config: Config) -> Self {
-        Self { config, watched: BTreeMap::new(), asked: BTreeMap::new(), relayed: BTreeMap::new() }
+        Self {
+            config,
+            watched: BTreeMap::new(),
+            asked: BTreeMap::new(),
+            relayed: BTreeMap::new(),
+            excluded: BTreeSet::new(),
+        }
+    }
+
+    /// Sets the peers that are not asked to relay probes.
+    pub fn exclude_relays(&mut self, peers: BTreeSet<NodeId>) {
+        self.excluded = peers;
     }
 
     /// Records a direct response from `node`. Merely receiving something from it is not enough,
@@ -295,7 +308,7 @@ impl Prober {
     }
 
     fn probe_indirectly(&mut self, now: Time, rng: &mut impl Rng, out: &mut Vec<Action>) {
-        let Self { asked, watched, config, .. } = self;
+        let Self { asked, watched, config, excluded, .. } = self;
         for (nonce, asked) in asked {
             if asked.indirect.is_none_or(|at| now < at) {
                 continue;
@@ -305,7 +318,9 @@ impl Prober {
             let answers = |watch: &Watch| watch.linked && watch.found == Probed::Direct;
             let others = watched
                 .iter()
-                .filter(|(node, watch)| **node != target && answers(watch))
+                .filter(|(node, watch)| {
+                    **node != target && answers(watch) && !excluded.contains(node)
+                })
                 .map(|(node, _)| *node);
             asked.relays = others.choose_multiple(rng, config.relays);
             let ask =

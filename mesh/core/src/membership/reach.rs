@@ -15,8 +15,8 @@ use crate::time::Time;
 /// The topic of the statements that hold reports.
 pub const TOPIC: &str = "reach";
 
-/// Maximum number of nodes in one report.
-pub const MAX_REPORTED: usize = 512;
+/// Maximum number of nodes in one report. With 13 bytes for each, it still fits in a gossiped statement.
+pub const MAX_REPORTED: usize = 1400;
 
 /// The reachability of a node, as the reporter sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,8 +62,8 @@ impl Seen {
 
 /// One node's view of the other nodes' reachability.
 ///
-/// Nodes are identified by the first eight bytes of their ids. With 512 nodes, two collide by
-/// chance once in 10^14 meshes. An attacker who generates such a key only gains a wrong row in a
+/// Nodes are identified by the first eight bytes of their ids. With 1,400 nodes, two collide by
+/// chance once in 10^13 meshes. An attacker who generates such a key only gains a wrong row in a
 /// table and calls that fail.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ReachReport {
@@ -75,11 +75,6 @@ impl ReachReport {
     pub fn new(seen: impl IntoIterator<Item = (NodeId, Seen)>) -> Self {
         let seen = seen.into_iter().take(MAX_REPORTED);
         Self { seen: seen.map(|(node, seen)| (short(node), seen)).collect() }
-    }
-
-    /// Removes `node` from the report.
-    pub fn forget(&mut self, node: NodeId) {
-        self.seen.remove(&short(node));
     }
 
     /// The entry for `node`, if there is one.

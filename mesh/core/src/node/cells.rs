@@ -27,8 +27,8 @@ pub(super) struct RemoteCells {
     own: CellName,
     /// The nodes that this one has met, each with the cell that it announced on admission. Bounded
     /// by the number of signed certificates.
-    announced: BTreeMap<NodeId, CellName>,
-    cells: Cells,
+    pub(super) announced: BTreeMap<NodeId, CellName>,
+    pub(super) cells: Cells,
     plan: Arc<CellPlan>,
     last_check: Time,
     /// The summary records, if they have changed since they were last read.
@@ -132,7 +132,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         let remote = self.cells.members.iter().filter(|(_, member)| !member.is_gone());
         let remote = remote.map(|(node, _)| node);
         let remote = remote.filter(|node| self.membership.node(*node).is_none());
-        self.membership.nodes().map(membership::MemberState::id).chain(remote)
+        let met = self.membership.nodes().map(membership::MemberState::id);
+        met.filter(|node| !self.is_hidden(*node)).chain(remote)
     }
 
     /// The status of a node in any cell.
@@ -207,17 +208,22 @@ impl<C: Copy + Ord> MeshNode<C> {
         for node in &called {
             self.cells.cells.called(now, *node);
         }
+        self.update_role(now, host);
         let plan = self.plan_cells(now, wall);
         self.hint_members(now, &plan);
         self.dialling.leave_to_others(&plan.not_dialled);
         for node in called {
             self.dialling.need(now, node);
         }
-        self.close_unwanted(now, host, &plan.wanted);
+        self.close_unwanted(now, host, &plan);
         if has_news || plan != self.cells.plan {
             let before = std::mem::replace(&mut self.cells.plan, plan);
             if before.remote_peers != self.cells.plan.remote_peers {
                 self.out.push_back(Output::RecordPeers);
+            }
+            let after = &self.cells.plan;
+            if (before.is_stranded, &before.leaves) != (after.is_stranded, &after.leaves) {
+                self.dialling.remember_again();
             }
             self.has_changed = true;
         }
@@ -233,7 +239,9 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// Reads the summaries if they have changed. Returns whether they have.
     pub(super) fn read_pending_summaries(&mut self, now: Time) -> bool {
-        let Some(records) = self.cells.news.take() else { return false };
+        let news = self.cells.news.take().or_else(|| self.summaries_to_reread());
+        let Some(records) = news else { return false };
+        let records = self.hide_leaves(records);
         self.read_summaries(now, records);
         true
     }

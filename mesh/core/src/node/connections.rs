@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use rand::Rng;
 use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::trust::UnixMillis;
 
 use super::{Dialled, MeshNode, Output};
+use crate::cells::CellPlan;
 use crate::membership::Evidence;
 use crate::redial::{DuplicateConnection, by_preference, superfluous};
 use crate::time::Time;
@@ -49,6 +51,11 @@ pub trait Host<C> {
 
     /// Whether other nodes accept records from this node.
     fn may_write_records(&self) -> bool;
+
+    /// The time at which a node joined the mesh, if that is known. The oldest cells stay hubs.
+    fn joined_at(&self, _: NodeId) -> Option<UnixMillis> {
+        None
+    }
 }
 
 /// One connection.
@@ -80,6 +87,8 @@ struct Used<C> {
 #[derive(Debug)]
 pub(super) struct Connections<C> {
     all: BTreeMap<C, Connection>,
+    /// The keys of `all`, by peer.
+    by_peer: BTreeMap<NodeId, BTreeSet<C>>,
     used: BTreeMap<NodeId, Used<C>>,
     /// Whether the peer is about to close one of them.
     has_closing: bool,
@@ -92,6 +101,7 @@ impl<C> Default for Connections<C> {
     fn default() -> Self {
         Self {
             all: BTreeMap::new(),
+            by_peer: BTreeMap::new(),
             used: BTreeMap::new(),
             has_closing: false,
             draining: BTreeMap::new(),
@@ -115,8 +125,18 @@ impl<C: Copy + Ord> Connections<C> {
     }
 
     fn of(&self, peer: NodeId) -> impl Iterator<Item = (C, &Connection)> + '_ {
-        let of_peer = move |(_, one): &(&C, &Connection)| one.peer == peer;
-        self.all.iter().filter(of_peer).map(|(id, one)| (*id, one))
+        let ids = self.by_peer.get(&peer).into_iter().flatten();
+        ids.filter_map(|id| Some((*id, self.all.get(id)?)))
+    }
+
+    fn remove(&mut self, id: C) -> Option<Connection> {
+        let one = self.all.remove(&id)?;
+        let ids = self.by_peer.get_mut(&one.peer)?;
+        ids.remove(&id);
+        if ids.is_empty() {
+            self.by_peer.remove(&one.peer);
+        }
+        Some(one)
     }
 
     /// The connections to a peer, for the decision which one stays.
@@ -156,13 +176,7 @@ impl<C: Copy + Ord> Connections<C> {
         if self.all.len() <= self.used.len() {
             return BTreeSet::new();
         }
-        let (mut once, mut several) = (BTreeSet::new(), BTreeSet::new());
-        for one in self.all.values() {
-            if !once.insert(one.peer) {
-                several.insert(one.peer);
-            }
-        }
-        several
+        self.by_peer.iter().filter(|(_, ids)| ids.len() > 1).map(|(peer, _)| *peer).collect()
     }
 
     /// The closing connections whose peer has sent its last responses, or has timed out.
@@ -223,6 +237,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             closing: None,
         };
         self.connections.all.insert(connection, one);
+        self.connections.by_peer.entry(peer).or_default().insert(connection);
         self.dialling.connected(now, peer, dialled);
         if is_first {
             self.evidence(now, Evidence::Linked(peer));
@@ -271,7 +286,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         rng: &mut impl Rng,
         host: &impl Host<C>,
     ) {
-        let Some(one) = self.connections.all.remove(&connection) else { return };
+        let Some(one) = self.connections.remove(connection) else { return };
         self.connections.draining.remove(&connection);
         let is_closing = |one: &Connection| one.closing.is_some();
         self.connections.has_closing = self.connections.all.values().any(is_closing);
@@ -319,7 +334,7 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// All peers with a connection, usable or not.
     pub fn linked_peers(&self) -> BTreeSet<NodeId> {
-        self.connections.all.values().map(|one| one.peer).collect()
+        self.connections.by_peer.keys().copied().collect()
     }
 
     /// The peers with a usable connection, ordered by id.
@@ -384,16 +399,12 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// Closes the unneeded connections that this node opened to other cells. The other side closes
     /// those that it opened.
-    pub(super) fn close_unwanted(
-        &mut self,
-        now: Time,
-        host: &impl Host<C>,
-        wanted: &BTreeSet<NodeId>,
-    ) {
+    pub(super) fn close_unwanted(&mut self, now: Time, host: &impl Host<C>, plan: &CellPlan) {
         let (me, grace) = (self.config.id, self.config.settle_time);
         let is_unwanted = |(_, one): &(&C, &Connection)| {
             let is_old = now >= one.since.plus(grace);
-            !one.is_near && one.dialler == me && is_old && !wanted.contains(&one.peer)
+            let is_wanted = || plan.wanted.contains(&one.peer) || plan.kept.contains(&one.peer);
+            !one.is_near && one.dialler == me && is_old && !is_wanted()
         };
         let unwanted = self.connections.all.iter().filter(is_unwanted).map(|(id, _)| *id);
         let close = unwanted.filter(|id| host.is_idle(*id) && host.close_if_idle(*id));

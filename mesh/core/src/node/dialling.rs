@@ -101,6 +101,11 @@ impl Dialling {
         }
     }
 
+    /// Has the addresses stored again, if the nodes to remember have changed.
+    pub(super) fn remember_again(&mut self) {
+        self.has_news = true;
+    }
+
     fn rest(&mut self) {
         self.due = Time::ZERO;
         self.redial.rest(if self.excluded.is_empty() {
@@ -242,7 +247,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         if !std::mem::take(&mut self.dialling.has_news) {
             return;
         }
-        let remember: Vec<_> = self.dialling.redial.to_remember().collect();
+        let remember: Vec<_> =
+            self.dialling.redial.admitted(|node| self.is_remembered(node)).collect();
         if remember != self.dialling.remembered {
             self.dialling.remembered.clone_from(&remember);
             self.out.push_back(Output::Remember(remember));

@@ -154,13 +154,11 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// This node's reachability report.
     pub fn report(&self, now: Time) -> ReachReport {
-        let mut report = self.membership.report(now, |node| self.is_connected(node));
-        for node in self.membership.nodes() {
-            if !node.is_linked() && !self.is_near(node.id()) {
-                report.forget(node.id());
-            }
-        }
-        report
+        self.membership.report_within(
+            now,
+            |node| self.is_near(node),
+            |node| self.is_connected(node),
+        )
     }
 
     pub(super) fn evidence(&mut self, now: Time, evidence: Evidence) {
@@ -213,6 +211,11 @@ impl<C: Copy + Ord> MeshNode<C> {
         let here = others.filter(|node| node.status() != NodeStatus::Left);
         let members: Vec<ProbedMember> =
             here.map(|node| ProbedMember { node: node.id(), linked: node.is_linked() }).collect();
+        // A leaf reaches only a few of a hub's peers.
+        let leaves = &self.cell_plan().leaves;
+        let in_leaves = self.remote_peers().filter(|peer| leaves.contains(self.cell_of(*peer)));
+        let in_leaves = in_leaves.collect();
+        self.liveness.prober.exclude_relays(in_leaves);
         let mut actions = Vec::new();
         self.liveness.prober.tick(now, &members, rng, &mut actions);
         self.execute_probe_actions(now, actions);

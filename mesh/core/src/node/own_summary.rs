@@ -13,6 +13,7 @@ use wattle_contracts::wire::{RELEASE_0_3, VERSION};
 use super::{Host, MeshNode, Output};
 use crate::cells::author::{self, Author, CellMate, Current};
 use crate::cells::listing::{self, ListedNode, Presence, Sighting};
+use crate::cells::role::CellRole;
 use crate::membership::MemberState;
 use crate::statement::Topic;
 use crate::time::Time;
@@ -105,7 +106,9 @@ impl<C: Copy + Ord> MeshNode<C> {
                 *sighting = Sighting { presence: Presence::Left, at: Some(wall) };
             }
         }
-        Some(author::draft(&self.config.cell, me, nodes).0)
+        let (mut summary, _) = author::draft(&self.config.cell, me, nodes);
+        CellRole::of(own.current()?.summary).mark(&mut summary);
+        Some(summary)
     }
 
     /// Handles the record of this cell's summary, which may be unchanged.
@@ -132,8 +135,10 @@ impl<C: Copy + Ord> MeshNode<C> {
         if !is_author || !host.may_write_records() {
             return;
         }
+        let Some(role) = self.roles.decided() else { return };
         let nodes = self.list_cell(now, wall, host);
-        let (mine, bytes) = author::draft(&self.config.cell, self.config.id, nodes);
+        let (mut mine, bytes) = author::draft(&self.config.cell, self.config.id, nodes);
+        role.mark(&mut mine);
         if self.own_summary.author.is_due(now, wall, self.own_summary.current(), &mine, bytes) {
             self.own_summary.author.wrote(now);
             self.out.push_back(Output::WriteSummary(mine));

@@ -47,6 +47,7 @@ impl Records {
                 }
                 self.settle_ambiguous(moment, &known, record, out)
             }
+            None if self.is_foreign(&record) => Ok(Vec::new()),
             _ => {
                 let id = set::current_id(&record.key).map_err(RecordError::from)?;
                 let news = self.accept(moment, record, out)?;

@@ -46,6 +46,7 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
+        self.offer_to_leaves(now, news, out);
         let (summaries, news): (Vec<ElementId>, Vec<ElementId>) =
             news.iter().copied().partition(|id| self.is_summary(id));
         self.offer(&summaries, from, rng, out);
@@ -105,7 +106,8 @@ impl Records {
     /// difference.
     pub(super) fn send_fresh(&self, now: Time, to: NodeId, out: &mut Vec<Output>) {
         let mut bytes = 0;
-        let fresh = self.rumours.fresh(now).copied().take_while(|id| {
+        let fresh = self.rumours.fresh(now).filter(|id| self.set.compared().get(id).is_some());
+        let fresh = fresh.copied().take_while(|id| {
             bytes += self.set.ranges.get(id).map_or(0, |element| self.cost(element));
             bytes <= FRESH_BYTES
         });
@@ -132,6 +134,9 @@ impl Records {
         out: &mut Vec<Output>,
     ) {
         let elements = ids.into_iter().filter_map(|id| self.set.ranges.get(&id));
+        // Records that grant rights go first, or those that need them would be refused until the next round.
+        let mut elements: Vec<&Element> = elements.collect();
+        elements.sort_by_key(|element| Rights::rank(&element.record.key));
         let lists = self.batches(elements, |element| self.cost(element));
         for list in lists {
             let of = |kind| {

@@ -57,7 +57,8 @@ impl Records {
     /// The correction that this node has to write now, if it holds future records that its peers may be holding back.
     pub fn due_correction(&mut self, now: Time, wall: UnixMillis) -> Option<ClockCorrection> {
         let is_future = |at: &Hlc| clock::check(wall, *at).is_err();
-        let is_alone = self.peers.is_empty() && self.remote_peers.is_empty();
+        let is_alone =
+            self.peers.is_empty() && self.remote_peers.is_empty() && self.leaves.peers.is_empty();
         if is_alone || !is_future(&self.corrections.latest_uncovered) {
             self.corrections.due = None;
             return None;

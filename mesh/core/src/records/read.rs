@@ -2,11 +2,17 @@
 
 use std::sync::Arc;
 
+use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{Record, RecordKey, Version};
 
 use super::Records;
 
 impl Records {
+    /// The node that holds them.
+    pub fn id(&self) -> NodeId {
+        self.me
+    }
+
     /// The current record of a key; perhaps a tombstone.
     pub fn get(&self, key: &RecordKey) -> Option<&Arc<Record>> {
         self.set.get(key)

@@ -51,10 +51,14 @@ fn tags_bytes(lists: &[RangeTags]) -> usize {
 }
 
 impl Records {
-    /// Schedules the next round early, because a peer's records differ. After a partition, other
-    /// nodes start comparisons with this one anyway.
-    fn sync_soon(&mut self, now: Time) {
-        if self.unproductive_rounds < MAX_UNPRODUCTIVE_ROUNDS && self.is_settled() {
+    /// Records a step of the comparison with `from`, and schedules the next round early if its records differ. After a
+    /// partition, other nodes start comparisons with this one anyway. Leaves are answered alongside.
+    fn note_step(&mut self, now: Time, from: NodeId, differs: bool) {
+        if self.is_leaf_peer(from) {
+            return;
+        }
+        self.comparing = Some((from, now));
+        if differs && self.unproductive_rounds < MAX_UNPRODUCTIVE_ROUNDS && self.is_settled() {
             self.unproductive_rounds += 1;
             self.next_round = self.next_round.min(now.plus(FAST_ROUND_DELAY));
         }
@@ -68,7 +72,7 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
-        if root == self.set.root() {
+        if root == self.set.compared_mut().root() {
             // The partition has healed, so the peers on its other side no longer need priority.
             if self.fresh.contains(&from) {
                 self.fresh.clear();
@@ -76,7 +80,8 @@ impl Records {
             return;
         }
         let is_recent = |at: Time| now.since(at) < SYNC_RESTART_DELAY;
-        let is_busy = self.comparing.is_some_and(|(_, at)| is_recent(at));
+        let is_busy =
+            self.comparing.is_some_and(|(_, at)| is_recent(at)) && !self.is_leaf_peer(from);
         // If the requests have crossed, only one node responds.
         let crossed = self.asked.is_some_and(|(peer, at)| peer == from && is_recent(at));
         let is_theirs = crossed && self.me > from;
@@ -84,8 +89,7 @@ impl Records {
             self.send_fresh(now, from, out);
         }
         if !is_busy && !is_theirs {
-            self.comparing = Some((from, now));
-            self.sync_soon(now);
+            self.note_step(now, from, true);
             self.describe_ranges(from, vec![ranges::ALL], rng, out);
         }
     }
@@ -102,7 +106,7 @@ impl Records {
         let (mut short, mut long) = (Vec::new(), Vec::new());
         for range in differ {
             let can_be_split = ranges::parts(range).next().is_some();
-            match self.set.ranges.count(range) {
+            match self.set.compared().count(range) {
                 count if count > MAX_TAGGED_ELEMENTS && can_be_split => long.push(range),
                 _ => short.push(range),
             }
@@ -113,13 +117,13 @@ impl Records {
             list.rotate_left(turn);
         }
         let hashes: Vec<RangeHashes> =
-            long.into_iter().map(|range| self.set.ranges.hashes(range)).collect();
+            long.into_iter().map(|range| self.set.compared_mut().hashes(range)).collect();
         for list in self.batches(hashes, |_| RANGE_HASHES_BYTES) {
             out.push(Output::Send { to: from, message: RecordMessage::Ranges(list) });
         }
         let salt = rng.random();
         let tags = short.into_iter().map(|range| {
-            let held = self.set.ranges.elements(range);
+            let held = self.set.compared().elements(range);
             RangeTags { range, tags: held.into_iter().map(|(_, e)| tag(salt, e)).collect() }
         });
         for ranges in self.batches(tags, |list| RANGE_BYTES + TAG_BYTES * list.tags.len()) {
@@ -141,7 +145,7 @@ impl Records {
         }
         let (mut differ, mut lines) = (Vec::new(), Vec::new());
         for theirs in theirs {
-            let ours = self.set.ranges.hashes(theirs.range);
+            let ours = self.set.compared_mut().hashes(theirs.range);
             let parts = ranges::parts(theirs.range).zip(ours.parts.iter().zip(&theirs.parts));
             for (part, (ours, theirs)) in parts.filter(|(_, (ours, theirs))| ours != theirs) {
                 match *theirs {
@@ -151,16 +155,13 @@ impl Records {
                 }
             }
         }
-        self.comparing = Some((from, now));
-        if !differ.is_empty() || !lines.is_empty() {
-            self.sync_soon(now);
-        }
+        self.note_step(now, from, !differ.is_empty() || !lines.is_empty());
         self.describe_ranges(from, differ, rng, out);
         self.send_lines(from, 0, lines, Vec::new(), out);
     }
 
     fn lines(&self, range: ElementRange) -> Vec<(ElementId, Hlc)> {
-        let held = self.set.ranges.elements(range);
+        let held = self.set.compared().elements(range);
         held.into_iter().map(|(id, element)| (id, element.record.version.at)).collect()
     }
 
@@ -212,12 +213,14 @@ impl Records {
         let (mut too_long, mut lines, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         let (mut missing_there, mut room) = (Vec::new(), FRESH_BYTES);
         for theirs in theirs {
-            if self.set.ranges.count(theirs.range) > MAX_COMPARED_TAGS.max(2 * theirs.tags.len()) {
+            if self.set.compared().count(theirs.range)
+                > MAX_COMPARED_TAGS.max(2 * theirs.tags.len())
+            {
                 too_long.push(theirs.range);
                 continue;
             }
             let mut tags: BTreeSet<[u8; TAG_BYTES]> = theirs.tags.into_iter().collect();
-            let held = self.set.ranges.elements(theirs.range);
+            let held = self.set.compared().elements(theirs.range);
             let ours: Vec<_> =
                 held.into_iter().filter(|(_, element)| !tags.remove(&tag(salt, element))).collect();
             let bytes: usize = ours.iter().map(|(_, element)| self.cost(element)).sum();
@@ -233,10 +236,8 @@ impl Records {
                 unknown.push(RangeTags { range: theirs.range, tags: tags.into_iter().collect() });
             }
         }
-        self.comparing = Some((from, now));
-        if !(too_long.is_empty() && missing_there.is_empty() && unknown.is_empty()) {
-            self.sync_soon(now);
-        }
+        let is_equal = too_long.is_empty() && missing_there.is_empty() && unknown.is_empty();
+        self.note_step(now, from, !is_equal);
         self.describe_ranges(from, too_long, rng, out);
         let bytes = missing_there.iter().filter_map(|id| self.set.ranges.get(id));
         let bytes: usize = bytes.map(|element| self.cost(element)).sum();
@@ -297,11 +298,12 @@ impl Records {
             }
         }
         for asked in unknown {
-            if self.set.ranges.count(asked.range) > MAX_COMPARED_TAGS.max(2 * asked.tags.len()) {
+            if self.set.compared().count(asked.range) > MAX_COMPARED_TAGS.max(2 * asked.tags.len())
+            {
                 continue;
             }
             let tags: BTreeSet<[u8; TAG_BYTES]> = asked.tags.into_iter().collect();
-            let held = self.set.ranges.elements(asked.range);
+            let held = self.set.compared().elements(asked.range);
             let asked = held.into_iter().filter(|(_, element)| tags.contains(&tag(salt, element)));
             send.extend(asked.map(|(id, _)| (id, ())).filter(|(id, ())| !older_here.contains(id)));
         }

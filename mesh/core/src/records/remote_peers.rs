@@ -29,7 +29,12 @@ impl Records {
     /// Handles a newly connected remote peer with which records are exchanged.
     /// [`Records::peer_down`] removes it.
     pub fn remote_peer_up(&mut self, now: Time, peer: NodeId, out: &mut Vec<Output>) {
-        if self.remote_peers.insert(peer) {
+        if self.is_leaf_peer(peer) {
+            // Otherwise the peer starts.
+            if self.leaves.peers.insert(peer) && self.me < peer {
+                self.ask(now, peer, out);
+            }
+        } else if self.remote_peers.insert(peer) {
             self.sync_eagerly(now, peer, self.remote_peers.len(), out);
         }
     }

@@ -9,6 +9,7 @@ use wattle_contracts::record::{OtherKey, Record, RecordKey, Right, Version};
 use wattle_contracts::wire::{self, WireError};
 
 use super::ranges::{Element, Kind, Ranges};
+use super::scopes::{RecordScope, Scopes};
 
 /// Maximum number of cell summaries kept from one writer.
 pub(super) const MAX_SUMMARIES: usize = 8;
@@ -25,6 +26,7 @@ pub(super) struct Set {
     /// The members' reports, by writer and kind, oldest first.
     reports: BTreeMap<(NodeId, Report), BTreeSet<(Version, RecordKey)>>,
     pub(super) ranges: Ranges,
+    pub(super) scopes: Scopes,
     bytes: usize,
 }
 
@@ -104,7 +106,7 @@ impl Set {
         size: usize,
         record: Arc<Record>,
     ) -> Result<Option<Arc<Record>>, WireError> {
-        self.ranges.insert(id, element(Kind::Current, record.clone())?);
+        self.insert_element(id, element(Kind::Current, record.clone())?);
         self.bytes += size;
         let held = Held { record: record.clone(), size };
         let previous = self.records.insert(record.key.clone(), held);
@@ -123,11 +125,36 @@ impl Set {
     pub(super) fn remove(&mut self, key: &RecordKey) -> Option<Arc<Record>> {
         let held = self.records.remove(key)?;
         if let Ok(id) = current_id(key) {
-            self.ranges.remove(&id);
+            self.remove_element(&id);
         }
         self.bytes -= held.size;
         self.forget_report(&held.record);
         Some(held.record)
+    }
+
+    fn insert_element(&mut self, id: ElementId, element: Element) {
+        let previous = self.ranges.insert(id, element.clone());
+        self.scopes.insert(id, &element, previous.as_ref());
+    }
+
+    fn remove_element(&mut self, id: &ElementId) {
+        if let Some(element) = self.ranges.remove(id) {
+            self.scopes.remove(id, &element);
+        }
+    }
+
+    /// Selects the elements that [`Set::compared`] returns.
+    pub(super) fn select(&mut self, scope: &RecordScope) {
+        self.scopes.select(scope, &self.ranges);
+    }
+
+    /// The elements that are compared with the current peer.
+    pub(super) fn compared(&self) -> &Ranges {
+        self.scopes.narrowed().unwrap_or(&self.ranges)
+    }
+
+    pub(super) fn compared_mut(&mut self) -> &mut Ranges {
+        self.scopes.narrowed_mut().unwrap_or(&mut self.ranges)
     }
 
     fn forget_report(&mut self, record: &Record) {
@@ -155,7 +182,7 @@ impl Set {
         if self.lost.contains_key(&of) {
             return Ok(false);
         }
-        self.ranges.insert(lost_id(&of.0, of.1)?, element(Kind::Lost, record.clone())?);
+        self.insert_element(lost_id(&of.0, of.1)?, element(Kind::Lost, record.clone())?);
         self.lost_by_age.insert((of.1, of.0.clone()));
         self.lost.insert(of, record);
         Ok(true)
@@ -186,7 +213,7 @@ impl Set {
 
     pub(super) fn remove_lost(&mut self, of: &(RecordKey, Version)) -> bool {
         if let Ok(id) = lost_id(&of.0, of.1) {
-            self.ranges.remove(&id);
+            self.remove_element(&id);
         }
         self.lost_by_age.remove(&(of.1, of.0.clone()));
         self.lost.remove(of).is_some()

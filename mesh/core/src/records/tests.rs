@@ -3,6 +3,7 @@ mod cells;
 mod clocks;
 mod heal;
 mod history;
+mod leaves;
 mod neighbours;
 mod rights;
 

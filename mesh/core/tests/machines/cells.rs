@@ -1,6 +1,7 @@
 //! Bridges between cells, and the summaries that their authors write.
 
 mod joined;
+mod leaves;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

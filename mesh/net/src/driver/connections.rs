@@ -93,4 +93,8 @@ impl Host<ConnectionId> for HostState<'_> {
         // Peers reject the records of a node that has no membership record.
         self.registry.rights().is_recorded(self.registry.me())
     }
+
+    fn joined_at(&self, node: NodeId) -> Option<UnixMillis> {
+        self.registry.joined_at(node)
+    }
 }

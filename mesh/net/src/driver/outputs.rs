@@ -1,6 +1,7 @@
 //! Executes the state machine's outputs.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use libp2p::Multiaddr;
 use libp2p::swarm::ConnectionId;
@@ -20,13 +21,29 @@ use crate::gossip::GossipCommand;
 use crate::records::Put;
 use crate::statement::Topic;
 
+/// Number of nodes above which the view is not rebuilt for every event. The cost of each rebuild and the rate of
+/// events both grow with the nodes.
+const MAX_UNTHROTTLED_VIEW: usize = 128;
+
+/// The pause after such a rebuild, as a multiple of its duration, and its upper bound.
+const VIEW_PAUSE: u32 = 9;
+const MAX_VIEW_DELAY: Duration = Duration::from_secs(1);
+
 impl Driver {
     /// Executes all pending outputs of the state machine.
     pub(super) fn perform_outputs(&mut self) {
         while let Some(output) = self.machine.poll_output() {
             self.perform(output);
         }
+        let begun = self.now();
+        if !self.is_view_stale || begun < self.next_view {
+            return;
+        }
         self.publish_view();
+        if self.view.borrow().nodes.len() > MAX_UNTHROTTLED_VIEW {
+            let now = self.now();
+            self.next_view = now.plus((now.since(begun) * VIEW_PAUSE).min(MAX_VIEW_DELAY));
+        }
     }
 
     fn perform(&mut self, output: Output<ConnectionId>) {
@@ -77,6 +94,7 @@ impl Driver {
             Output::Changed => {
                 self.peers.set_detours(self.machine.routes());
                 self.update_remote_nodes();
+                self.registry.set_in_leaf(self.machine.cell_plan().is_leaf);
                 self.log_cells();
                 self.is_view_stale = true;
             }
@@ -130,6 +148,13 @@ impl Driver {
                 tracing::info!(%cell, "this node is a bridge of its cell");
             }
             (true, false) => tracing::info!(%cell, "this node is no longer a bridge"),
+            _ => {}
+        }
+        match (before.is_leaf, plan.is_leaf) {
+            (false, true) => {
+                tracing::info!(%cell, "this cell is a leaf, and connects only to hubs")
+            }
+            (true, false) => tracing::info!(%cell, "this cell is a hub"),
             _ => {}
         }
         for (cell, is_reached) in &plan.cells {

@@ -82,7 +82,7 @@ pub(crate) async fn start(
     let signer = (config.key.clone(), config.clock);
     let relays = Arc::new(Relays::new(node, signer, &peers, &metrics));
     let host = host_files(&config)?;
-    let registry = Arc::new(MemberRegistry::new(&config));
+    let registry = Arc::new(MemberRegistry::new(&config, cell_directory.clone()));
     let refusals = Arc::new(Refusals::default());
     let fetches = Arc::new(Fetches::new(node));
     let remembered = config.data.as_deref().map(|data| PeersFile::new(data, config.limits.nodes));
@@ -147,6 +147,7 @@ pub(crate) async fn start(
         reachable: watch::channel(Vec::new()).0,
         view: watch::channel(Arc::new(View::default())).0,
         is_view_stale: true,
+        next_view: Time::ZERO,
         shown: Shown::default(),
         remote_views: RemoteViews::default(),
         split_cells: watch::channel(Vec::new()).0,

@@ -117,7 +117,8 @@ impl Driver {
         }
         self.read_labels(wall, &mut built);
         nodes.extend(built.into_iter().map(|node| (node.id, Arc::new(node))));
-        let view = View { nodes: NodeViews(nodes.into_iter().collect()) };
+        let (nodes, plan) = (NodeViews(nodes.into_iter().collect()), self.machine.cell_plan());
+        let view = View { nodes, is_partial: plan.is_leaf, leaves: plan.leaves.clone() };
         self.remote_views = remote_views;
         self.shown = Shown::of(&view);
         self.view.send_replace(Arc::new(view));

@@ -29,8 +29,9 @@ impl Driver {
 
     /// Reports a record that was dropped because its writer turned out not to be authorized.
     pub(super) fn note_void(&self, key: &RecordKey, previous: Option<&Record>) {
-        let current = self.replicator.records().and_then(|set| set.version(key));
-        if let Some(previous) = previous
+        let Some(set) = self.replicator.records() else { return };
+        let current = set.version(key);
+        if let Some(previous) = previous.filter(|previous| !set.is_foreign(previous))
             && current.is_none_or(|current| current < previous.version)
         {
             self.metrics.records_voided.one();

@@ -10,6 +10,7 @@ use wattle_mesh_core::replicator::{DISK_RETRY_DELAY, MAX_POSTPONED_PUTS};
 
 use super::*;
 use crate::audit::NoAudit;
+use crate::cell_directory::CellDirectory;
 use crate::service::LoadedRecords;
 
 /// Counts how often it is read.
@@ -45,9 +46,10 @@ fn driver(store: Arc<Disk>) -> Driver {
     let authority = SigningKey::from_seed([2; 32]).unwrap();
     let me = NodeId::from_bytes(key.public());
     let certificate = NodeCertificate::issue(&authority, me, UnixMillis(1), None).unwrap();
+    let cells = Arc::new(CellDirectory::new(Default::default()));
     Driver {
         me,
-        registry: Arc::new(MemberRegistry::new(&MeshConfig::new(key.clone(), certificate))),
+        registry: Arc::new(MemberRegistry::new(&MeshConfig::new(key.clone(), certificate), cells)),
         clock: WallClock::default(),
         started: Instant::now(),
         rng: SmallRng::seed_from_u64(1),
@@ -57,6 +59,7 @@ fn driver(store: Arc<Disk>) -> Driver {
         audit: Arc::new(NoAudit),
         replicator: Replicator::new(key),
         shown: watch::channel(Arc::default()).0,
+        peer_changes: None,
         warned: (Time::ZERO, 0),
     }
 }

@@ -16,6 +16,9 @@ pub struct NodesReply {
     pub nodes: Vec<NodeInfo>,
     /// The cases in which another node sees a third one differently than the responding node.
     pub differs: Vec<Difference>,
+    /// Whether the responding node is in a leaf, and so knows only its own cell and the hubs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
     /// The nodes that may renew certificates.
     pub renewers: Vec<NodeId>,
     /// The error of the responding node's clock, if it is wrong.
@@ -30,6 +33,14 @@ pub struct NodesReply {
 }
 
 impl NodesReply {
+    /// A sentence for operators, if the responding node does not know all sites.
+    pub fn partial_note(&self) -> Option<&'static str> {
+        self.partial.then_some(
+            "this node sees only its own cell and the hubs; for the other sites, run this command \
+             on a node of a hub, such as the office",
+        )
+    }
+
     /// The names of the nodes.
     pub fn names(&self) -> Names {
         self.nodes.iter().filter_map(|node| Some((node.id, node.name.clone()?))).collect()

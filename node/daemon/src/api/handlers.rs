@@ -281,6 +281,7 @@ fn apply_failure(error: &ApplyError) -> Response {
         }
         ApplyError::NoHome { .. }
         | ApplyError::RouteTaken { .. }
+        | ApplyError::Hubs(_)
         | ApplyError::Store(_)
         | ApplyError::Release(_)
         | ApplyError::Changed { .. }

@@ -11,6 +11,7 @@ use wattle_contracts::record::{
 };
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::app_versions::is_same_version;
+use wattle_mesh_core::cells::hub_limit::TooManyHubs;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::Links;
 use wattle_node_api::ApplyRequest;
@@ -78,6 +79,9 @@ pub(crate) enum ApplyError {
         "this change can't be probed, paused or rolled back, so nothing was changed: {0}; to apply it anyway, use --at-once"
     )]
     Unguarded(super::update::Unguarded),
+    /// Too many cells would have to connect to each other.
+    #[error(transparent)]
+    Hubs(#[from] TooManyHubs),
     /// No app has this name.
     #[error("no app `{0}` is declared in this mesh")]
     NoSuchApp(AppName),
@@ -187,6 +191,7 @@ impl Deployer {
             self.check_component(&app, name, &found.component)
                 .map_err(|why| failed(request, name, declared, why))?;
         }
+        self.check_hubs(&app)?;
         if has_rights_to(&app.name) {
             self.check_servers(&app, &manifest, request).await?;
         }

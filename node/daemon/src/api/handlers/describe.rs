@@ -36,6 +36,7 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
         mesh: mesh.mesh_id().to_string(),
         nodes: view.nodes.values().map(of).collect(),
         differs: differences(&view, state.id()),
+        partial: view.is_partial,
         renewers: mesh.rights().renewers(now).collect(),
         clock_off: mesh.wrong_clock().map(|off| off.to_string()),
         refused_by: mesh.refusals().into_iter().map(describe_refusal).collect(),
@@ -424,7 +425,7 @@ mod tests {
             load: Load::default(),
             audit: None,
         };
-        let view = View { nodes: [(node.id, node)].into() };
+        let view = View { nodes: [(node.id, node)].into(), ..View::default() };
         let told: Vec<String> = failing(&view, &before, &id).into_values().collect();
         assert_eq!(told, ["out of memory"]);
         assert!(failing(&view, &now, &id).is_empty());

@@ -180,6 +180,13 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
     let prints = match (of.as_str(), of.parse::<Revoked>()) {
         ("charter", _) => of_declarations(mesh, &records),
         ("authority", _) => of_authority(mesh, &records),
+        (_, Ok(Revoked::Node(node))) if is_in_other_leaf(mesh, node) => {
+            let why = format!(
+                "this node sees only its own cell and the hubs, and so not the reports of {node} \
+                 that must stay valid: run this command on a node of a hub, or of that node's cell"
+            );
+            return failure(StatusCode::CONFLICT, why);
+        }
         (_, Ok(Revoked::Node(node))) => {
             let mut all = of_writer(&records, node);
             all.extend(of_renewer(&records, node));
@@ -201,6 +208,14 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
         Ok(prints) => Json(FingerprintsReply { prints, former }).into_response(),
         Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, error),
     }
+}
+
+/// Whether this node is in a leaf, and does not see the member `node`.
+fn is_in_other_leaf(mesh: &Mesh, node: NodeId) -> bool {
+    let (view, rights) = (mesh.view(), mesh.rights());
+    let node = rights.present(node);
+    let is_member = rights.is_recorded(node) && !rights.is_revoked(node);
+    view.is_partial && is_member && view.node(node).is_none()
 }
 
 /// The records signed by the authority's current key, and by those it invited.

@@ -1,0 +1,161 @@
+//! An index of the leaves' reports, and the hashes of the part of the records that one leaf holds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wattle_contracts::control::ElementId;
+use wattle_contracts::id::CellName;
+use wattle_contracts::record::{RecordBody, RecordKey};
+
+use super::leaf_mark::leaf_of;
+use super::ranges::{ALL, Element, Kind, Ranges};
+use crate::cells::role::CellRole;
+
+/// The part of the records that a node holds, or that two nodes compare.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RecordScope {
+    /// All records.
+    All,
+    /// The records that every node holds, and the reports of this leaf.
+    Leaf(CellName),
+    /// The records that every node holds.
+    Common,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Scopes {
+    /// The current reports of each leaf.
+    reports: BTreeMap<CellName, BTreeMap<ElementId, Element>>,
+    /// The cells whose summaries state that they hold all records.
+    complete: BTreeSet<CellName>,
+    /// The common records, and the reports of the leaf that was compared last. One tree serves all leaves: a switch
+    /// costs the hashes on the paths of a few reports, and not one for each record.
+    narrow: Option<(Ranges, Option<CellName>)>,
+    is_narrow_in_use: bool,
+    /// A counter that grows whenever the scope of a node may have changed.
+    changes: u64,
+}
+
+impl Scopes {
+    /// Indexes a new element, which replaces `previous`.
+    pub(super) fn insert(&mut self, id: ElementId, element: &Element, previous: Option<&Element>) {
+        let before = (self.reports.is_empty(), self.complete.len());
+        if let Some(previous) = previous {
+            self.forget(&id, previous);
+        }
+        self.complete.extend(complete_cell(element).cloned());
+        let leaf = leaf(element);
+        if let Some((tree, _)) =
+            self.narrow.as_mut().filter(|(_, shown)| leaf.is_none() || *shown == leaf)
+        {
+            tree.insert(id, element.clone());
+        }
+        if let Some(leaf) = leaf {
+            self.reports.entry(leaf).or_default().insert(id, element.clone());
+        }
+        self.changes += u64::from(before != (self.reports.is_empty(), self.complete.len()));
+    }
+
+    /// Removes an element from the index.
+    pub(super) fn remove(&mut self, id: &ElementId, element: &Element) {
+        self.forget(id, element);
+        self.changes += 1;
+        // It is rebuilt if it is needed again. On a leaf, it is not.
+        if self.reports.len() <= 1 {
+            (self.narrow, self.is_narrow_in_use) = (None, false);
+        }
+    }
+
+    fn forget(&mut self, id: &ElementId, element: &Element) {
+        if let Some(cell) = complete_cell(element) {
+            self.complete.remove(cell);
+        }
+        if let Some((tree, _)) = &mut self.narrow {
+            tree.remove(id);
+        }
+        let Some(leaf) = leaf(element) else { return };
+        let Some(reports) = self.reports.get_mut(&leaf) else { return };
+        reports.remove(id);
+        if reports.is_empty() {
+            self.reports.remove(&leaf);
+        }
+    }
+
+    /// The scope of the nodes of `cell`. A cell without a summary is new, and may become a leaf.
+    pub(super) fn of(&self, cell: &CellName) -> RecordScope {
+        if self.complete.contains(cell) {
+            RecordScope::All
+        } else {
+            RecordScope::Leaf(cell.clone())
+        }
+    }
+
+    /// Whether any record was written in a leaf. If not, all scopes are equal.
+    pub(super) fn has_reports(&self) -> bool {
+        !self.reports.is_empty()
+    }
+
+    /// The reports of all leaves but `cell`.
+    pub(super) fn reports_outside(&self, cell: &CellName) -> impl Iterator<Item = &Element> {
+        let others = self.reports.iter().filter(move |(leaf, _)| *leaf != cell);
+        others.flat_map(|(_, reports)| reports.values())
+    }
+
+    pub(super) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Selects the scope that [`Scopes::narrowed`] returns. `all` are all elements.
+    pub(super) fn select(&mut self, scope: &RecordScope, all: &Ranges) {
+        let wanted = match scope {
+            RecordScope::Leaf(cell) => Some(cell),
+            RecordScope::All | RecordScope::Common => None,
+        };
+        self.is_narrow_in_use =
+            *scope != RecordScope::All && self.reports.keys().any(|leaf| Some(leaf) != wanted);
+        if !self.is_narrow_in_use {
+            return;
+        }
+        let (tree, shown) = self.narrow.get_or_insert_with(|| {
+            let mut tree = Ranges::default();
+            for (id, element) in all.elements(ALL).into_iter().filter(|(_, e)| leaf(e).is_none()) {
+                tree.insert(id, element.clone());
+            }
+            (tree, None)
+        });
+        if shown.as_ref() == wanted {
+            return;
+        }
+        let reports = |cell: Option<&CellName>| cell.and_then(|cell| self.reports.get(cell));
+        for (id, _) in reports(shown.as_ref()).into_iter().flatten() {
+            tree.remove(id);
+        }
+        for (id, element) in reports(wanted).into_iter().flatten() {
+            tree.insert(*id, element.clone());
+        }
+        *shown = wanted.cloned();
+    }
+
+    /// The elements of the selected scope, unless those are all.
+    pub(super) fn narrowed(&self) -> Option<&Ranges> {
+        self.narrow.as_ref().filter(|_| self.is_narrow_in_use).map(|(tree, _)| tree)
+    }
+
+    pub(super) fn narrowed_mut(&mut self) -> Option<&mut Ranges> {
+        self.narrow.as_mut().filter(|_| self.is_narrow_in_use).map(|(tree, _)| tree)
+    }
+}
+
+/// The leaf that an element belongs to. The history is common to all nodes, which trim it alike.
+pub(super) fn leaf(element: &Element) -> Option<CellName> {
+    leaf_of(&element.record).filter(|_| element.kind == Kind::Current)
+}
+
+/// The cell of a summary which states that its nodes hold all records.
+fn complete_cell(element: &Element) -> Option<&CellName> {
+    match (element.kind, &element.record.key, &element.record.body) {
+        (Kind::Current, RecordKey::Cell(cell), RecordBody::Cell(summary)) => {
+            (CellRole::of(summary) != CellRole::Leaf).then_some(cell)
+        }
+        _ => None,
+    }
+}
