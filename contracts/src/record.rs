@@ -13,6 +13,7 @@ mod clock_correction;
 mod config;
 mod from_node;
 mod grant;
+mod home_claims;
 mod in_text;
 mod key;
 mod key_rotation;
@@ -50,6 +51,7 @@ pub use grant::{
     AccessRequest, Denial, Grant, GrantError, Rule, host_matches, hosts_allow, is_local_address,
     is_loopback_target, plain,
 };
+pub use home_claims::{HomeClaims, HomeRole, StoreInstance, StoreSite};
 pub use key::{RecordKey, RecordKeyError};
 pub use key_rotation::KeyRotationRecord;
 pub use link::{Link, LinkKey, LinkOptions};
@@ -286,6 +288,9 @@ impl Record {
 
     fn check_shape(&self, size: usize) -> Result<(), RecordError> {
         let in_bounds = match (&self.key, &self.body) {
+            (key, _) if HomeClaims::is_foreign(key, self.version.writer) => {
+                Err(BoundsError::ForeignClaims)
+            }
             (RecordKey::App(name), RecordBody::App(app)) if *name == app.name => app.check_plain(),
             (RecordKey::Link(_), RecordBody::Link(link)) => link.options.check(),
             (RecordKey::Config(_), RecordBody::Config(config)) => {

@@ -10,6 +10,7 @@ mod calls;
 mod connections;
 mod frame;
 mod guests;
+mod homes;
 mod load;
 mod messages;
 mod outputs;
@@ -52,6 +53,7 @@ use crate::simulated_mesh::ticks::Ticks;
 use crate::wasm::{Guests, StoreServer};
 pub(crate) use calls::Calling;
 pub(crate) use frame::{SimFrame, answer_size};
+pub(crate) use homes::WitnessMessage;
 pub(crate) use requests::Asking;
 pub use requests::OutsideHost;
 pub use settings::{Behaviour, Fidelity, GossipBy, Settings};
@@ -120,6 +122,7 @@ pub(crate) enum Payload {
     Control(wattle_contracts::control::Control),
     Gossip(Arc<StandInMessage>),
     Call(Box<SimFrame>),
+    Witness(Box<WitnessMessage>),
 }
 
 /// The continuation of a disk write.
@@ -156,6 +159,7 @@ pub(crate) enum Wake {
     Updates,
     Measure,
     Backlog,
+    Homes,
 }
 
 /// The volatile part of a node.
@@ -197,6 +201,7 @@ pub(crate) struct Machine {
     receiving: receive::Receiving,
     timers: timers::TimerRunner,
     updates: updates::Updates,
+    homes: homes::Homes,
     /// The peers' wire versions, in a mesh that began with several versions.
     mixed: Option<versions::Mixed>,
     stores: StoreServer,
@@ -272,6 +277,7 @@ impl Machine {
             receiving: receive::Receiving::load(kept),
             timers: timers::TimerRunner::new(id),
             updates: updates::Updates::new(id),
+            homes: homes::Homes::new(id),
             mixed: reads.map(|reads| versions::Mixed::load(reads, kept)),
             stores: StoreServer::start(kept.stores()),
             guests: None,
@@ -323,6 +329,7 @@ impl Machine {
             Wake::Updates => self.step_updates(cx),
             Wake::Measure => self.measure(cx),
             Wake::Backlog => self.sample_backlog(cx),
+            Wake::Homes => self.step_homes(cx),
         }
         self.settle(cx);
     }
@@ -347,6 +354,7 @@ impl Machine {
                 self.gossip.receive(from, payload, &mut self.node, cx);
             }
             Payload::Control(_) => {}
+            Payload::Witness(message) => self.on_witness_message(from, *message, cx),
             Payload::Call(frame) => self.on_frame(from, connection, *frame, cx),
         }
         self.settle(cx);
@@ -386,6 +394,7 @@ impl Machine {
             self.step_messages(cx);
             self.step_timers(cx);
             self.step_updates(cx);
+            self.step_homes(cx);
             self.perform_outputs(cx);
         }
         self.watch_backlog(cx);

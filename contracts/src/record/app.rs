@@ -115,7 +115,8 @@ pub struct ProviderSpec {
     /// The kind of a provider.
     pub kind: ProviderKind,
     /// The node that holds its state. It is chosen once, when the app is declared, and does not
-    /// fail over: a store that moved during a partition would become two stores.
+    /// fail over: a store that moved during a partition would become two stores. The record of an
+    /// [elected](Self::is_elected) store has none, and a node's desired state fills it in.
     pub node: Option<NodeId>,
     /// The labels that a node must carry to serve it, if it is stateless.
     pub on: LabelSelector,

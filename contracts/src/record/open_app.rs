@@ -25,6 +25,9 @@ use crate::id::{AppName, IdError, LocalName};
 /// The kind of this payload.
 const KIND: &str = "app";
 
+/// The field with the result of [`Record::declared`].
+const DECLARED: &str = "declared";
+
 #[derive(Serialize, Deserialize)]
 struct OpenApp {
     name: AppName,
@@ -41,9 +44,12 @@ struct OpenApp {
     update: Option<Update<OpenApp>>,
 }
 
-/// A lazily parsed cache of the app in an extensible record. It matters because every change scans all records.
+/// A lazily parsed cache of the app or the claims in an extensible record. It matters because every change scans all records.
 #[derive(Default)]
-pub(super) struct ReadApp(OnceLock<Option<Box<App>>>);
+pub(super) struct ReadApp(
+    OnceLock<Option<Box<App>>>,
+    pub(super) OnceLock<Option<std::sync::Arc<super::HomeClaims>>>,
+);
 
 impl Record {
     /// The declared app, in either format.
@@ -56,6 +62,16 @@ impl Record {
             _ => None,
         };
         app.filter(|app| app.name == *name)
+    }
+
+    /// The time and author of the declared version of an app. They differ from the record's after a store has moved.
+    pub fn declared(&self) -> super::Version {
+        let (RecordKey::App(_), RecordBody::Open(open)) = (&self.key, &self.body) else {
+            return self.version;
+        };
+        let all: Value = serde_json::from_slice(&open.bytes).unwrap_or_default();
+        let declared = all.get(DECLARED).and_then(|value| super::Version::deserialize(value).ok());
+        declared.unwrap_or(self.version)
     }
 }
 
@@ -100,6 +116,21 @@ impl RecordBody {
             }
             _ => None,
         }
+    }
+
+    /// The same app in the extensible format, with `version` as the result of [`Record::declared`].
+    pub fn declared_as(self, version: super::Version) -> Self {
+        let all = match &self {
+            Self::App(app) => serde_json::to_value(OpenApp::from(App::clone(app))).ok(),
+            Self::Open(open) => serde_json::from_slice(&open.bytes).ok(),
+            _ => None,
+        };
+        let (Some(Value::Object(mut all)), Ok(version)) = (all, serde_json::to_value(version))
+        else {
+            return self;
+        };
+        all.insert(DECLARED.into(), version);
+        Self::Open(Box::new(Open::new(LocalName::fixed(KIND), &all)))
     }
 
     /// Replaces the declared app with `app`, preserving fields that a later version added.
@@ -151,6 +182,7 @@ impl App {
         components.chain(providers).any(|(on, per)| !on.is_plain() || per.is_some())
             || self.components.values().any(ComponentSpec::is_on_all_nodes)
             || self.components.values().any(|spec| !spec.from_node.labels.is_empty())
+            || self.providers.values().any(ProviderSpec::is_elected)
             || self.http.iter().any(|route| !route.on.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
     }
@@ -274,9 +306,10 @@ mod tests {
             let name: LocalName = format!("provider-{at}").parse().unwrap();
             let (contract, on) =
                 (kind.contract().parse().unwrap(), Labels::from([("zone".into(), "a".into())]));
+            let node = kind.is_stateful().then_some(NodeId::from_bytes([3; 32]));
             app.providers.insert(
                 name.clone(),
-                ProviderSpec { kind: kind.clone(), node: None, on: on.into(), per: None },
+                ProviderSpec { kind: kind.clone(), node, on: on.into(), per: None },
             );
             let grant = Grant {
                 functions: vec!["get".into()],

@@ -1,6 +1,7 @@
 //! The desired state: the apps, links, routes and publishers that the records declare, as one node
 //! sees them. It is read on each call, and replaced when a record changes.
 
+mod elected;
 mod replaced_links;
 mod settings;
 mod updates;
@@ -19,6 +20,7 @@ use wattle_contracts::record::{
     Version,
 };
 
+use crate::homes::{ElectedStore, HomeDirectory, HomeDirectoryBuilder};
 use crate::links::{Import, ImportTarget, Links};
 use crate::publishers::Publishers;
 use crate::rollout::InForce;
@@ -50,6 +52,10 @@ pub struct DesiredState {
     /// Both versions of the apps whose nodes don't all run the same one.
     other_versions: Vec<OtherVersion>,
     replaced: ReplacedLinks,
+    /// The node for which it was built, if it is for one node.
+    me: Option<NodeId>,
+    homes: Arc<HomeDirectory>,
+    elected: BTreeMap<AppName, Vec<ElectedStore>>,
 }
 
 /// The declaration behind a name within an app.
@@ -107,8 +113,19 @@ impl DesiredState {
         labels: &Labels,
         in_force: impl Fn(&App) -> Option<InForce>,
     ) -> Self {
+        Self::of_node(None, records, labels, in_force)
+    }
+
+    /// Like [`Self::with_updates`], for the node `me`. If a store has two homes, that node keeps the one that it had.
+    pub fn of_node<'a>(
+        me: Option<NodeId>,
+        records: impl IntoIterator<Item = &'a Record>,
+        labels: &Labels,
+        in_force: impl Fn(&App) -> Option<InForce>,
+    ) -> Self {
+        let mut claims = HomeDirectoryBuilder::default();
         let (mut apps, mut links) = (BTreeMap::new(), Vec::new());
-        let mut updates = BTreeMap::new();
+        let mut updates: BTreeMap<AppName, AppUpdate> = BTreeMap::new();
         let mut settings = ConfigOverrides::default();
         let mut publishers = Vec::new();
         let mut followed = BTreeMap::new();
@@ -131,6 +148,7 @@ impl DesiredState {
                 apps.insert(app.name.clone(), (app, version));
                 continue;
             }
+            claims.add(record);
             match (&record.key, &record.body) {
                 (RecordKey::Link(key), RecordBody::Link(link)) => {
                     links.push((&**key, &**link, version))
@@ -148,6 +166,17 @@ impl DesiredState {
             }
         }
         move_homes(&mut apps, &followed);
+        let has_elected = |app: &App| app.providers.values().any(ProviderSpec::is_elected);
+        let mut all =
+            apps.values().map(|(app, _)| app).chain(updates.values().map(|one| &one.declared));
+        let is_needed = claims.has_claims() || all.any(has_elected);
+        let homes = Arc::new(if is_needed { claims.build() } else { HomeDirectory::default() });
+        let elected = apps.iter_mut().map(|(name, (app, _))| {
+            let update = updates.get(name).filter(|update| update.outcome.is_mixed());
+            let declared = update.map(|update| &update.declared);
+            (name.clone(), elected::set_homes(app, declared, (me, labels), &homes))
+        });
+        let elected = elected.filter(|(_, stores)| !stores.is_empty()).collect();
         let overrides = links.clone();
         let links = Links::new(apps.values().map(|(app, version)| (app, *version)), links);
         updates.values_mut().for_each(|update| update.configure(&mut settings, labels));
@@ -178,6 +207,9 @@ impl DesiredState {
             updates,
             other_versions,
             replaced,
+            me,
+            homes,
+            elected,
         }
     }
 
@@ -201,7 +233,8 @@ impl DesiredState {
         changed.extend(mixed.map(|(name, _)| name.clone()));
         let is_read =
             |record: &&Record| app_of(&record.key).is_none_or(|app| changed.contains(app));
-        let read = Self::with_updates(records.into_iter().filter(is_read), &self.labels, in_force);
+        let read =
+            Self::of_node(self.me, records.into_iter().filter(is_read), &self.labels, in_force);
 
         let apps = with_replaced(&self.apps, |name| changed.contains(name), read.apps);
         let links = self.links.with_replaced(&changed, read.links);
@@ -216,6 +249,8 @@ impl DesiredState {
                 |name| changed.contains(name),
                 read.unlocalized,
             ),
+            elected: with_replaced(&self.elected, |name| changed.contains(name), read.elected),
+            homes: if read.homes.is_empty() { Arc::clone(&self.homes) } else { read.homes },
             apps,
             links,
             ..read

@@ -20,6 +20,7 @@ pub mod fault_tolerance;
 pub mod gossip;
 pub mod grants;
 pub mod hole_punching;
+pub mod homes;
 pub mod invoke;
 pub mod links;
 pub mod live_nodes;

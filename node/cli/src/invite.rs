@@ -105,6 +105,7 @@ impl Invite {
             expires: issued.plus(self.expires),
             certificate_lifetime: self.papers,
         };
+        let labels = body.labels.clone();
         let (id, uses, expires) = (body.key, body.uses, body.expires);
         let verb = match body.invited {
             Invited::Node => "wattle up -d --invite TOKEN",
@@ -127,6 +128,9 @@ impl Invite {
              anyone who has this token can use it; to revoke it: wattle revoke {id}",
             rfc3339(expires.0)
         );
+        if is_for_node {
+            note_existing_site(authority.mesh(), &labels).await;
+        }
         if names_no_address {
             eprintln!(
                 "it names no address, so it only works on a network with multicast; otherwise \
@@ -161,6 +165,25 @@ async fn local_addresses(mesh: MeshId) -> Vec<String> {
     let Ok(Ok(reply)) = asked else { return Vec::new() };
     let own = reply.nodes.iter().find(|node| node.is_self && reply.mesh == mesh.to_string());
     own.map(addresses).unwrap_or_default()
+}
+
+/// Warns if the invited nodes join a site that has stores already: a second shop with that name would share them.
+async fn note_existing_site(mesh: MeshId, labels: &Labels) {
+    let client = Client::new(&socket_of(&DataDir::default_root()), None);
+    let find = async {
+        let reply: NodesReply = client.get("/v1/nodes").await.ok()?;
+        let homes = super::store::elected_homes(&client).await.ok()?;
+        let mut homes =
+            homes.into_iter().filter(|one| !one.homes.is_empty() && reply.mesh == mesh.to_string());
+        homes.find_map(|one| one.instance.site.filter(|site| site.contains(labels)))
+    };
+    if !labels.is_empty()
+        && let Ok(Some(site)) = timeout(LOCAL_NODE_TIMEOUT, find).await
+    {
+        eprintln!(
+            "the site {site} exists: these nodes will share its stores; a new site needs a name of its own"
+        );
+    }
 }
 
 /// The addresses at which another machine reaches a node; loopback only if there is no other.

@@ -143,8 +143,11 @@ impl Revoke {
         let (apps, nodes): (AppsReply, NodesReply) =
             (client.get("/v1/apps").await?, client.get("/v1/nodes").await?);
         let providers = apps.apps.iter().flat_map(|app| &app.providers);
-        let declared = providers.filter(|provider| provider.home == Some(node));
-        let declared: Vec<&ComponentId> = declared.map(|provider| &provider.id).collect();
+        let mut elected = super::store::elected_homes(client).await?;
+        elected.retain(|one| one.homes.contains(&node));
+        let elected: Vec<&ComponentId> = elected.iter().map(|one| &one.instance.store).collect();
+        let named = providers.filter(|one| one.home == Some(node) && !elected.contains(&&one.id));
+        let declared: Vec<&ComponentId> = named.map(|one| &one.id).chain(elected.clone()).collect();
         let is_urgent = self.abandon_stores || self.keep_nothing;
         let on_disk = if is_urgent { None } else { self.stores_on(&nodes, node).await? };
         if let Some(first) = declared.first().filter(|_| !is_urgent) {
@@ -153,7 +156,7 @@ impl Revoke {
             let warning = format!("node {name} has the only copy of {}", stores.join(", "));
             ensure!(
                 on_disk.is_none(),
-                "{warning} and is running, so nothing was revoked: move key-value stores first (wattle store mv {first} --to \
+                "{warning} and is running, so nothing was revoked: move them first (wattle store mv {first} --to \
                  NODE), or give up the data with --abandon-stores"
             );
             if is_interactive() {
@@ -170,7 +173,16 @@ impl Revoke {
                 info.store
             )
         });
-        let declared = declared.iter().map(|store| format!("store `{store}`: {HOME_IS_GONE}"));
+        let declared = declared.iter().map(|store| {
+            if elected.contains(store) {
+                format!(
+                    "store `{store}`: its home was revoked; to continue with an empty store: wattle store assign {store} \
+                     --to NODE"
+                )
+            } else {
+                format!("store `{store}`: {HOME_IS_GONE}")
+            }
+        });
         Ok(declared.chain(unused).collect())
     }
 

@@ -1,11 +1,13 @@
 //! `wattle store`.
 
+mod assign;
 mod check;
 mod copy;
 mod ls;
 mod mv;
 mod progress;
 mod rm;
+mod sites;
 
 use std::collections::BTreeMap;
 
@@ -15,12 +17,21 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{MemberStatus, Names, NodeInfo, NodesReply};
 
+pub(crate) use self::sites::elected_homes;
+
 #[derive(Subcommand)]
 pub(super) enum StoreVerb {
     /// List the stores and their nodes, including the stores of removed apps.
     Ls(ls::Ls),
     /// Move a store and its data to another node. Apps keep using it meanwhile.
+    ///
+    /// A store with `per` moves within the site of that node.
     Mv(mv::Mv),
+    /// Make a node the home of its site's store, without moving any data.
+    ///
+    /// The store continues with the data that this node has, or starts empty. Use it if the home is gone for good or has
+    /// left the site, or if a site has two homes. Other homes keep their data as unused copies.
+    Assign(assign::Assign),
     /// Copy a store to another provider, embedded or external, and optionally switch apps to it.
     ///
     /// Apps keep using FROM meanwhile. Running the command again writes only the differences, so it updates a copy or
@@ -44,6 +55,7 @@ impl StoreVerb {
         match self {
             Self::Ls(verb) => verb.run().await,
             Self::Mv(verb) => verb.run().await,
+            Self::Assign(verb) => verb.run().await,
             Self::Copy(verb) => verb.run().await,
             Self::Rm(verb) => verb.run().await,
             Self::Check(verb) => verb.run().await,

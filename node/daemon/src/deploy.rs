@@ -3,6 +3,7 @@
 mod apply;
 mod downgrade;
 mod drafts;
+mod elected_stores;
 mod hubs;
 mod overrides;
 mod provider_settings;

@@ -41,7 +41,7 @@ use crate::refresh::{StateRefresher, follow_records};
 use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
 use crate::secrets::{SecretService, Secrets, fetch_site_secrets};
 use crate::state::NodeState;
-use crate::stores::{StoreAdmin, check_stores, recover_moves};
+use crate::stores::{StoreAdmin, check_stores, elect_homes, recover_moves};
 use crate::telemetry::{Logs, Telemetry, Tracer};
 use crate::timers::{self, TimerHost};
 use crate::updates::{self, UpdateDriver};
@@ -361,6 +361,7 @@ impl Node {
         tasks.spawn(prefetch::run(prefetcher, mesh.clone(), stop.clone()));
         let (secrets, refresher) = (self.secrets.clone(), self.refresher.clone());
         tasks.spawn(fetch_site_secrets(secrets, refresher, mesh.clone(), stop.clone()));
+        tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(messenger::run(messenger.clone(), mesh.clone(), stop.clone()));

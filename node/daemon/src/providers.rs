@@ -5,7 +5,7 @@ mod backends;
 pub(crate) mod brokers;
 mod outage;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
@@ -44,6 +44,8 @@ pub(crate) struct ProviderHost {
     tracer: Tracer,
     backend_health: BackendHealth,
     brokers: Brokers,
+    /// The elected stores that have no home or several, each with the reason.
+    home_problems: Mutex<Vec<(ComponentId, String)>>,
 }
 
 impl ProviderHost {
@@ -75,6 +77,7 @@ impl ProviderHost {
             tracer,
             backend_health: BackendHealth::default(),
             brokers: Brokers::default(),
+            home_problems: Mutex::default(),
         }
     }
 
@@ -90,7 +93,20 @@ impl ProviderHost {
 
     /// The providers whose broker or backend fails, each with the reason.
     pub(crate) fn failing(&self) -> impl Iterator<Item = (ComponentId, String)> {
-        self.brokers.away().into_iter().chain(self.backend_health.away())
+        let homes = self.home_problems.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.brokers.away().into_iter().chain(self.backend_health.away()).chain(homes)
+    }
+
+    /// Replaces the problems of elected stores that this node announces.
+    pub(crate) fn set_home_problems(&self, problems: &[(ComponentId, String)]) {
+        let mut known = self.home_problems.lock().unwrap_or_else(PoisonError::into_inner);
+        if *known != problems {
+            for (_, why) in problems.iter().filter(|problem| !known.contains(problem)) {
+                tracing::warn!("{why}");
+            }
+            *known = problems.to_vec();
+            self.state.wake_scheduler();
+        }
     }
 
     /// The key-value stores for which this node answers.

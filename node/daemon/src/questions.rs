@@ -71,6 +71,7 @@ impl QuestionService {
             "check-stores" => Ok(self.stores.answer_check(question)),
             "repair-store" => Ok(self.stores.answer_repair(question)),
             "move-store" => self.stores.answer_move(question).await,
+            "assign-store" => self.stores.answer_assign(question),
             "delete-store" => self.stores.answer_delete(question),
             "open-store" => self.stores.answer_open(question),
             "copy-store" => self.stores.answer_copy(question),

@@ -125,7 +125,7 @@ impl StateRefresher {
             None => {
                 self.updates.read(&records);
                 let labels = self.state.with_labels(Clone::clone);
-                DesiredState::with_updates(records.iter(), &labels, in_force)
+                DesiredState::of_node(Some(self.state.id()), records.iter(), &labels, in_force)
                     .after(&before, self.state.now())
             }
         });

@@ -1,7 +1,9 @@
 //! Administration of stores: locating, moving and copying them.
 
+mod assignment;
 mod check;
 mod copy;
+mod election;
 mod home_lookup;
 mod list;
 mod move_recovery;
@@ -14,7 +16,9 @@ mod transfer_protocol;
 
 use std::sync::Arc;
 
+use tokio::sync::{Mutex, Notify};
 use wattle_contracts::key::SigningKey;
+use wattle_mesh_core::homes::HomeElection;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::state::{
     ArtifactStore, Database, KeyValueTables, KnownDamage, ProviderFiles,
@@ -22,9 +26,10 @@ use wattle_node_storage::state::{
 
 pub use self::check::check_folder;
 pub(crate) use self::check::check_stores;
+pub(crate) use self::election::elect_homes;
 pub(crate) use self::home_lookup::find_switched;
 pub(crate) use self::move_recovery::recover_moves;
-pub(crate) use self::requests::{check_takes_part, no_move};
+pub(crate) use self::requests::{check_takes_part, keeps_date, no_move};
 use self::sessions::StoreSessions;
 pub(crate) use self::transfer_protocol::STORE_TRANSFER;
 use crate::apps::StoreHomes;
@@ -46,6 +51,10 @@ pub(crate) struct StoreAdmin {
     key: Arc<SigningKey>,
     provider_files: ProviderFiles,
     store_sessions: Arc<StoreSessions>,
+    /// Held while this node's claims to homes change.
+    election: Mutex<HomeElection>,
+    /// Notified when a move or a deletion has changed the inputs of the election.
+    election_due: Notify,
 }
 
 impl StoreAdmin {
@@ -64,6 +73,8 @@ impl StoreAdmin {
     ) -> Self {
         let provider_files = ProviderFiles::new(data_dir.providers());
         Self {
+            election: Mutex::new(HomeElection::new(state.id())),
+            election_due: Notify::new(),
             state,
             refresher,
             providers,

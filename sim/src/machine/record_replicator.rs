@@ -2,7 +2,7 @@
 
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{Hlc, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{Hlc, HomeClaims, Record, RecordBody, RecordKey};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::outbox::Subscriptions;
 use wattle_mesh_core::records::{Output as SetOutput, RecordScope, Records};
@@ -60,7 +60,8 @@ impl Machine {
         // A scenario's configuration records are only load for replication: no component reads them.
         let records = records.filter(|record| !matches!(record.key, RecordKey::Config(_)));
         let records = records.map(|record| &**record);
-        let desired = DesiredState::with_updates(records, &self.labels, |app| self.in_force(app));
+        let desired =
+            DesiredState::of_node(Some(self.me), records, &self.labels, |app| self.in_force(app));
         self.desired = desired.after(&self.desired, now);
         self.refresh_subscriptions();
         self.declare_timers();
@@ -204,6 +205,7 @@ impl Machine {
                     let version = current.map(|record| record.version);
                     let is_tombstone = current.is_some_and(|record| record.is_tombstone());
                     declares |= matches!(key, RecordKey::App(_) | RecordKey::Link(_));
+                    declares |= HomeClaims::is_key(&key);
                     has_new_summaries |= matches!(key, RecordKey::Cell(_));
                     if matches!(key, RecordKey::Other(_)) {
                         reports.push(key.clone());

@@ -92,7 +92,7 @@ impl Machine {
         };
         let actions = reconciler.reconcile(cx.now, &inputs);
         self.perform_reconcile_actions(actions, cx);
-        let holdings = NodeHoldings::default();
+        let holdings = NodeHoldings { unavailable: self.home_problems(), ..Default::default() };
         let mut runs = self.scheduler.replicas.announcement(self.me, &self.desired, holdings);
         if self.is_broken(Mutant::HideFailedStarts) {
             runs.failing.clear();

@@ -99,7 +99,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
             kind if kind.is_blob_store() => ProviderKind::embedded(kind.contract()).unwrap_or(kind),
             kind => kind,
         };
-        let node = if kind.is_stateful() {
+        let node = if kind.is_stateful() && provider.per.is_none() {
             Some(
                 choose_home(&id, &provider.on, &candidates)
                     .ok_or_else(|| AppError::NoHome(id.clone()))?,

@@ -318,7 +318,7 @@ impl SimulatedMesh {
             Payload::Control(Control::Records(_)) => &mut traffic.records,
             Payload::Gossip(_) | Payload::Control(Control::Gossip(_)) => &mut traffic.gossip,
             Payload::Call(_) => &mut traffic.calls,
-            Payload::Control(_) => &mut traffic.other,
+            Payload::Control(_) | Payload::Witness(_) => &mut traffic.other,
         };
         *kind += bytes as u64;
         if let Some(node) = self.nodes.get_mut(number) {
@@ -334,6 +334,7 @@ impl Payload {
         let bytes = match self {
             Payload::Control(control) => wire::encode(control),
             Payload::Gossip(message) => wire::encode(&**message),
+            Payload::Witness(message) => wire::encode(&**message),
             Payload::Call(frame) => match &**frame {
                 SimFrame::Request { id, header, body } => {
                     let CallHeader { time_left, trace, route, hops, relay } = header;

@@ -14,6 +14,7 @@ use wattle_contracts::record::LinkOptions;
 use wattle_contracts::wire::reasons::Reason;
 
 use crate::desired_state::Target;
+use crate::homes::HomeState;
 use crate::routing::{self, KnownNode, MeshView, NodeSelector, RouteCandidate};
 use crate::time::Time;
 
@@ -100,6 +101,19 @@ impl Departures {
                         let fails = node.fails(target).is_some_and(|one| Some(*one) == current);
                         routing::carries(node.labels(), &spec.on) && !fails
                     })
+            }
+            // Its election or its move ends soon, unless it waits for a node that is away.
+            Ok(Target::Provider(spec)) if spec.kind.is_stateful() && spec.node.is_none() => {
+                let state = desired.elected_store(target).map(|store| &store.state);
+                let Some(HomeState::Waiting(wait)) = state else { return false };
+                let near: Vec<NodeId> = nodes.map(|node| node.id()).collect();
+                let eligible =
+                    view.known_nodes().filter(|node| routing::carries(node.labels(), &spec.on));
+                let mut awaited = wait.awaited().unwrap_or_default().to_vec();
+                awaited.extend(eligible.map(|node| node.id()).filter(|_| wait.is_open()));
+                wait.awaited().is_some()
+                    && !awaited.is_empty()
+                    && awaited.iter().all(|node| near.contains(node))
             }
             Ok(Target::Provider(spec)) => {
                 nodes.any(|node| routing::provides(spec, node.id(), node.labels()))

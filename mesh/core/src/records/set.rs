@@ -35,6 +35,8 @@ pub(super) struct Set {
 pub(super) enum Report {
     /// The summary of a cell: a node is in one, and was in some others before.
     Cell,
+    /// A node's claims about the homes of stores, which no other report may evict.
+    Homes,
     /// Of a kind that a later version added.
     Other,
 }
@@ -43,6 +45,7 @@ impl Report {
     pub(super) fn of(key: &RecordKey) -> Option<Self> {
         match key {
             RecordKey::Cell(_) => Some(Self::Cell),
+            key if wattle_contracts::record::HomeClaims::is_key(key) => Some(Self::Homes),
             RecordKey::Other(key) if key.right == Right::Member => Some(Self::Other),
             _ => None,
         }
@@ -52,6 +55,8 @@ impl Report {
     pub(super) fn limit(self) -> usize {
         match self {
             Self::Cell => MAX_SUMMARIES,
+            // One of each kind.
+            Self::Homes => 2,
             Self::Other => OtherKey::MAX_BY_MEMBER,
         }
     }

@@ -70,11 +70,11 @@ pub(super) fn prefer<T>(nodes: &mut Vec<T>, is_better: impl Fn(&T) -> bool) {
 }
 
 /// Whether a node with `labels` is one that serves a provider: its home, where it keeps state, and
-/// else any node that carries its labels.
+/// else any node that carries its labels. No node serves a store that has no home yet.
 pub fn provides(spec: &ProviderSpec, node: NodeId, labels: &Labels) -> bool {
     match spec.node {
         Some(home) => home == node,
-        None => carries(labels, &spec.on),
+        None => !spec.kind.is_stateful() && carries(labels, &spec.on),
     }
 }
 

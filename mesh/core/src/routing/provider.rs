@@ -1,7 +1,7 @@
 //! Chooses the node that serves a call of a provider, whatever its contract.
 //!
 //! 1. A call that is pinned to a node, as those of an open transaction are, goes to that node.
-//! 2. A provider with a home is served there, and nowhere else.
+//! 2. A provider with a home is served there, and nowhere else. The call of a store that has none yet waits for it.
 //! 3. Any other is served by the local node if that has the provider's labels and may answer;
 //!    otherwise by any node that reaches it, which the [`Router`](super::Router) picks.
 
@@ -31,6 +31,8 @@ pub struct ProviderCall<'a> {
     pub pinned: Option<NodeId>,
     /// The node that holds the provider's data.
     pub home: Option<NodeId>,
+    /// Whether the provider is a store that only a home may serve.
+    pub needs_home: bool,
     /// The labels of the nodes that reach the provider.
     pub on: Option<&'a LabelSelector>,
 }
@@ -58,7 +60,12 @@ pub enum RemoteNode {
 impl<'a> ProviderCall<'a> {
     /// A call of the provider that `spec` declares.
     pub fn to(spec: &'a ProviderSpec) -> Self {
-        Self { pinned: None, home: spec.node, on: Some(&spec.on) }
+        Self {
+            pinned: None,
+            home: spec.node,
+            needs_home: spec.kind.is_stateful(),
+            on: Some(&spec.on),
+        }
     }
 
     /// Chooses the node that serves this call.
@@ -71,7 +78,10 @@ impl<'a> ProviderCall<'a> {
             only_on(node, RemoteNode::Pinned)
         } else if let Some(home) = self.home {
             only_on(home, RemoteNode::Home)
-        } else if self.on.is_none_or(|on| local.carries(on)) && local.may_answer() {
+        } else if !self.needs_home
+            && self.on.is_none_or(|on| local.carries(on))
+            && local.may_answer()
+        {
             ServingNode::Local
         } else {
             ServingNode::Remote(RemoteNode::Any)
@@ -123,8 +133,11 @@ mod tests {
                 (Some(12), Some(1), Remote(Pinned(node(2)))),
                 (Some(2), None, Remote(Pinned(node(2)))),
             ] {
-                let call =
-                    ProviderCall { pinned: pinned.map(node), home: home.map(node), on: None };
+                let call = ProviderCall {
+                    pinned: pinned.map(node),
+                    home: home.map(node),
+                    ..Default::default()
+                };
                 assert_eq!(call.serving_node(&First { may_answer }), expected, "{call:?}");
             }
         }

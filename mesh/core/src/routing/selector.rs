@@ -191,6 +191,9 @@ impl<V: MeshView> NodeSelector<'_, V> {
         {
             return format!("`{target}` {}", NoInstance { label, labels: self.desired.labels() });
         }
+        if let Some(why) = self.desired.why_homeless(target) {
+            return why;
+        }
         let called = self.desired.call_target(target);
         let away: Vec<String> = self
             .others()

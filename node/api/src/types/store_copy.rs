@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::StoreSite;
 use wattle_node_local::store_report::StoreSize;
 
 /// A request for the nodes that take part in copying a store.
@@ -13,6 +14,9 @@ pub struct PlanCopy {
     /// Whether the apps switch to the destination afterwards.
     #[serde(default)]
     pub switch: bool,
+    /// The site whose stores are meant, if any has `per`. The default is that of the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<StoreSite>,
 }
 
 /// The nodes that take part in a copy. They may be the same node.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{Record, RecordBody};
+use wattle_contracts::record::{Record, RecordBody, StoreInstance, StoreSite};
 use wattle_node_local::store_report::{Damage, StoreSize};
 
 use crate::Base64Wire;
@@ -22,6 +22,9 @@ pub const STORES_OF_ALL: &str = "wattle/stores";
 pub struct StoreInfo {
     /// The store.
     pub store: ComponentId,
+    /// The site whose data it is, if this node is or was its home.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<StoreSite>,
     /// The role of the data on this node.
     pub state: StoreState,
     /// The provider that has its data, if it was switched to one.
@@ -110,13 +113,26 @@ pub struct MovePlan {
     pub notes: Vec<String>,
     /// The app's record, from which an operator derives the one with the new home.
     pub app: Base64Wire,
+    /// The site within which the store moves, if it has `per`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<StoreSite>,
+    /// Whether all nodes accept a record that keeps the date of the app's version.
+    #[serde(default)]
+    pub keeps_date: bool,
 }
 
-/// The declaration in `record`, with `to` as the home of `store`.
-pub fn with_home(record: &Record, store: &ComponentId, to: NodeId) -> Option<RecordBody> {
+/// The declaration in `record`, with `to` as the home of `store`. If it `keeps_date`, it still shows the time and
+/// author of the app's version.
+pub fn with_home(
+    record: &Record,
+    store: &ComponentId,
+    to: NodeId,
+    keeps_date: bool,
+) -> Option<RecordBody> {
     let mut app = record.app()?.clone();
     app.providers.get_mut(&store.name)?.node = Some(to);
-    Some(record.body.with_app(app))
+    let body = record.body.with_app(app);
+    Some(if keeps_date { body.declared_as(record.declared()) } else { body })
 }
 
 /// A request to move a store, sent to its home.
@@ -146,6 +162,45 @@ pub enum MoveStatus {
         to: NodeId,
     },
     /// The move has failed.
+    Failed {
+        /// The error message.
+        why: String,
+    },
+}
+
+/// A declared store whose home is elected, at one site. `GET /v1/stores` lists them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ElectedHome {
+    /// The store and its site. A store with `per` that has no site yet is listed once, without one.
+    #[serde(flatten)]
+    pub instance: StoreInstance,
+    /// The label that defines its sites.
+    pub per: Option<String>,
+    /// The nodes that have its data as its home: one, unless there is a problem.
+    pub homes: Vec<NodeId>,
+    /// The reason why it has no home or several, with the remedy.
+    pub problem: Option<String>,
+}
+
+/// A request to make a node the home of an elected store. It goes to each other home, and then to that node.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AssignStore {
+    /// The store's site.
+    pub site: Option<StoreSite>,
+    /// The new home.
+    pub to: NodeId,
+    /// Whether the new home only checks that it can take the store.
+    #[serde(default)]
+    pub is_dry_run: bool,
+}
+
+/// The response to [`AssignStore`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "kebab-case")]
+pub enum AssignStatus {
+    /// The node has done its part.
+    Done,
+    /// The node has changed nothing.
     Failed {
         /// The error message.
         why: String,

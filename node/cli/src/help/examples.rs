@@ -66,7 +66,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("secret put", &["wattle secret put shop/basket token < token.txt"]),
     ("secret rm", &["wattle secret rm shop/basket token"]),
     ("secret ls", &["wattle secret ls"]),
-    ("store ls", &["wattle store ls", "wattle store ls shop"]),
+    ("store ls", &["wattle store ls", "wattle store ls shop", "wattle store ls --cell north"]),
     ("store mv", &["wattle store mv shop/carts --to K9EhpqYs"]),
     (
         "store copy",
@@ -75,6 +75,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "wattle store copy shop/carts shop/cache --switch",
         ],
     ),
+    ("store assign", &["wattle store assign chain/shop --to till-2"]),
     ("store rm", &["wattle store rm shop/carts"]),
     ("store check", &["wattle store check", "wattle store check shop"]),
     ("store repair", &["wattle store repair shop/carts"]),

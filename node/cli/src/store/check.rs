@@ -17,9 +17,11 @@ use wattle_node_daemon::backup::with_stopped;
 use wattle_node_daemon::check_folder;
 use wattle_node_storage::state::IsCancelled;
 
+use super::sites::{StoreScope, named};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown};
 use crate::questions::Asker;
+use crate::site::SiteArgs;
 
 /// The number of nodes that check at the same time.
 const ASKED_AT_ONCE: usize = 32;
@@ -28,6 +30,8 @@ const ASKED_AT_ONCE: usize = 32;
 pub(crate) struct Check {
     /// Only the stores of this app.
     app: Option<AppName>,
+    #[command(flatten)]
+    site: SiteArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -40,6 +44,8 @@ pub(crate) struct Repair {
     /// Don't ask before discarding damaged data.
     #[arg(long, short)]
     yes: bool,
+    #[command(flatten)]
+    site: SiteArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -59,11 +65,12 @@ impl Check {
     pub(super) async fn run(self) -> Result<()> {
         let app = self.app.as_ref();
         let (reports, names) = match self.node.client()?.get::<NodesReply>("/v1/nodes").await {
-            Ok(nodes) => {
-                (check_all(&Asker::new(&self.node, &nodes)?, &nodes, app).await?, nodes.names())
-            }
+            Ok(nodes) => (
+                check_all(&Asker::new(&self.node, &nodes)?, &nodes, app, &self.site).await?,
+                nodes.names(),
+            ),
             Err(error) => match self.node.data_folder().filter(|folder| folder.is_dir()) {
-                Some(folder) if error.is_nobody() => {
+                Some(folder) if error.is_nobody() && named(&self.site).is_none() => {
                     (vec![check_stopped(&folder, app)?], Names::default())
                 }
                 _ => return Err(error.into()),
@@ -83,7 +90,7 @@ impl Repair {
         let nodes: NodesReply = self.node.client()?.get("/v1/nodes").await?;
         let (asker, names, store) =
             (Asker::new(&self.node, &nodes)?, nodes.names(), self.store.to_string());
-        let mut reports = check_all(&asker, &nodes, Some(&self.store.app)).await?;
+        let mut reports = check_all(&asker, &nodes, Some(&self.store.app), &self.site).await?;
         for report in &mut reports {
             report.findings.damaged.retain(|damage| damage.store == store);
         }
@@ -132,18 +139,24 @@ async fn check_all(
     asker: &Asker,
     nodes: &NodesReply,
     app: Option<&AppName>,
+    site: &SiteArgs,
 ) -> Result<Vec<NodeReport>> {
+    let scope = StoreScope::new(site, asker.client(), nodes).await?;
     let target: ComponentId =
         app.map_or(STORES_OF_ALL.into(), |app| format!("{app}/all")).parse()?;
     // A node that has left counts only while it is the home of a store.
     let apps: AppsReply = asker.client().get("/v1/apps").await?;
     let apps = apps.apps.iter().filter(|info| app.is_none_or(|app| info.name == *app));
     let apps: Vec<&AppInfo> = apps.collect();
-    let homes: BTreeSet<NodeId> =
-        apps.iter().flat_map(|app| &app.providers).filter_map(|store| store.home).collect();
+    let elected =
+        scope.elected.iter().filter(|one| app.is_none_or(|app| one.instance.store.app == *app));
+    let homes = apps.iter().flat_map(|app| &app.providers).filter_map(|store| store.home);
+    let homes = homes.chain(elected.flat_map(|one| one.homes.iter().copied()));
+    let homes: BTreeSet<NodeId> = homes.filter(|home| scope.has_node(*home)).collect();
     let members = nodes
         .nodes
         .iter()
+        .filter(|node| scope.has_node(node.id))
         .filter(|node| node.status != MemberStatus::Left || homes.contains(&node.id));
     let checks = members.map(|node| ask(asker, node.id, &target, "check-stores"));
     let mut reports: Vec<NodeReport> =

@@ -6,7 +6,8 @@ use futures::StreamExt as _;
 use serde::Serialize;
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{ComponentId, LinkName, NodeId};
-use wattle_contracts::record::LinkKey;
+use wattle_contracts::record::{LinkKey, StoreSite};
+use wattle_mesh_core::desired_state::Target;
 use wattle_node_api::{
     ApiError, Client, ClientError, CopyPlan, CopyStatus, CopyStore, LinkInfo, LinkRequest,
     LinksReply, Names, NodesReply, OpenStatus, OpenStore, PlanCopy, SettingOrigin,
@@ -14,8 +15,10 @@ use wattle_node_api::{
 
 use super::bytes;
 use super::progress::Progress;
+use super::sites::named;
 use crate::output::{notes, print, print_json};
 use crate::questions::Asker;
+use crate::site::{SiteArgs, declared_app};
 use crate::{NodeArgs, links};
 
 #[derive(Args)]
@@ -31,6 +34,8 @@ pub(crate) struct Copy {
     /// `wattle link put`.
     #[arg(long)]
     switch: bool,
+    #[command(flatten)]
+    site: SiteArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -52,7 +57,8 @@ impl Copy {
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let (asker, names) = (Asker::new(&self.node, &nodes)?, nodes.names());
         let path = format!("/v1/stores/{}/{}/copy", self.from.app, self.from.name);
-        let plan = PlanCopy { to: self.to.clone(), switch: self.switch };
+        let site = self.site(&client, &nodes).await?;
+        let plan = PlanCopy { to: self.to.clone(), switch: self.switch, site };
         let plan: CopyPlan = client.post(&path, &plan).await?;
         let done = self.copy(&asker, &plan, &names).await?;
         let CopyStatus::Copied { switched, .. } = &done else { bail!("nothing was copied") };
@@ -63,6 +69,23 @@ impl Copy {
             return print_json(&Done { from, to, status: &done, links: &links });
         }
         print(&self.result_text(&done, &moved))
+    }
+
+    /// The site whose stores are meant, if one of the two has `per`.
+    async fn site(&self, client: &Client, nodes: &NodesReply) -> Result<Option<StoreSite>> {
+        for id in [&self.from, &self.to] {
+            let app = declared_app(client, id).await?;
+            let declared = app.as_ref().and_then(|app| Target::of(app, &id.name));
+            if let Some(declared) = declared.filter(|declared| declared.per().is_some()) {
+                let site = self.site.instance(id, &declared, nodes)?.map(|instance| instance.site);
+                return Ok(site.map(|site| StoreSite { label: site.label, value: site.value }));
+            }
+        }
+        ensure!(
+            named(&self.site).is_none(),
+            "neither store has `per`: leave out --cell and --site"
+        );
+        Ok(None)
     }
 
     /// Starts the copy on the nodes, and shows its progress.

@@ -1,6 +1,6 @@
 //! `wattle store ls`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -9,15 +9,18 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use tokio::time::timeout;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
+use wattle_contracts::record::StoreSite;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{
     AppsReply, ClientError, Names, NodesReply, STORES_OF_ALL, StoreInfo, StoreState,
 };
 
+use super::sites::StoreScope;
 use super::{bytes, is_there, name_unanswered};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown, table};
 use crate::questions::Asker;
+use crate::site::SiteArgs;
 
 /// The number of nodes that are queried concurrently.
 const ASKED_AT_ONCE: usize = 32;
@@ -30,6 +33,8 @@ pub(crate) struct Ls {
     /// Only the stores of this app.
     app: Option<AppName>,
     #[command(flatten)]
+    site: SiteArgs,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
@@ -37,6 +42,9 @@ pub(crate) struct Ls {
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
     pub(super) store: ComponentId,
+    /// The site whose data it is, for a store with `per`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) site: Option<StoreSite>,
     pub(super) node: NodeId,
     /// Whether the node can be reached now.
     pub(super) reachable: bool,
@@ -58,37 +66,52 @@ impl Ls {
         let client = self.node.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let apps: AppsReply = client.get("/v1/apps").await?;
-        let (mut rows, failed) = stored(&self.node, &nodes, self.app.as_ref()).await?;
+        let scope = StoreScope::new(&self.site, &client, &nodes).await?;
+        let (mut rows, failed) = stored_in(&scope, &self.node, &nodes, self.app.as_ref()).await?;
         // A declared store is listed even if its home does not respond, or has no data yet.
-        let known: BTreeSet<(ComponentId, NodeId)> =
+        let mut known: BTreeSet<(ComponentId, NodeId)> =
             rows.iter().map(|row| (row.store.clone(), row.node)).collect();
+        let is_wanted = |store: &ComponentId| self.app.as_ref().is_none_or(|app| store.app == *app);
+        let elected = || scope.elected.iter().filter(|one| is_wanted(&one.instance.store));
+        let elected_homes = elected().flat_map(|one| {
+            one.homes
+                .iter()
+                .map(|home| (&one.instance.store, one.instance.site.clone(), *home, None))
+        });
         let providers = apps.apps.iter().flat_map(|app| &app.providers);
-        for provider in
-            providers.filter(|one| self.app.as_ref().is_none_or(|app| one.id.app == *app))
-        {
-            let Some(home) = provider.home else { continue };
-            if known.contains(&(provider.id.clone(), home)) {
+        let named_homes = providers.filter(|one| is_wanted(&one.id)).filter_map(|one| {
+            let home = one.home.filter(|home| scope.has_node(*home))?;
+            Some((&one.id, None, home, one.failing.get(&home)))
+        });
+        for (store, site, home, failure) in elected_homes.chain(named_homes) {
+            if !known.insert((store.clone(), home)) {
                 continue;
             }
             let is_known = is_there(&nodes, home) && !failed.iter().any(|(node, _)| *node == home);
             let nothing = is_known.then_some(0);
             rows.push(Row {
-                store: provider.id.clone(),
+                store: store.clone(),
+                site,
                 node: home,
                 reachable: is_known,
                 state: StoreState::Home,
                 switched_to: None,
-                damaged: provider
-                    .failing
-                    .get(&home)
-                    .is_some_and(|why| Reason::Damaged.matches(why)),
+                damaged: failure.is_some_and(|why| Reason::Damaged.matches(why)),
                 entries: nothing,
                 bytes: nothing,
             });
         }
         rows.sort_by(|one, other| {
-            (&one.store, one.state, one.node).cmp(&(&other.store, other.state, other.node))
+            (&one.store, &one.site, one.state, one.node).cmp(&(
+                &other.store,
+                &other.site,
+                other.state,
+                other.node,
+            ))
         });
+        let problems: BTreeSet<&String> =
+            elected().filter_map(|one| one.problem.as_ref()).collect();
+        problems.iter().for_each(|problem| eprintln!("wattle: {}", shown(problem)));
         if self.node.json {
             return print_json(&rows);
         }
@@ -96,20 +119,45 @@ impl Ls {
         name_unanswered(&failed, &names);
         for provider in apps.apps.iter().flat_map(|app| &app.providers) {
             let why = provider.home.and_then(|home| provider.failing.get(&home));
+            let why = why.filter(|why| !problems.contains(why));
             if let Some(why) = why.filter(|_| rows.iter().any(|row| row.store == provider.id)) {
                 eprintln!("wattle: {}: {}", provider.id, shown(why));
             }
+        }
+        if rows.iter().any(|row| row.site.is_some()) {
+            let with_site = |row: &Row| {
+                let [store, node, entries, size, state] = row.cells(&names);
+                let site = row.site.as_ref().map_or("-".into(), |site| shown(&site.to_string()));
+                [store, site, node, entries, size, state]
+            };
+            let rows: Vec<_> = rows.iter().map(with_site).collect();
+            return print(&table(["STORE", "SITE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows));
         }
         let rows: Vec<_> = rows.iter().map(|row| row.cells(&names)).collect();
         print(&table(["STORE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows))
     }
 }
 
-/// The stores on all nodes, and the nodes that did not respond.
+/// The stores within `scope`, and the nodes that did not respond.
+pub(super) async fn stored_in(
+    scope: &StoreScope,
+    args: &NodeArgs,
+    nodes: &NodesReply,
+    app: Option<&AppName>,
+) -> Result<(Vec<Row>, Vec<(NodeId, String)>)> {
+    let (mut rows, failed) = stored(args, nodes, app, |node| scope.has_node(node)).await?;
+    let labels: BTreeMap<NodeId, _> =
+        nodes.nodes.iter().map(|node| (node.id, &node.labels)).collect();
+    rows.retain(|row| scope.has_data(row.site.as_ref(), labels.get(&row.node).copied()));
+    Ok((rows, failed))
+}
+
+/// The stores on the nodes that are `asked`, and those of them that did not respond.
 pub(super) async fn stored(
     args: &NodeArgs,
     nodes: &NodesReply,
     app: Option<&AppName>,
+    asked: impl Fn(NodeId) -> bool,
 ) -> Result<(Vec<Row>, Vec<(NodeId, String)>)> {
     let asker = Asker::new(args, nodes)?;
     let target = match app {
@@ -117,7 +165,11 @@ pub(super) async fn stored(
         None => STORES_OF_ALL.to_owned(),
     };
     let target: ComponentId = target.parse().context("invalid app name")?;
-    let asked = nodes.nodes.iter().filter(|node| is_there(nodes, node.id)).map(|node| node.id);
+    let asked = nodes
+        .nodes
+        .iter()
+        .filter(|node| asked(node.id) && is_there(nodes, node.id))
+        .map(|node| node.id);
     let answers = asked.map(async |node| {
         let answer = async {
             let lines = asker.ask::<StoreInfo, _>(node, &target, "stores", &()).await?;
@@ -132,11 +184,12 @@ pub(super) async fn stored(
     for (node, answer) in answers {
         match answer.and_then(|answer| answer.map_err(|error: ClientError| error.to_string())) {
             Ok(stores) => rows.extend(stores.into_iter().map(
-                |StoreInfo { store, state, switched_to, damaged, size }| {
+                |StoreInfo { store, site, state, switched_to, damaged, size }| {
                     let (entries, bytes) =
                         ((!damaged).then_some(size.entries), (!damaged).then_some(size.bytes));
                     Row {
                         store,
+                        site,
                         node,
                         reachable: true,
                         state,

@@ -13,9 +13,11 @@ use wattle_node_local::data_dir;
 
 use super::find_node;
 use super::progress::Progress;
+use super::sites::check_in_site;
 use crate::NodeArgs;
-use crate::output::{notes, print, print_json};
+use crate::output::{notes, print, print_json, shown};
 use crate::questions::Asker;
+use crate::site::SiteArgs;
 
 #[derive(Args)]
 pub(crate) struct Mv {
@@ -26,6 +28,8 @@ pub(crate) struct Mv {
     #[arg(long, value_name = "NODE")]
     to: String,
     #[command(flatten)]
+    site: SiteArgs,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
@@ -33,7 +37,9 @@ impl Mv {
     pub(super) async fn run(self) -> Result<()> {
         let client = self.node.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        let (to, names) = (find_node(&nodes, &self.to)?.id, nodes.names());
+        let (to, names) = (find_node(&nodes, &self.to)?, nodes.names());
+        check_in_site(&self.site, to, &names)?;
+        let to = to.id;
         let path = format!("/v1/stores/{}/{}/home", self.store.app, self.store.name);
         let (plan, drafts): (MovePlan, _) = client.draft(&path, &PlanMove { to }).await?;
         if !self.node.json {
@@ -60,7 +66,9 @@ impl Mv {
                     return if self.node.json {
                         print_json(&done)
                     } else {
-                        print(&format!("moved {} to {}\n", self.store, names.short(to)))
+                        let site = plan.site.as_ref().map(|site| format!(" of {site}"));
+                        let site = shown(&site.unwrap_or_default());
+                        print(&format!("moved {}{site} to {}\n", self.store, names.short(to)))
                     };
                 }
             }
@@ -78,12 +86,14 @@ impl Mv {
 
 impl Mv {
     /// Signs the record of the app with nothing changed but the home of the store.
-    fn sign(&self, draft: Draft, plan: &MovePlan, to: NodeId) -> Result<Base64Wire> {
+    fn sign(&self, mut draft: Draft, plan: &MovePlan, to: NodeId) -> Result<Base64Wire> {
         let key = self.node.operator_key().context("there is no operator's key to sign with")?;
         let record: Record = plan.app.read()?;
         record.verify()?;
-        let body = with_home(&record, &self.store, to);
+        let body = with_home(&record, &self.store, to, plan.keeps_date);
         let body = body.context("the node returned the record of another app")?;
+        // The node drafts the form that every release of the command line signs.
+        draft.body = body.clone();
         let asked = Asked::record(RecordKey::App(self.store.app.clone()), body);
         Ok(Base64Wire::of(&sign_draft(draft, &data_dir::read_key(&key)?, &asked, &[record])?)?)
     }

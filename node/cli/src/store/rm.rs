@@ -9,11 +9,13 @@ use serde_json::json;
 use wattle_contracts::id::ComponentId;
 use wattle_node_api::{DeleteStatus, DeleteStore, Names, NodesReply, StoreState};
 
-use super::ls::{Row, stored};
+use super::ls::{Row, stored_in};
+use super::sites::StoreScope;
 use super::{bytes, name_unanswered};
 use crate::NodeArgs;
-use crate::output::{print, print_json};
+use crate::output::{print, print_json, shown};
 use crate::questions::Asker;
+use crate::site::SiteArgs;
 
 #[derive(Args)]
 pub(crate) struct Rm {
@@ -27,13 +29,16 @@ pub(crate) struct Rm {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
+    site: SiteArgs,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
 impl Rm {
     pub(super) async fn run(self) -> Result<()> {
         let nodes: NodesReply = self.node.client()?.get("/v1/nodes").await?;
-        let (rows, failed) = stored(&self.node, &nodes, Some(&self.store.app)).await?;
+        let scope = StoreScope::new(&self.site, &self.node.client()?, &nodes).await?;
+        let (rows, failed) = stored_in(&scope, &self.node, &nodes, Some(&self.store.app)).await?;
         let names = nodes.names();
         name_unanswered(&failed, &names);
         let rows: Vec<Row> = rows.into_iter().filter(|row| row.store == self.store).collect();
@@ -89,7 +94,10 @@ impl Rm {
             .iter()
             .map(|row| {
                 let (entries, size) = (row.entries.unwrap_or(0), bytes(row.bytes.unwrap_or(0)));
-                format!("{entries} entries ({size}) on node {}", names.short(row.node))
+                let site =
+                    row.site.as_ref().map(|site| format!(" of {}", shown(&site.to_string())));
+                let site = site.unwrap_or_default();
+                format!("{entries} entries ({size}){site} on node {}", names.short(row.node))
             })
             .collect();
         let what = format!("this deletes `{}` permanently: {}", self.store, what.join(", "));

@@ -95,7 +95,7 @@ impl<'a> Needs<'a> {
         if *method == Method::GET || *method == Method::HEAD {
             return match what {
                 "nodes" | "apps" | "history" | "links" | "config" | "publishers" | "metrics"
-                | "secrets" | "operators" | "outbox" | "survive" => Self::Viewer,
+                | "secrets" | "operators" | "outbox" | "stores" | "survive" => Self::Viewer,
                 "logs" | "stamps" | "prints" => Self::Deployer,
                 "calls" => of(rest),
                 _ => Self::Owner,

@@ -49,7 +49,6 @@ pub(super) fn open(
         return Err(CallError::new(ErrorKind::Internal, "an import without any link"));
     };
     let provider = link.to.clone();
-    let not_linked = |message| CallError::new(ErrorKind::NotLinked, message);
     let asked = AccessRequest::Store { bucket, keys: Vec::new() };
     let egress_call = EgressCall { source, contract: &contract, function: "open", asked };
     let Target::Provider(spec) = desired.target(&provider)? else {
@@ -62,9 +61,8 @@ pub(super) fn open(
         let (router, source) = (Weak::clone(weak), source.clone());
         return Ok(Arc::new(ComponentStore { router, source, target: provider }));
     };
-    if StoreBackend::of(spec).has_home() {
-        let no_home = || not_linked(format!("`{provider}` has no home yet"));
-        router.check_home(link, spec.node.ok_or_else(no_home)?)?;
+    if let Some(home) = StoreBackend::of(spec).call(spec).home {
+        router.check_home(link, home)?;
     }
     router.authorizer.authorize_egress(&egress_call, &provider, [(import.contract(), link)], 0)?;
     let (router, source, spec) = (Weak::clone(weak), source.clone(), spec.clone());
@@ -119,9 +117,7 @@ impl LinkedStore {
             _ => (&self.spec, false),
         };
         let backend = StoreBackend::of(spec);
-        let call = backend.call(spec, spec.node.or(self.spec.node)).ok_or_else(|| {
-            CallError::new(ErrorKind::NotLinked, format!("`{provider}` has no home yet"))
-        })?;
+        let call = backend.call(spec);
         let (to, request) = match router.serving_node(desired, link, call, is_declared) {
             ServingNode::Remote(to) => (to, request),
             ServingNode::Local => {

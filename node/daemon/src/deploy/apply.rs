@@ -39,12 +39,6 @@ pub(crate) enum ApplyError {
     /// No node could serve a provider as it is declared.
     #[error("{}provider `{provider}`: {why}", Reason::InManifest { file, line: *line, column: *column })]
     Provider { file: String, line: usize, column: usize, provider: LocalName, why: String },
-    /// No node can be the home of a provider.
-    #[error(
-        "provider `{provider}` needs a home, but no live node carries {labels}; the nodes are: \
-         {nodes}"
-    )]
-    NoHome { provider: LocalName, labels: String, nodes: String },
     /// Another app answers these requests.
     #[error(
         "the route {route} belongs to app `{other}`: choose another host or path, or take it over with --take-over"
@@ -360,27 +354,6 @@ impl Deployer {
         let config = ActorConfig { id, config: spec.config.clone(), limits: limits(spec) };
         let host_services = Arc::new(self.host_services.clone());
         Actor::new(component, config, host_services).map(drop).map_err(|error| error.to_string())
-    }
-
-    pub(super) fn no_home(
-        &self,
-        provider: LocalName,
-        on: &wattle_contracts::id::LabelSelector,
-    ) -> ApplyError {
-        let written = |labels: &wattle_contracts::id::Labels| {
-            if labels.is_empty() {
-                "no labels".to_string()
-            } else {
-                labels.iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(",")
-            }
-        };
-        let nodes = self.state.mesh().map(|mesh| {
-            let view = mesh.view();
-            let one = |id: NodeId, labels| format!("{} ({})", id.short(), written(labels));
-            view.alive().map(|node| one(node.id, &node.about.labels)).collect::<Vec<_>>().join(", ")
-        });
-        let labels = if on.is_empty() { "no labels".into() } else { format!("{on:#}") };
-        ApplyError::NoHome { provider, labels, nodes: nodes.unwrap_or_default() }
     }
 }
 

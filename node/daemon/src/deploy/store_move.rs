@@ -1,15 +1,17 @@
 //! The record that gives a store a new home.
 
 use wattle_contracts::id::{ComponentId, LabelCondition as _, Labels, NodeId};
-use wattle_contracts::record::RecordKey;
-use wattle_mesh_core::desired_state::Target;
+use wattle_contracts::record::{ProviderSpec, RecordKey, StoreInstance, StoreSite};
+use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_net::NodeView;
 use wattle_node_api::{Base64Wire, HOME_IS_GONE, MovePlan, with_home};
 
 use super::Deployer;
 use super::drafts::is_drafting;
 use crate::apps::ChangeError;
-use crate::stores::{check_takes_part, no_move};
+use crate::stores::{check_takes_part, keeps_date, no_move};
 
 impl Deployer {
     /// Checks that a store can move, and drafts the record that makes `to` its home.
@@ -25,17 +27,30 @@ impl Deployer {
             Ok(_) => return Err(unknown(format!("`{store}` is not a store"))),
             Err(error) => return Err(unknown(error.message)),
         };
-        if spec.node.is_some_and(|home| self.state.is_gone(home)) {
-            return Err(unknown(format!("`{store}` can't move: {HOME_IS_GONE}")));
-        }
         if !spec.kind.is_key_value() {
             return Err(unknown(no_move(store)));
         }
-        let home = spec.node.ok_or_else(|| unknown(format!("`{store}` has no home")))?;
+        let view = self.state.view().map_err(|error| ChangeError::Node(error.message))?;
+        let key = RecordKey::App(store.app.clone());
+        let record = self.state.mesh().and_then(|mesh| mesh.records().get(&key).cloned());
+        let denial = || unknown(format!("no store `{store}` is declared"));
+        let record = record.ok_or_else(denial)?;
+        // The desired state has only the labels of this node's site.
+        let declared = record.app().and_then(|app| app.providers.get(&store.name));
+        let elected = declared.filter(|declared| declared.is_elected());
+        let (home, site) = match elected {
+            Some(declared) => {
+                elected_home(&desired, store, declared, view.node(to)).map_err(unknown)?
+            }
+            None => (spec.node.ok_or_else(|| unknown(format!("`{store}` has no home")))?, None),
+        };
+        let spec = elected.unwrap_or(spec);
+        if self.state.is_gone(home) {
+            return Err(unknown(format!("`{store}` can't move: {HOME_IS_GONE}")));
+        }
         if home == to {
             return Err(unknown(format!("`{store}` is on node {} already", to.short())));
         }
-        let view = self.state.view().map_err(|error| ChangeError::Node(error.message))?;
         for (id, what) in [(home, "its home"), (to, "the new home")] {
             let node = view.node(id);
             check_takes_part(node).map_err(|why| {
@@ -59,16 +74,33 @@ impl Deployer {
             format!("the link from `{from}` asks for {wanted}, which the new home does not carry")
         });
         let notes = notes.collect();
-        let key = RecordKey::App(store.app.clone());
-        let record = self.state.mesh().and_then(|mesh| mesh.records().get(&key).cloned());
-        let denial = || unknown(format!("no store `{store}` is declared"));
-        let record = record.ok_or_else(denial)?;
-        let body = with_home(&record, store, to).ok_or_else(denial)?;
-        if is_drafting() {
-            self.change(key, body).await?;
+        if is_drafting() && elected.is_none() {
+            self.change(key, with_home(&record, store, to, false).ok_or_else(denial)?).await?;
         }
+        let keeps_date = self.state.mesh().is_some_and(keeps_date);
         let app = Base64Wire::of(&record).map_err(|error| ChangeError::Node(error.to_string()))?;
-        Ok(MovePlan { home, notes, app })
+        Ok(MovePlan { home, notes, app, site, keeps_date })
+    }
+}
+
+/// The only home of the elected `store` at the site of the node `to`, and that site.
+fn elected_home(
+    desired: &DesiredState,
+    store: &ComponentId,
+    spec: &ProviderSpec,
+    to: Option<&NodeView>,
+) -> Result<(NodeId, Option<StoreSite>), String> {
+    let to = to.ok_or_else(|| format!("`{store}` can't move: the new home is not known here"))?;
+    let per = spec.per.as_deref();
+    let instance = StoreInstance::of(store.clone(), per, &to.about.labels).ok_or_else(|| {
+        let (node, label) = (to.id.short(), per.unwrap_or_default());
+        format!("`{store}` moves only within a site, and node {node} lacks the label `{label}`")
+    })?;
+    match desired.homes().state(&instance, &spec.on) {
+        HomeState::Home(home) | HomeState::Waiting(HomeWait::Relabelled(home)) => {
+            Ok((home, instance.site))
+        }
+        state => Err(state.problem(&instance).unwrap_or_default()),
     }
 }
 

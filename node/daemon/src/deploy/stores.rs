@@ -12,6 +12,7 @@ use wattle_mesh_core::links::{Links, Origin};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
 
+use super::elected_stores::HomeSource;
 use super::{ApplyError, Deployer};
 use crate::apps::Notes;
 use crate::stores::find_switched;
@@ -37,12 +38,13 @@ pub(crate) enum StoreChangeError {
          node is gone for good, restore its backup (wattle restore), or else give up its data: wattle revoke {home}"
     )]
     HomeMayReturn { store: ComponentId, home: NodeId },
-    /// The labels of a store that can't move exclude its home.
+    /// Another `per` makes other stores of the same name.
     #[error(
-        "store `{store}` is on node {home}, which lacks the labels of the new `on`, and SQL databases and blobs can't \
-         move: keep `on`, or give that node the labels"
+        "changing `per` of store `{store}` would leave its data behind, for example on node {home}, so nothing was \
+         changed; to continue with empty stores: {command} --new-stores. The data stays on its nodes, and `wattle store \
+         assign` can then put it to use"
     )]
-    Immovable { store: ComponentId, home: String },
+    SitesChanged { store: ComponentId, home: String, command: String },
     /// A link override would lead nowhere.
     #[error(
         "this would remove store `{store}`, which `{from}` uses through a link override, so nothing was changed: keep the \
@@ -71,7 +73,7 @@ enum HomeStatus {
 }
 
 impl Deployer {
-    /// Chooses the home of each embedded store of a manifest. A store keeps the home that it has, or had last.
+    /// Chooses the home of each embedded store of a manifest that is not elected. A store keeps the home that it has, or had last.
     pub(super) async fn choose_homes(
         &self,
         manifest: &Manifest,
@@ -83,20 +85,29 @@ impl Deployer {
         for (name, wanted) in manifest.providers.iter().filter(|(_, one)| one.kind.is_stateful()) {
             let store = ComponentId::new(manifest.app.clone(), name.clone());
             let declared = before.and_then(|app| app.providers.get(name));
-            let declared = declared.filter(|spec| spec.node.is_some());
+            let declared = declared.filter(|spec| spec.node.is_some() || spec.kind.is_stateful());
+            let source = self.home_source((&desired, &store), (declared, wanted), request, notes);
+            let HomeSource::Record(elected) = source.await? else { continue };
             let last = match declared {
-                Some(spec) => spec.node,
+                Some(spec) => spec.node.filter(|_| spec.per.is_none()),
                 None => self.stores.find_home(&store).await,
             };
+            let last = last.or(elected);
             let last = last.map(|home| self.state.mesh().map_or(home, |mesh| mesh.present(home)));
             let home = match last {
                 Some(home) if self.keeps_home(&store, home, declared.is_some(), request)? => {
-                    notes.extend(self.check_kept_home(&store, home, declared, wanted)?);
+                    notes.extend(self.check_kept_home(&store, home, declared, wanted));
                     home
                 }
                 _ => {
-                    let home = self.stores.new_home(&store, &wanted.on).await;
-                    let home = home.ok_or_else(|| self.no_home(name.clone(), &wanted.on))?;
+                    let Some(home) = self.stores.new_home(&store, &wanted.on).await else {
+                        notes.push(format!(
+                            "store `{store}` waits for a node with the labels {:#}, and calls to it fail until one has \
+                             joined",
+                            wanted.on
+                        ));
+                        continue;
+                    };
                     notes.extend(last.map(|last| {
                         let (home, last) = (self.name_of(home), self.name_of(last));
                         format!(
@@ -136,14 +147,14 @@ impl Deployer {
         }
     }
 
-    /// Checks the home on which a store stays against the manifest, and returns notes about it.
+    /// Notes about the home on which a store stays.
     fn check_kept_home(
         &self,
         store: &ComponentId,
         home: NodeId,
         declared: Option<&ProviderSpec>,
         wanted: &ManifestProvider,
-    ) -> Result<Notes, StoreChangeError> {
+    ) -> Notes {
         let (name, mut notes) = (self.name_of(home), Notes::new());
         if declared.is_none() {
             notes.push(format!(
@@ -157,19 +168,14 @@ impl Deployer {
         }
         let view = self.state.view().unwrap_or_default();
         if view.node(home).is_none_or(|node| carries(&node.about.labels, &wanted.on)) {
-            return Ok(notes);
+            return notes;
         }
-        let stays =
-            format!("store `{store}` stays on node {name}, which lacks the labels of its `on`");
-        if wanted.kind.is_key_value() {
-            // A move is only accepted to a node with the declared labels, so they have to change first.
-            notes.push(format!("{stays}; to move it: wattle store mv {store} --to NODE"));
-        } else if declared.is_some_and(|spec| spec.on != wanted.on) {
-            return Err(StoreChangeError::Immovable { store: store.clone(), home: name });
-        } else {
-            notes.push(stays);
-        }
-        Ok(notes)
+        // A move is only accepted to a node with the declared labels, so they have to change first.
+        notes.push(format!(
+            "store `{store}` stays on node {name}, which lacks the labels of its `on`; to move it: wattle store mv {store} \
+             --to NODE"
+        ));
+        notes
     }
 
     /// Checks that declaring `app` strands no data, and returns notes about the stores that it drops.
@@ -244,13 +250,20 @@ impl Deployer {
             change.after.providers.get(name).is_some_and(|next| next.kind == spec.kind)
         };
         let left = change.before.providers.iter().filter(|(name, spec)| !is_kept(*name, spec));
-        let left = left.filter_map(|(name, spec)| Some((change.id(name), spec.node?)));
-        let left = left.filter(|(_, home)| !self.state.is_gone(*home));
-        left.map(|(store, home)| {
+        let desired = self.state.desired();
+        let left = left.filter_map(|(name, spec)| {
+            let store = change.id(name);
+            if spec.per.is_some() {
+                let homes = desired.homes().holders().filter(|(one, _)| one.store == store).count();
+                return (homes > 0).then(|| (store, "at its sites".to_owned()));
+            }
+            let home = spec.node.filter(|home| !self.state.is_gone(*home))?;
+            Some((store, format!("on node {}", self.name_of(home))))
+        });
+        left.map(|(store, place)| {
             format!(
-                "the data of store `{store}` stays unused on node {}, until the store is declared again as it was; to delete \
-                 it: wattle store rm {store}",
-                self.name_of(home)
+                "the data of store `{store}` stays unused {place}, until the store is declared again as it was; to delete \
+                 it: wattle store rm {store}"
             )
         })
         .collect()
@@ -267,7 +280,7 @@ impl Deployer {
     }
 
     /// The short id of a node, after its name if it has one.
-    fn name_of(&self, node: NodeId) -> String {
+    pub(super) fn name_of(&self, node: NodeId) -> String {
         let name = self.state.view().ok().and_then(|view| view.node(node)?.name.clone());
         name.map_or_else(|| node.short(), |name| format!("{name} {}", node.short()))
     }

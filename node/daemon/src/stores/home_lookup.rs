@@ -85,7 +85,16 @@ impl StoreAdmin {
         }
     }
 
-    async fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {
+    /// Whether `node` has data of `store`, or does not tell.
+    pub(crate) async fn may_have_data(&self, node: NodeId, store: &ComponentId) -> bool {
+        if node == self.state.id() {
+            return self.has_data(store).await.unwrap_or(true);
+        }
+        let answer = ask_node(&self.state, node, store, &Transfer::HasData);
+        !matches!(timeout(ANSWER_TIMEOUT, answer).await, Ok(Ok(Answer::Is(false))))
+    }
+
+    pub(super) async fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {
         let has_files = self.provider_files.of(store).exists();
         Ok(has_files || self.keyvalue.has_values(&store.to_string()).await?)
     }

@@ -2,13 +2,15 @@
 
 use anyhow::Result;
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::{StoreInstance, StoreSite};
+use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_api::{StoreInfo, StoreState};
 use wattle_node_local::store_report::StoreSize;
 use wattle_node_providers::backends::count_entries;
 use wattle_node_storage::state::{Handoff, StoreReadError, note_damage};
 
 use super::StoreAdmin;
-use crate::apps::home_in;
+use super::requests::is_embedded;
 
 impl StoreAdmin {
     /// The `wanted` stores that have data on this node.
@@ -28,7 +30,7 @@ impl StoreAdmin {
                 size => (size?, known_damage.contains_key(&store)),
             };
             let handoff = tables.handoff(&name)?;
-            let home = home_in(&desired, &store);
+            let home = self.home_of(&desired, &store);
             let state = match (&handoff, home) {
                 (Some(Handoff::Moved { record: None, .. }), Some(home))
                     if home == self.state.id() =>
@@ -45,23 +47,18 @@ impl StoreAdmin {
                 (Some(Handoff::Switched { .. }), Some(home)) if home == self.state.id() => {
                     StoreState::Switched
                 }
-                (_, Some(home)) if home == self.state.id() => StoreState::Home,
-                (_, Some(_)) => StoreState::Copy,
-                (_, None) => StoreState::Undeclared,
+                _ => self.state_of(&desired, &store),
             };
             let switched_to = match handoff {
                 Some(Handoff::Switched { to }) if state == StoreState::Switched => Some(to),
                 _ => None,
             };
-            stores.push(StoreInfo { store, state, switched_to, damaged, size });
+            let site = self.site_of(&desired, &store);
+            stores.push(StoreInfo { store, site, state, switched_to, damaged, size });
         }
         let files = &self.provider_files;
-        for store in files.providers()?.into_iter().filter(wanted) {
-            let state = match home_in(&desired, &store) {
-                Some(home) if home == self.state.id() => StoreState::Home,
-                Some(_) => StoreState::Copy,
-                None => StoreState::Undeclared,
-            };
+        for store in files.providers()?.into_iter().filter(&wanted) {
+            let (state, site) = (self.state_of(&desired, &store), self.site_of(&desired, &store));
             let (mut size, folder) = (files.size(&store)?, files.of(&store));
             let damaged = known_damage.contains_key(&store);
             let entries = tokio::task::spawn_blocking(move || count_entries(&folder)).await?;
@@ -71,8 +68,40 @@ impl StoreAdmin {
                 note_damage();
                 0
             });
-            stores.push(StoreInfo { store, state, switched_to: None, damaged, size });
+            stores.push(StoreInfo { store, site, state, switched_to: None, damaged, size });
+        }
+        // An elected home stays the home without data, until the store is deleted.
+        let held = desired.homes().holders().filter(|(_, node)| *node == self.state.id());
+        for (StoreInstance { store, site }, _) in held {
+            if wanted(store) && stores.iter().all(|listed| listed.store != *store) {
+                let (state, size) = (self.state_of(&desired, store), StoreSize::default());
+                let (store, site) = (store.clone(), site.clone());
+                stores.push(StoreInfo {
+                    store,
+                    site,
+                    state,
+                    switched_to: None,
+                    damaged: false,
+                    size,
+                });
+            }
         }
         Ok(stores)
+    }
+
+    /// The role of this node's data of `store`, unless that takes part in a move or a switch.
+    fn state_of(&self, desired: &DesiredState, store: &ComponentId) -> StoreState {
+        if self.home_of(desired, store) == Some(self.state.id()) {
+            StoreState::Home
+        } else if is_embedded(desired, store) {
+            StoreState::Copy
+        } else {
+            StoreState::Undeclared
+        }
+    }
+
+    /// The site for which this node has the data of `store` as its home.
+    fn site_of(&self, desired: &DesiredState, store: &ComponentId) -> Option<StoreSite> {
+        desired.homes().held_by(self.state.id(), store)?.site.clone()
     }
 }

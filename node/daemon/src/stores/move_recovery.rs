@@ -16,7 +16,6 @@ use super::StoreAdmin;
 use super::move_steps::Mover;
 use super::move_task::Move;
 use super::transfer_protocol::{Answer, Transfer, ask_node};
-use crate::apps::home_in;
 use crate::state::NodeState;
 
 /// Interval between checks for unfinished moves.
@@ -52,7 +51,8 @@ pub(crate) async fn recover_moves(stores: Arc<StoreAdmin>, stop: CancellationTok
             };
             let is_settled = key.as_ref().is_some_and(|key| settled.contains(key));
             let Ok(store) = name.parse::<ComponentId>() else { continue };
-            let is_home = home_in(&stores.state.desired(), &store) == Some(stores.state.id());
+            let is_home =
+                stores.home_of(&stores.state.desired(), &store) == Some(stores.state.id());
             if (is_settled && !is_home) || stores.keyvalue.is_leaving(&name) {
                 continue;
             }
@@ -105,7 +105,8 @@ async fn recover_move(
     match handoff {
         Handoff::Moved { to, attempt, record: Some(record) } => {
             let (status, _) = mpsc::channel(1);
-            let record = Base64Wire(record).read()?;
+            // The move of an elected store has no record of its app.
+            let record = (!record.is_empty()).then(|| Base64Wire(record).read()).transpose()?;
             let to = (to, attempt);
             let publish = Move::new(Arc::clone(stores), store.clone(), to, record, status);
             publish.run(Mover::resumed(false)).await;

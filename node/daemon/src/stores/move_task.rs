@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{Record, Version};
+use wattle_contracts::record::{HomeRole, Record, RecordKey, Version};
 use wattle_mesh_net::PutError;
 use wattle_node_api::{Base64Wire, MoveStatus};
 use wattle_node_local::store_report::StoreSize;
@@ -21,6 +21,10 @@ use crate::apps::home_in;
 
 /// Maximum time for which writes are paused while the last changes are copied.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(8);
+
+/// Maximum wait for the new home's claim to an elected store, and the interval of the checks.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
+const CLAIM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Maximum number of changed keys that are looked up at once.
 const CHANGES_AT_ONCE: usize = 4096;
@@ -37,7 +41,8 @@ pub(super) struct Move {
     store: ComponentId,
     to: NodeId,
     attempt: u64,
-    record: Record,
+    /// The app's record with the new home; `None` for an elected store, whose homes write claims instead.
+    record: Option<Record>,
     /// The version of the app's record when the move began.
     base: Option<Version>,
     departure: Option<Departure>,
@@ -55,11 +60,10 @@ impl Move {
         stores: Arc<StoreAdmin>,
         store: ComponentId,
         (to, attempt): (NodeId, u64),
-        record: Record,
+        record: Option<Record>,
         status: mpsc::Sender<MoveStatus>,
     ) -> Self {
-        let records = stores.state.mesh().map(|mesh| mesh.records());
-        let base = records.and_then(|records| Some(records.get(&record.key)?.version));
+        let base = app_version(&stores, &store);
         let (sent, of) = Default::default();
         let (departure, held_until, why) = Default::default();
         Self {
@@ -137,8 +141,7 @@ impl Move {
             Step::Prepare => {
                 self.departure = Some(tables.depart(&name)?);
                 self.of = tables.size(&name).await?;
-                let record = Box::new(self.record.clone());
-                self.ask(&Transfer::Prepare { attempt, record, size: self.of }).await?;
+                self.ask(&self.preparation()?).await?;
             }
             Step::CopyAll => {
                 let mut last = None;
@@ -169,10 +172,10 @@ impl Move {
                 timeout_at(until, self.ask(&finish)).await.with_context(too_slow)??;
             }
             Step::Leave => {
-                let records = self.stores.state.mesh_started()?.records();
-                let now = records.get(&self.record.key).map(|record| record.version);
+                let now = app_version(&self.stores, &self.store);
                 ensure!(now == self.base, "its app was changed meanwhile; try again");
-                let Base64Wire(record) = Base64Wire::of(&self.record)?;
+                let record = self.record.as_ref().map(Base64Wire::of).transpose()?;
+                let record = record.map(|Base64Wire(text)| text).unwrap_or_default();
                 self.departure()?.leave(self.to, attempt, record).await?;
             }
             Step::Publish => return self.publish(&name).await,
@@ -191,7 +194,49 @@ impl Move {
         Ok(Event::Done { rows })
     }
 
+    /// The request that begins the move.
+    fn preparation(&self) -> Result<Transfer> {
+        let (attempt, size) = (self.attempt, self.of);
+        if let Some(record) = self.record.clone() {
+            return Ok(Transfer::Prepare { attempt, record: Box::new(record), size });
+        }
+        let desired = self.stores.refresher.fresh_desired_state();
+        let held = self.stores.held(&desired, &self.store).context("it is not on this node")?;
+        Ok(Transfer::PrepareElected { attempt, site: held.site.clone(), size })
+    }
+
+    /// Waits until the election has passed this node's claim on, and the new home has taken it.
+    async fn pass_claim(&self) -> Result<()> {
+        let (stores, until) = (&self.stores, Instant::now() + CLAIM_TIMEOUT);
+        stores.election_due.notify_one();
+        loop {
+            let desired = stores.refresher.fresh_desired_state();
+            let own =
+                desired.homes().claims(stores.state.id()).context("this node has no claims")?;
+            let is_pending = own.roles.iter().any(|(instance, role)| {
+                instance.store == self.store
+                    && matches!(role, HomeRole::Home | HomeRole::Gave { .. })
+            });
+            // The record of another site's node may never come here, so that node is asked too.
+            let to = desired.homes().present(self.to);
+            if !is_pending
+                || stores.ask_node_again(to, &self.store, &Transfer::Holds).await?
+                    == Answer::Is(true)
+            {
+                return Ok(());
+            }
+            ensure!(Instant::now() < until, "the new home has not claimed the store yet");
+            tokio::time::sleep(CLAIM_CHECK_INTERVAL).await;
+        }
+    }
+
     async fn publish(&mut self, name: &str) -> Result<Event> {
+        let Some(record) = self.record.clone() else {
+            self.pass_claim().await?;
+            self.stores.keyvalue.published(name).await?;
+            self.departure = None;
+            return Ok(Event::Done { rows: 0 });
+        };
         let mesh = self.stores.state.mesh_started()?;
         let is_moved = || {
             let home = home_in(&self.stores.refresher.fresh_desired_state(), &self.store);
@@ -199,7 +244,7 @@ impl Move {
         };
         if !is_moved() {
             // A refusal means that another record takes precedence.
-            let taken = mesh.take_record(self.record.clone()).await;
+            let taken = mesh.take_record(record).await;
             if let Err(error @ (PutError::Store(_) | PutError::Stopped)) = taken {
                 bail!("the record can't be written: {error}");
             }
@@ -248,6 +293,11 @@ impl Move {
             other => bail!("unexpected response from node {}: {other:?}", self.to.short()),
         }
     }
+}
+
+/// The version of the record of the app of `store`.
+fn app_version(stores: &StoreAdmin, store: &ComponentId) -> Option<Version> {
+    Some(stores.state.mesh()?.records().get(&RecordKey::App(store.app.clone()))?.version)
 }
 
 /// Rows in messages of about [`MESSAGE_BYTES`].

@@ -11,7 +11,7 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{
-    CheckStatus, CopyStatus, DeleteStatus, MoveStatus, OpenStatus, STORES_OF_ALL,
+    AssignStatus, CheckStatus, CopyStatus, DeleteStatus, MoveStatus, OpenStatus, STORES_OF_ALL,
 };
 
 use super::StoreAdmin;
@@ -92,6 +92,21 @@ impl StoreAdmin {
                 lines(stream::iter([Ok(CopyStatus::Failed { why })]))
             }
         })
+    }
+
+    /// Takes part in the assignment of an elected store's home.
+    pub(crate) fn answer_assign(
+        self: &Arc<Self>,
+        question: &Question,
+    ) -> Result<BodyStream, CallError> {
+        let (stores, store, request) =
+            (Arc::clone(self), question.target.clone(), question.read()?);
+        Ok(lines(stream::once(async move {
+            Ok(match stores.assign_store(&store, request).await {
+                Ok(()) => AssignStatus::Done,
+                Err(error) => AssignStatus::Failed { why: format!("{error:#}") },
+            })
+        })))
     }
 
     /// Deletes this node's data of a store.

@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordKey};
 use wattle_contracts::wire;
-use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_net::{NodeStatus, NodeView};
+use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_net::{Mesh, NodeStatus, NodeView, WallClock};
 use wattle_node_api::{DeleteStore, MoveStatus, MoveStore, with_home};
 use wattle_node_local::store_report::StoreSize;
 use wattle_node_storage::state::Handoff;
@@ -19,7 +19,6 @@ use super::StoreAdmin;
 use super::move_steps::Mover;
 use super::move_task::Move;
 use super::transfer_protocol::{Answer, Transfer, ask_node};
-use crate::apps::home_in;
 
 /// Maximum number of status lines that are buffered for a slow reader.
 pub(super) const STATUS_LINES: usize = 16;
@@ -34,7 +33,10 @@ impl StoreAdmin {
     ) -> Result<mpsc::Receiver<MoveStatus>> {
         let (to, name) = (request.to, store.to_string());
         let desired = self.refresher.fresh_desired_state();
-        ensure!(home_in(&desired, store) == Some(self.state.id()), "`{store}` is not on this node");
+        ensure!(
+            self.home_of(&desired, store) == Some(self.state.id()),
+            "`{store}` is not on this node"
+        );
         let is_key_value =
             |target| matches!(target, Target::Provider(spec) if spec.kind.is_key_value());
         ensure!(desired.target(store).is_ok_and(is_key_value), no_move(store));
@@ -59,10 +61,11 @@ impl StoreAdmin {
             Some(_) => bail!("`{store}` is already being moved"),
         };
         let record = match &request.record {
-            Some(record) => record.read()?,
-            None => self.sign_home(store, to).await?,
+            _ if self.held(&desired, store).is_some() => None,
+            Some(record) => Some(record.read()?),
+            None => Some(self.sign_home(store, to).await?),
         };
-        self.check_move(&record, store, to)?;
+        record.iter().try_for_each(|record| self.check_move(record, store, to))?;
         let (status, lines) = mpsc::channel(STATUS_LINES);
         let going = Move::new(Arc::clone(self), store.clone(), (to, attempt), record, status);
         tokio::spawn(going.run(mover));
@@ -73,7 +76,8 @@ impl StoreAdmin {
     async fn sign_home(&self, store: &ComponentId, to: NodeId) -> Result<Record> {
         let mesh = self.state.mesh_started()?;
         let key = RecordKey::App(store.app.clone());
-        let body = mesh.records().get(&key).and_then(|record| with_home(record, store, to));
+        let keeps_date = keeps_date(mesh);
+        let body = mesh.records().get(&key).and_then(|now| with_home(now, store, to, keeps_date));
         let body = body.with_context(|| format!("no store `{store}` is declared"))?;
 
         Ok(mesh.causal_context(key.clone()).await?.sign(&self.key, key, body)?)
@@ -90,7 +94,9 @@ impl StoreAdmin {
         let is_new = now.is_some_and(|now| {
             record.key == now.key
                 && record.version > now.version
-                && with_home(now, store, to).as_ref() == Some(&record.body)
+                && [false, true].into_iter().any(|keeps_date| {
+                    with_home(now, store, to, keeps_date).as_ref() == Some(&record.body)
+                })
         });
         ensure!(is_new, "the app `{}` was changed meanwhile; try again", store.app);
         Ok(())
@@ -103,13 +109,21 @@ impl StoreAdmin {
         request: &DeleteStore,
     ) -> Result<StoreSize> {
         let (tables, name) = (&self.keyvalue, store.to_string());
-        match home_in(&self.refresher.fresh_desired_state(), store) {
-            None => {}
-            Some(home) if home == self.state.id() || !request.copies => bail!(
+        let desired = self.refresher.fresh_desired_state();
+        match self.home_of(&desired, store) {
+            None if !is_embedded(&desired, store) => {}
+            home if home == Some(self.state.id()) || !request.copies => bail!(
                 "the app `{}` declares `{store}`: remove the store from the app first, or remove \
                  the app (wattle rm {})",
                 store.app,
                 store.app
+            ),
+            None => ensure!(
+                !matches!(
+                    tables.handoff(&name)?,
+                    Some(Handoff::Moved { record: Some(_), .. } | Handoff::Received { .. })
+                ),
+                "`{store}` is being moved"
             ),
             Some(home) => {
                 let answer = ask_node(&self.state, home, store, &Transfer::Serves).await;
@@ -127,8 +141,20 @@ impl StoreAdmin {
         let files = &self.provider_files;
         let also = files.size(store)?;
         files.delete(store).with_context(|| format!("can't delete all files of `{store}`"))?;
+        self.release_claim(store).await?;
+        self.election_due.notify_one();
         Ok(StoreSize { entries: size.entries + also.entries, bytes: size.bytes + also.bytes })
     }
+}
+
+/// Whether an app declares `store` as an embedded store, with or without a home.
+pub(super) fn is_embedded(desired: &DesiredState, store: &ComponentId) -> bool {
+    matches!(desired.target(store), Ok(Target::Provider(spec)) if spec.kind.is_stateful())
+}
+
+/// Whether the record of a move can keep the date of its app's version, which all members must be able to read.
+pub(crate) fn keeps_date(mesh: &Mesh) -> bool {
+    mesh.behind(wire::RELEASE_0_3, WallClock::default().now()).is_empty()
 }
 
 pub(crate) fn no_move(store: &ComponentId) -> String {

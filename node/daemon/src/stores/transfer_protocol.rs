@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::call::{CallError, Encoding, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
-use wattle_contracts::record::Record;
+use wattle_contracts::record::{HomeRole, Record, StoreInstance, StoreSite};
 use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_net::{BodyStream, Reply};
@@ -22,7 +22,6 @@ use wattle_node_storage::state::{Handoff, Row, Sender};
 use wattle_runtime::CallContext;
 
 use super::StoreAdmin;
-use crate::apps::home_in;
 use crate::peers::{call_header, contract};
 use crate::state::NodeState;
 
@@ -63,6 +62,15 @@ pub(super) enum Transfer {
     Operate { session: u64, request: KeyValueRequest },
     /// List one page of the keys in all buckets of the destination store.
     Keys { session: u64, from: Option<String> },
+    /// Be the witness of a candidate. The request is JSON, in which labels can have several values. This and the
+    /// following requests need Wattle 0.3.
+    Introduce { request: String, record: Box<Record> },
+    /// Prepare for a copy of an elected store, from its home at that site.
+    PrepareElected { attempt: u64, site: Option<StoreSite>, size: StoreSize },
+    /// Whether the receiver claims to be the home of an elected store.
+    Holds,
+    /// Whether the receiver has any data of the store.
+    HasData,
 }
 
 /// A response of the transfer protocol.
@@ -74,6 +82,7 @@ pub(super) enum Answer {
     SwitchedTo(Option<ComponentId>),
     Reply(KeyValueReply),
     Keys(KeyPage),
+    Records(Vec<Record>),
 }
 
 impl StoreAdmin {
@@ -124,13 +133,35 @@ impl StoreAdmin {
     ) -> anyhow::Result<Answer> {
         let (tables, name) = (&self.keyvalue, store.to_string());
         let sender = |attempt| Sender { node: from, attempt };
-        let home = home_in(&self.refresher.fresh_desired_state(), store);
+        let desired = self.refresher.fresh_desired_state();
+        let home = self.home_of(&desired, store);
         match what {
             Transfer::Prepare { attempt, record, size } => {
                 self.check_sender(from, home, store, &record)?;
                 let is_home = home == Some(self.state.id());
                 tables.receive(&name, sender(attempt), size, is_home).await?;
             }
+            Transfer::PrepareElected { attempt, site, size } => {
+                let instance = StoreInstance { store: store.clone(), site };
+                anyhow::ensure!(
+                    desired.homes().role(from, &instance) == Some(HomeRole::Home),
+                    "the sender is not the store's home, as far as the receiver knows"
+                );
+                let own = desired.elected_store(store).filter(|own| own.instance == instance);
+                anyhow::ensure!(
+                    own.is_some_and(|own| self.state.carries(&own.on)),
+                    "the receiver lacks the labels of {instance}"
+                );
+                let is_home = desired.homes().held_by(self.state.id(), store).is_some();
+                tables.receive(&name, sender(attempt), size, is_home).await?;
+            }
+            Transfer::Introduce { request, record } => {
+                return Ok(Answer::Records(self.witness(from, &request, *record).await?));
+            }
+            Transfer::Holds => {
+                return Ok(Answer::Is(desired.homes().held_by(self.state.id(), store).is_some()));
+            }
+            Transfer::HasData => return Ok(Answer::Is(self.has_data(store).await?)),
             Transfer::Rows { attempt, rows } => {
                 tables.receive_rows(&name, sender(attempt), rows).await?;
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
@@ -38,11 +38,10 @@ impl<'d> StoreBackend<'d> {
         self.0.is_none()
     }
 
-    /// A call of the store; `None` if it needs a `home` and has none yet.
-    pub fn call(self, spec: &'d ProviderSpec, home: Option<NodeId>) -> Option<ProviderCall<'d>> {
+    /// A call of the store.
+    pub fn call(self, spec: &'d ProviderSpec) -> ProviderCall<'d> {
         // During an update, any other store can carry the home of the embedded one that replaces it.
-        let home = if self.has_home() { Some(home?) } else { None };
-        Some(ProviderCall { home, ..ProviderCall::to(spec) })
+        ProviderCall { home: spec.node.filter(|_| self.has_home()), ..ProviderCall::to(spec) }
     }
 }
 
@@ -104,7 +103,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         spec: &'d ProviderSpec,
     ) -> Result<StoreBackend<'d>, CallError> {
         let backend = StoreBackend::of(spec);
-        if backend.call(spec, spec.node).is_some_and(|call| self.0.accepts(call)) {
+        if self.0.accepts(backend.call(spec)) {
             return Ok(backend);
         }
         Err(unreachable(format!("`{store}` is not served by this node")))

@@ -36,7 +36,7 @@ fn app(functions: &[&str]) -> Record {
     }
     let component = "web".parse().unwrap();
     app.http.push(HttpRoute { host: None, path: "/".into(), component, on: Default::default() });
-    record(RecordKey::App("shop".parse().unwrap()), 1, RecordBody::App(Box::new(app)))
+    record(RecordKey::App("shop".parse().unwrap()), 1, RecordBody::of_app(app))
 }
 
 fn record(about: RecordKey, millis: u64, body: RecordBody) -> Record {

@@ -22,7 +22,7 @@ pub(super) async fn history(
     let records = mesh.map(|mesh| mesh.records()).unwrap_or_default();
     let rights = mesh.map(|mesh| mesh.rights());
     let by = |writer| signer(writer, &records, rights.as_deref());
-    let change = |record: &Record| change(record, by(record.version.writer));
+    let change = |record: &Record| change(record, by(record.declared().writer));
     let versions = match key {
         RecordKey::App(app) if has_versions => Some(records.versions(app)),
         _ => None,
@@ -36,7 +36,7 @@ pub(super) async fn history(
                 RecordKey::App(app) if is_current => deployer.health_of(app),
                 _ => timeline.health(version.number),
             };
-            version_info(version, is_current, health, by(version.declared.writer))
+            version_info(version, is_current, health, by(declared(version).writer))
         };
         all.map(info).collect()
     };
@@ -57,13 +57,18 @@ fn change(record: &Record, by: String) -> Change {
         (None, body) => serde_json::to_value(body).ok(),
     };
     Change {
-        at_millis: record.version.at.written().0,
-        counter: record.version.at.counter,
-        writer: record.version.writer,
+        at_millis: record.declared().at.written().0,
+        counter: record.declared().at.counter,
+        writer: record.declared().writer,
         by,
         is_delete: record.is_tombstone(),
         body,
     }
+}
+
+/// The time and author of a version, which a later move of a store does not change.
+fn declared(version: &AppVersion) -> wattle_contracts::record::Version {
+    version.record.as_deref().map_or(version.declared, Record::declared)
 }
 
 fn version_info(
@@ -78,8 +83,8 @@ fn version_info(
         number: version.number,
         is_current,
         health,
-        at_millis: version.declared.at.written().0,
-        writer: version.declared.writer,
+        at_millis: declared(version).at.written().0,
+        writer: declared(version).writer,
         by,
         artifacts: components.map(|(name, spec)| (name.clone(), spec.digest)).collect(),
         body: app.and_then(app_body),

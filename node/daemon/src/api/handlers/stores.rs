@@ -1,5 +1,5 @@
-//! Planning of store moves and copies: `/v1/stores`. The operation itself is requested from the nodes that serve the
-//! stores.
+//! The homes of elected stores, and the planning of moves and copies: `/v1/stores`. An operation itself is requested from
+//! the nodes that serve the stores.
 
 use std::sync::Arc;
 
@@ -10,13 +10,17 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, IdError};
-use wattle_node_api::{PlanCopy, PlanMove};
+use wattle_node_api::{ElectedHome, PlanCopy, PlanMove};
 
 use super::failure;
 use super::links::change_failure;
 use crate::apps::ChangeError;
 use crate::deploy::Deployer;
 use crate::stores::StoreAdmin;
+
+pub(super) async fn elected_homes(State(stores): State<Arc<StoreAdmin>>) -> Json<Vec<ElectedHome>> {
+    Json(stores.elected_homes())
+}
 
 pub(super) async fn plan_move(
     State(deployer): State<Arc<Deployer>>,

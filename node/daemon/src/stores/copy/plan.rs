@@ -1,6 +1,7 @@
 //! Chooses the nodes that copy a store.
 
 use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::StoreSite;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::routing::provides;
 use wattle_mesh_net::{NodeStatus, NodeView, View};
@@ -28,14 +29,30 @@ impl StoreAdmin {
         from: &ComponentId,
         request: &PlanCopy,
     ) -> Result<CopyPlan, ChangeError> {
-        let PlanCopy { to, switch } = request;
+        let PlanCopy { to, switch, site } = request;
         if from == to {
             let why = format!("`{from}` can't be copied to itself: name another provider");
             return Err(ChangeError::Invalid(why));
         }
         let desired = self.refresher.fresh_desired_state();
         let view = self.state.view().map_err(|error| ChangeError::Node(error.message))?;
-        let [from, to] = [from, to].map(|id| Store::find(&desired, &view, id));
+        let is_per_site = |id: &&ComponentId| matches!(desired.target(id), Ok(Target::Provider(spec)) if spec.per.is_some());
+        if let Some(store) = [from, to].into_iter().find(is_per_site).filter(|_| *switch) {
+            return Err(ChangeError::Invalid(format!(
+                "`{store}` exists once per site, and --switch would change the links of all sites: copy each site's \
+                 store without it, then change the manifest"
+            )));
+        }
+        let at_site = site.as_ref().map(|StoreSite { label, value }| {
+            let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+            DesiredState::with_updates(
+                records.iter(),
+                &[(label.clone(), value.clone())].into(),
+                |_| None,
+            )
+        });
+        let desired = at_site.as_ref().unwrap_or(&*desired);
+        let [from, to] = [from, to].map(|id| Store::find(desired, &view, id));
         plan(self.state.id(), &from?, &to?, *switch)
     }
 
@@ -54,6 +71,9 @@ impl<'a> Store<'a> {
             Ok(_) => return unknown(format!("`{id}` is not a key-value store")),
             Err(error) => return unknown(error.message),
         };
+        if let Some(why) = desired.why_homeless(id) {
+            return unknown(why);
+        }
         let all = view.nodes.values().filter(|node| provides(spec, node.id, &node.about.labels));
         let (mut nodes, mut problems) = (Vec::new(), Vec::new());
         for node in all {

@@ -1,0 +1,319 @@
+//! The claims of all known nodes, and the homes that follow from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector, Labels, NodeId};
+use wattle_contracts::record::{
+    HomeClaims, HomeRole, ProviderSpec, Record, RecordBody, RecordKey, Revoked, StoreInstance,
+    StoreSite, Version,
+};
+
+use super::{ElectedStore, HomeState, HomeWait};
+
+/// Maximum number of handovers that a follower retraces.
+const MAX_HANDOVERS: usize = 8;
+
+/// The claims of all nodes that the records know, each under the node's present id.
+#[derive(Debug, Default)]
+pub struct HomeDirectory {
+    nodes: BTreeMap<NodeId, (Version, Arc<HomeClaims>)>,
+    /// The labels to which invitations bind nodes.
+    invited: BTreeMap<NodeId, Labels>,
+    successors: BTreeMap<NodeId, NodeId>,
+    revoked: BTreeSet<NodeId>,
+}
+
+/// Collects the records from which a [`HomeDirectory`] is built.
+#[derive(Debug, Default)]
+pub struct HomeDirectoryBuilder<'a> {
+    claims: Vec<(Version, &'a Arc<HomeClaims>)>,
+    invited: Vec<(NodeId, &'a Labels)>,
+    successors: BTreeMap<NodeId, NodeId>,
+    revoked: BTreeSet<NodeId>,
+}
+
+/// A known node, with its claims if it has written any.
+#[derive(Clone, Copy)]
+struct Claimant<'a> {
+    id: NodeId,
+    labels: &'a Labels,
+    claims: Option<&'a HomeClaims>,
+}
+
+impl<'a> HomeDirectoryBuilder<'a> {
+    /// Reads a record of any kind.
+    pub fn add(&mut self, record: &'a Record) {
+        match (&record.key, &record.body) {
+            (RecordKey::Membership(node), RecordBody::Membership(admitted)) => {
+                let invitation = admitted.first_certificate.invitation.as_ref();
+                self.invited.extend(invitation.map(|invitation| (*node, &invitation.body.labels)));
+            }
+            (RecordKey::NodeKeyRotation(former), RecordBody::NodeKeyRotation(by)) => {
+                self.successors.insert(*former, by.rotation.body.successor);
+            }
+            (RecordKey::Revocation(Revoked::Node(node)), RecordBody::Revocation(_)) => {
+                self.revoked.insert(*node);
+            }
+            _ => self.claims.extend(HomeClaims::of(record).map(|claims| (record.version, claims))),
+        }
+    }
+
+    /// Whether any node has written claims.
+    pub fn has_claims(&self) -> bool {
+        !self.claims.is_empty()
+    }
+
+    /// Builds the directory.
+    pub fn build(mut self) -> HomeDirectory {
+        let (successors, revoked) = (self.successors, self.revoked);
+        let mut this = HomeDirectory { successors, revoked, ..HomeDirectory::default() };
+        let invited = self.invited.into_iter();
+        this.invited = invited.map(|(node, labels)| (this.present(node), labels.clone())).collect();
+        // Of one node's records, the last one stays: that of its present key, and else the newest.
+        self.claims.sort_by_key(|(version, claims)| {
+            (!this.successors.contains_key(&version.writer), claims.is_relabelled, *version)
+        });
+        for (version, claims) in self.claims {
+            let node = this.present(version.writer);
+            // A node can't claim its way into another site than the one that it was invited to.
+            if this.invited.get(&node).is_none_or(|bound| bound.matches(&claims.labels)) {
+                this.nodes.insert(node, (version, Arc::clone(claims)));
+            }
+        }
+        this
+    }
+}
+
+impl HomeDirectory {
+    /// Reads the directory from all records.
+    pub fn read<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
+        let mut builder = HomeDirectoryBuilder::default();
+        records.into_iter().for_each(|record| builder.add(record));
+        builder.build()
+    }
+
+    /// Whether it knows no node.
+    pub fn is_empty(&self) -> bool {
+        self.nodes.is_empty() && self.invited.is_empty()
+    }
+
+    /// The id that `node` has now, after any rotations of its key.
+    pub fn present(&self, node: NodeId) -> NodeId {
+        let ids = std::iter::successors(Some(node), |node| self.successors.get(node).copied());
+        ids.take(self.successors.len() + 1).last().unwrap_or(node)
+    }
+
+    /// Whether `node` was revoked.
+    pub fn is_gone(&self, node: NodeId) -> bool {
+        self.revoked.contains(&self.present(node))
+    }
+
+    /// The claims of `node`.
+    pub fn claims(&self, node: NodeId) -> Option<&HomeClaims> {
+        self.nodes.get(&self.present(node)).map(|(_, claims)| &**claims)
+    }
+
+    /// The version of the record with the claims of `node`.
+    pub fn version(&self, node: NodeId) -> Option<Version> {
+        self.nodes.get(&self.present(node)).map(|(version, _)| *version)
+    }
+
+    /// The role of `node` for `instance`.
+    pub fn role(&self, node: NodeId, instance: &StoreInstance) -> Option<HomeRole> {
+        self.claims(node)?.roles.get(instance).copied()
+    }
+
+    /// The instance of `store` whose data `node` has as its home.
+    pub fn held_by(&self, node: NodeId, store: &ComponentId) -> Option<&StoreInstance> {
+        self.claims(node)?.held(store)
+    }
+
+    /// Each instance, declared or not, with each of its homes. Revoked nodes are left out.
+    pub fn holders(&self) -> impl Iterator<Item = (&StoreInstance, NodeId)> {
+        let nodes = self.nodes.iter().filter(|(node, _)| !self.revoked.contains(node));
+        nodes.flat_map(|(node, (_, claims))| {
+            let held = claims.roles.iter().filter(|(_, role)| **role == HomeRole::Home);
+            held.map(|(instance, _)| (instance, *node))
+        })
+    }
+
+    /// The state of one instance, whose provider has these labels in `on`. For all sites, use [`Self::states`].
+    pub fn state(&self, instance: &StoreInstance, on: &LabelSelector) -> HomeState {
+        self.judge(instance, on, self.claimants())
+    }
+
+    /// The state of `store` at each site that has an eligible node or a home, in one pass over the nodes. `spec` is as
+    /// the app's record declares it.
+    pub fn states(
+        &self,
+        store: &ComponentId,
+        spec: &ProviderSpec,
+    ) -> BTreeMap<StoreInstance, HomeState> {
+        let mut sites: BTreeMap<Option<&String>, Vec<Claimant<'_>>> = BTreeMap::new();
+        if spec.per.is_none() {
+            sites.insert(None, self.claimants().collect());
+        }
+        for (label, node) in spec.per.iter().flat_map(|per| self.claimants().map(move |n| (per, n)))
+        {
+            let claimed = node.claims.into_iter().flat_map(|claims| claims.roles.keys());
+            let claimed = claimed.filter(|one| one.store == *store).flat_map(|one| &one.site);
+            let claimed = claimed.filter(|site| site.label == *label).map(|site| &site.value);
+            let is_eligible = spec.on.matches(node.labels) && !self.revoked.contains(&node.id);
+            let own = node.labels.get(label).filter(|_| is_eligible);
+            for value in claimed.chain(own).collect::<BTreeSet<_>>() {
+                sites.entry(Some(value)).or_default().push(node);
+            }
+        }
+        let judged = sites.into_iter().map(|(value, nodes)| {
+            let site = spec.per.clone().zip(value.cloned());
+            let site = site.map(|(label, value)| StoreSite { label, value });
+            let instance = StoreInstance { store: store.clone(), site };
+            let state = self.judge(&instance, &spec.on, nodes.into_iter());
+            (instance, state)
+        });
+        judged.collect()
+    }
+
+    /// The store `instance` as it applies to the node `me`, or to a node that has no role.
+    pub fn elected_store(
+        &self,
+        me: Option<NodeId>,
+        instance: StoreInstance,
+        on: LabelSelector,
+    ) -> ElectedStore {
+        let state = self.state(&instance, &on);
+        let (state, home) = match me.and_then(|me| self.followed(me, &instance)) {
+            Some(Ok(home)) => (state, Some(home)),
+            Some(Err(wait)) => (HomeState::Waiting(wait), None),
+            None => (state.clone(), state.home()),
+        };
+        ElectedStore { instance, on, state, home, is_in_force: true }
+    }
+
+    /// The nodes whose votes an election of `instance` needs, as far as the records know them.
+    pub fn voters(&self, instance: &StoreInstance, on: &LabelSelector) -> BTreeSet<NodeId> {
+        let voters = self.claimants().filter(|node| self.is_voter(node, instance, on));
+        voters.map(|node| node.id).collect()
+    }
+
+    /// Whether `node` holds other data of `store`.
+    pub fn is_occupied(&self, node: NodeId, store: &ComponentId) -> bool {
+        self.claims(node).is_some_and(|claims| claims.occupied.contains(store))
+    }
+
+    /// Whether `voter` has voted for this candidacy.
+    pub fn has_voted(&self, voter: NodeId, instance: &StoreInstance, of: (NodeId, u64)) -> bool {
+        matches!(self.role(voter, instance), Some(HomeRole::Voter { candidate, ballot })
+            if (self.present(candidate), ballot) == of)
+    }
+
+    /// The nodes, also revoked ones, whose claims a candidate for `instance` must know.
+    pub(super) fn concerned(
+        &self,
+        instance: &StoreInstance,
+        on: &LabelSelector,
+    ) -> impl Iterator<Item = NodeId> {
+        let is_concerned = move |node: &Claimant<'_>| {
+            node.role(instance).is_some() || node.is_eligible(instance, on)
+        };
+        self.claimants().filter(is_concerned).map(|node| node.id)
+    }
+
+    /// The home that `me` has used so far, or its successor. Another home never takes its place while it has the data.
+    fn followed(&self, me: NodeId, instance: &StoreInstance) -> Option<Result<NodeId, HomeWait>> {
+        let (mut node, mut handover) = (me, None);
+        for _ in 0..MAX_HANDOVERS {
+            let next = match self.role(node, instance) {
+                Some(HomeRole::Home) if !self.is_gone(node) => {
+                    let stays = self.claims(node).is_some_and(|it| instance.is_used_by(&it.labels));
+                    return Some(if stays { Ok(node) } else { Err(HomeWait::Relabelled(node)) });
+                }
+                Some(HomeRole::Follower(next)) => next,
+                Some(HomeRole::Gave { to, .. }) => *handover.insert(self.present(to)),
+                _ => break,
+            };
+            node = self.present(next);
+        }
+        handover.filter(|to| !self.is_gone(*to)).map(|to| Err(HomeWait::Moving(to)))
+    }
+
+    fn claimants(&self) -> impl Iterator<Item = Claimant<'_>> {
+        let claiming = self.nodes.iter().map(|(id, (_, claims))| Claimant {
+            id: *id,
+            labels: &claims.labels,
+            claims: Some(claims),
+        });
+        let silent = self.invited.iter().filter(|(id, _)| !self.nodes.contains_key(id));
+        claiming.chain(silent.map(|(id, labels)| Claimant { id: *id, labels, claims: None }))
+    }
+
+    fn is_voter(&self, node: &Claimant<'_>, instance: &StoreInstance, on: &LabelSelector) -> bool {
+        (node.is_eligible(instance, on) || node.role(instance).is_some())
+            && !self.revoked.contains(&node.id)
+    }
+
+    fn judge<'a>(
+        &self,
+        instance: &StoreInstance,
+        on: &LabelSelector,
+        nodes: impl Iterator<Item = Claimant<'a>>,
+    ) -> HomeState {
+        let (mut homes, mut waits, mut voters) = (Vec::new(), Vec::new(), Vec::new());
+        for node in nodes {
+            match node.role(instance) {
+                Some(HomeRole::Home) if self.is_gone(node.id) => {
+                    waits.push(HomeWait::Revoked(node.id));
+                }
+                Some(HomeRole::Home) if instance.is_used_by(node.labels) => homes.push(node.id),
+                Some(HomeRole::Home) => waits.push(HomeWait::Relabelled(node.id)),
+                Some(HomeRole::Gave { to: next, .. } | HomeRole::Follower(next))
+                    if self.is_gone(next) =>
+                {
+                    waits.push(HomeWait::Revoked(self.present(next)));
+                }
+                Some(HomeRole::Gave { to, .. }) => waits.push(HomeWait::Moving(self.present(to))),
+                Some(HomeRole::Follower(home)) if self.claims(home).is_none() => {
+                    waits.push(HomeWait::Unconfirmed(self.present(home)));
+                }
+                _ if self.is_voter(&node, instance, on) => voters.push(node),
+                _ => {}
+            }
+        }
+        // An earlier home may have been revoked, so a node that can still bring the data counts first.
+        let wait = waits.into_iter().min_by_key(|wait| matches!(wait, HomeWait::Revoked(_)));
+        match (homes.as_slice(), wait) {
+            ([home], _) => HomeState::Home(*home),
+            ([], Some(wait)) => HomeState::Waiting(wait),
+            ([], None) => HomeState::Waiting(self.progress(instance, &voters)),
+            _ => HomeState::Conflict(homes),
+        }
+    }
+
+    /// The progress of an election among `voters`.
+    fn progress(&self, instance: &StoreInstance, voters: &[Claimant<'_>]) -> HomeWait {
+        if voters.is_empty() {
+            return HomeWait::NoNode;
+        }
+        if voters.iter().all(|node| self.is_occupied(node.id, &instance.store)) {
+            return HomeWait::Occupied(voters.iter().map(|node| node.id).collect());
+        }
+        let missing = voters.iter().filter(|node| {
+            !matches!(
+                node.role(instance),
+                Some(HomeRole::Candidate { .. } | HomeRole::Voter { .. })
+            )
+        });
+        HomeWait::Election(missing.map(|node| node.id).collect())
+    }
+}
+
+impl Claimant<'_> {
+    fn role(&self, instance: &StoreInstance) -> Option<HomeRole> {
+        self.claims?.roles.get(instance).copied()
+    }
+
+    fn is_eligible(&self, instance: &StoreInstance, on: &LabelSelector) -> bool {
+        instance.is_used_by(self.labels) && on.matches(self.labels)
+    }
+}

@@ -1,0 +1,81 @@
+//! The homes of elected stores, and the nodes that a site's flags select for a `store` command.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, bail, ensure};
+use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::record::StoreSite;
+use wattle_node_api::{Client, ClientError, ElectedHome, Names, NodeInfo, NodesReply};
+
+use crate::output::shown;
+use crate::site::{SiteArgs, SiteName};
+
+/// The elected stores at all sites. A node older than 0.3 has none.
+pub(crate) async fn elected_homes(client: &Client) -> Result<Vec<ElectedHome>> {
+    match client.get("/v1/stores").await {
+        Ok(homes) => Ok(homes),
+        Err(ClientError::Refused(_) | ClientError::TooOld { .. }) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The site that the flags name, if any.
+pub(super) fn named(args: &SiteArgs) -> Option<StoreSite> {
+    args.named().map(|SiteName { label, value }| StoreSite { label, value })
+}
+
+/// Checks that `node` belongs to the site that the flags name.
+pub(super) fn check_in_site(args: &SiteArgs, node: &NodeInfo, names: &Names) -> Result<()> {
+    match named(args).filter(|site| !site.contains(&node.labels)) {
+        Some(site) => bail!(
+            "node {} does not belong to {}, and a store stays within its site",
+            names.short(node.id),
+            shown(&site.to_string())
+        ),
+        None => Ok(()),
+    }
+}
+
+/// The part of the mesh that a command covers: one site, or all.
+pub(super) struct StoreScope {
+    site: Option<StoreSite>,
+    /// The site's nodes, and the nodes that have left it with its data.
+    nodes: BTreeSet<NodeId>,
+    /// The elected stores within the scope.
+    pub(super) elected: Vec<ElectedHome>,
+}
+
+impl StoreScope {
+    /// The scope that the flags select.
+    pub(super) async fn new(args: &SiteArgs, client: &Client, nodes: &NodesReply) -> Result<Self> {
+        let (site, mut elected) = (named(args), elected_homes(client).await?);
+        let Some(named) = &site else { return Ok(Self { site, nodes: BTreeSet::new(), elected }) };
+        let is_in = |labels: &Labels| named.contains(labels);
+        let mut ids: BTreeSet<NodeId> =
+            nodes.nodes.iter().filter(|node| is_in(&node.labels)).map(|node| node.id).collect();
+        elected.retain(|one| match &one.instance.site {
+            Some(other) if other.label == named.label => other == named,
+            _ => one.homes.iter().any(|home| ids.contains(home)),
+        });
+        ids.extend(elected.iter().flat_map(|one| &one.homes));
+        ensure!(
+            !ids.is_empty() || !elected.is_empty(),
+            "no node of {} is known here; see: wattle nodes",
+            shown(&named.to_string())
+        );
+        Ok(Self { site, nodes: ids, elected })
+    }
+
+    /// Whether the command covers `node`.
+    pub(super) fn has_node(&self, node: NodeId) -> bool {
+        self.site.is_none() || self.nodes.contains(&node)
+    }
+
+    /// Whether the command covers data of the site `of` on a node that has `labels`.
+    pub(super) fn has_data(&self, of: Option<&StoreSite>, labels: Option<&Labels>) -> bool {
+        self.site.as_ref().is_none_or(|site| match of.filter(|of| of.label == site.label) {
+            Some(of) => of == site,
+            None => labels.is_some_and(|labels| site.contains(labels)),
+        })
+    }
+}

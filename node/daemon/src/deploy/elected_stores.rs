@@ -1,0 +1,89 @@
+//! The stores for which a declaration names no home, and changes of `per` that would strand data.
+
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::manifest::ManifestProvider;
+use wattle_contracts::record::{ProviderSpec, RecordKey, StoreInstance};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::homes::{HomeState, HomeWait};
+use wattle_node_api::ApplyRequest;
+
+use super::Deployer;
+use super::stores::StoreChangeError;
+use crate::apps::Notes;
+
+/// The source of a store's home.
+pub(super) enum HomeSource {
+    /// Its nodes elect it.
+    Election,
+    /// The app's record names it. The node is its last home, if an election chose that.
+    Record(Option<NodeId>),
+}
+
+impl Deployer {
+    /// Decides whether `store` is elected when it is `wanted` like this, and was `declared` like that.
+    pub(super) async fn home_source(
+        &self,
+        (desired, store): (&DesiredState, &ComponentId),
+        (declared, wanted): (Option<&ProviderSpec>, &ManifestProvider),
+        request: &ApplyRequest,
+        notes: &mut Notes,
+    ) -> Result<HomeSource, StoreChangeError> {
+        let was_elected = declared
+            .is_some_and(|spec| spec.per.is_some() || desired.elected_store(store).is_some());
+        let holders = desired.homes().holders().filter(|(one, _)| one.store == *store);
+        let (same, other): (Vec<_>, Vec<_>) = holders
+            .partition(|(one, _)| one.site.as_ref().map(|site| &site.label) == wanted.per.as_ref());
+        if declared.map_or(same.is_empty(), |spec| spec.per != wanted.per) {
+            let stranded = match other.first() {
+                Some((_, node)) => Some(*node),
+                None if wanted.per.is_some() && !was_elected => self.data_of(store, declared).await,
+                None => None,
+            };
+            if let Some(node) = stranded {
+                let (store, home) = (store.clone(), self.name_of(node));
+                if !request.new_stores && same.is_empty() {
+                    let command = request.command();
+                    return Err(StoreChangeError::SitesChanged { store, home, command });
+                }
+                notes.push(format!(
+                    "store `{store}` has another `per` now, so its earlier data stays unused, for example on node {home}; \
+                     to use the data of a node: wattle store assign {store} --to NODE"
+                ));
+            }
+        }
+        if wanted.per.is_some() {
+            return Ok(HomeSource::Election);
+        }
+        if declared.is_some() && !was_elected {
+            return Ok(HomeSource::Record(None));
+        }
+        // Its nodes may have elected a home of which this node knows nothing yet, so the record never names one.
+        let instance = StoreInstance { store: store.clone(), site: None };
+        Ok(match desired.homes().state(&instance, &wanted.on) {
+            HomeState::Waiting(HomeWait::Revoked(home)) => HomeSource::Record(Some(home)),
+            HomeState::Waiting(wait) if wait.is_open() && !was_elected && other.is_empty() => {
+                HomeSource::Record(None)
+            }
+            state => {
+                notes.extend(state.problem(&instance));
+                HomeSource::Election
+            }
+        })
+    }
+
+    /// The node that may have data of `store`, whose home the app's record has named.
+    async fn data_of(
+        &self,
+        store: &ComponentId,
+        declared: Option<&ProviderSpec>,
+    ) -> Option<NodeId> {
+        let mesh = self.state.mesh()?;
+        mesh.records().get(&RecordKey::App(store.app.clone()))?;
+        let home = match declared {
+            Some(spec) => spec.node?,
+            None => self.stores.find_home(store).await?,
+        };
+        let home = mesh.present(home);
+        (!self.state.is_gone(home) && self.stores.may_have_data(home, store).await).then_some(home)
+    }
+}

@@ -1,0 +1,181 @@
+//! Operators' changes to the homes of elected stores, and the list of those homes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::time::{Instant, sleep};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{HomeClaims, HomeRole, RecordKey, StoreInstance};
+use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_node_api::{AssignStore, ElectedHome};
+use wattle_node_storage::state::Handoff;
+
+use super::StoreAdmin;
+
+/// Maximum wait for the record of a home that has just resigned, and the interval of the checks.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+impl StoreAdmin {
+    /// The declared elected stores at every site that this node knows.
+    pub(crate) fn elected_homes(&self) -> Vec<ElectedHome> {
+        let desired = self.refresher.fresh_desired_state();
+        let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+        let mut holders: BTreeMap<&StoreInstance, Vec<NodeId>> = BTreeMap::new();
+        for (instance, node) in desired.homes().holders() {
+            holders.entry(instance).or_default().push(node);
+        }
+        let mut all = Vec::new();
+        for name in desired.apps().map(|app| &app.name) {
+            let Some(app) =
+                records.get(&RecordKey::App(name.clone())).and_then(|record| record.app())
+            else {
+                continue;
+            };
+            // Some sites may still run the previous version.
+            let previous = app.update.iter().flat_map(|update| &update.previous.providers);
+            let previous = previous.filter(|(store, _)| {
+                !app.providers.contains_key(*store)
+                    && desired.target(&ComponentId::new(name.clone(), (*store).clone())).is_ok()
+            });
+            for (store, spec) in
+                app.providers.iter().chain(previous).filter(|(_, spec)| spec.is_elected())
+            {
+                let store = ComponentId::new(name.clone(), store.clone());
+                let states = desired.homes().states(&store, spec);
+                let per = spec.per.clone();
+                if states.is_empty() {
+                    let problem =
+                        Some(format!("`{store}` has no home: it waits for a node with its labels"));
+                    let instance = StoreInstance { store, site: None };
+                    all.push(ElectedHome {
+                        instance,
+                        per: per.clone(),
+                        homes: Vec::new(),
+                        problem,
+                    });
+                }
+                all.extend(states.into_iter().map(|(instance, state)| ElectedHome {
+                    homes: holders.get(&instance).cloned().unwrap_or_default(),
+                    problem: state.problem(&instance),
+                    per: per.clone(),
+                    instance,
+                }));
+            }
+        }
+        all
+    }
+
+    /// Takes this node's part in making `request.to` the home of `store` at one site: as that node, or as a former home.
+    pub(super) async fn assign_store(
+        &self,
+        store: &ComponentId,
+        request: AssignStore,
+    ) -> Result<()> {
+        let (instance, me) =
+            (StoreInstance { store: store.clone(), site: request.site }, self.state.id());
+        let name = store.to_string();
+        ensure!(!self.keyvalue.is_leaving(&name), "`{store}` is being moved or copied");
+        if request.to != me {
+            let resigned = HomeRole::Gave { to: request.to, attempt: None };
+            return self
+                .change_claims(|claims| {
+                    let role =
+                        claims.roles.get_mut(&instance).filter(|role| **role == HomeRole::Home);
+                    role.into_iter().for_each(|role| *role = resigned);
+                })
+                .await;
+        }
+        let desired = self.refresher.fresh_desired_state();
+        let elected = desired.elected_store(store).filter(|one| one.instance == instance);
+        let elected = elected.with_context(|| format!("this node does not use {instance}"))?;
+        let is_home = desired.homes().role(me, &instance) == Some(HomeRole::Home);
+        ensure!(
+            is_home || self.state.carries(&elected.on),
+            "this node lacks the labels {:#}",
+            elected.on
+        );
+        match self.keyvalue.handoff(&name)? {
+            Some(Handoff::Moved { to, record: Some(_), .. }) if !self.state.is_gone(to) => {
+                bail!("`{store}` is moving to node {}", to.short())
+            }
+            Some(Handoff::Receiving { .. } | Handoff::Discarding { .. }) => {
+                bail!("`{store}` is being moved to this node")
+            }
+            _ if request.is_dry_run => return Ok(()),
+            _ => {}
+        }
+        self.wait_for_resignations(&instance).await?;
+        self.change_claims(|claims| {
+            claims.roles.retain(|one, role| one.store != *store || *role != HomeRole::Home);
+            claims.roles.insert(instance.clone(), HomeRole::Home);
+        })
+        .await?;
+        tracing::warn!("an operator has made this node the home of {instance}");
+        Ok(())
+    }
+
+    /// Ends this node's claim to `store`, whose data it has deleted.
+    pub(super) async fn release_claim(&self, store: &ComponentId) -> Result<()> {
+        if self.state.desired().homes().held_by(self.state.id(), store).is_none() {
+            return Ok(());
+        }
+        self.change_claims(|claims| {
+            claims.roles.retain(|one, role| one.store != *store || *role != HomeRole::Home);
+        })
+        .await
+    }
+
+    /// The declared instance of `store` whose home this node is, also if that is another site's.
+    pub(super) fn held<'d>(
+        &self,
+        desired: &'d DesiredState,
+        store: &ComponentId,
+    ) -> Option<&'d StoreInstance> {
+        let Ok(Target::Provider(spec)) = desired.target(store) else { return None };
+        let is_elected = spec.per.is_some() || desired.elected_store(store).is_some();
+        let is_declared =
+            |one: &&StoreInstance| one.site.as_ref().map(|site| &site.label) == spec.per.as_ref();
+        let held = desired.homes().held_by(self.state.id(), store);
+        held.filter(|one| spec.kind.is_stateful() && is_elected && is_declared(one))
+    }
+
+    /// The home of the data that this node has or had of `store`.
+    pub(super) fn home_of(&self, desired: &DesiredState, store: &ComponentId) -> Option<NodeId> {
+        self.held(desired, store)
+            .map(|_| self.state.id())
+            .or_else(|| crate::apps::home_in(desired, store))
+    }
+
+    async fn wait_for_resignations(&self, instance: &StoreInstance) -> Result<()> {
+        let until = Instant::now() + RESIGN_TIMEOUT;
+        loop {
+            let desired = self.refresher.fresh_desired_state();
+            let other = desired
+                .homes()
+                .holders()
+                .find(|(one, node)| *one == instance && *node != self.state.id());
+            let Some((_, other)) = other else { return Ok(()) };
+            ensure!(
+                Instant::now() < until,
+                "node {} still is a home of {instance}; try again",
+                other.short()
+            );
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn change_claims(&self, change: impl FnOnce(&mut HomeClaims)) -> Result<()> {
+        let mut election = self.election.lock().await;
+        let desired = self.refresher.fresh_desired_state();
+        ensure!(
+            !election.is_writing(desired.homes()),
+            "this node can't write its records; see its log"
+        );
+        let first = || HomeClaims { labels: desired.labels().clone(), ..HomeClaims::default() };
+        let mut claims = desired.homes().claims(self.state.id()).cloned().unwrap_or_else(first);
+        change(&mut claims);
+        self.write_claims(&desired, &claims).await
+    }
+}
