@@ -7,6 +7,7 @@ mod backend;
 mod bridge;
 mod grant;
 mod messaging;
+mod migrations;
 mod model;
 mod parse;
 mod position;
@@ -25,6 +26,7 @@ mod written;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+pub use migrations::ManifestMigrations;
 pub use model::ModelFolder;
 pub use position::{ManifestError, Text};
 pub use process::{Process, ProcessContract, ProcessError};
@@ -109,12 +111,14 @@ pub struct ManifestProvider {
     pub on: LabelSelector,
     /// The label for each of whose values there is an independent instance.
     pub per: Option<String>,
+    /// The migrations of its SQL databases.
+    pub migrations: Option<ManifestMigrations>,
 }
 
 impl ManifestProvider {
     /// A provider of this kind that any node may serve, and that no file declares.
     pub fn new(kind: ProviderKind) -> Self {
-        Self { kind, position: (0, 0), on: LabelSelector::new(), per: None }
+        Self { kind, position: (0, 0), on: LabelSelector::new(), per: None, migrations: None }
     }
 }
 

@@ -4,17 +4,21 @@
 //! Each is the payload of a call with [`crate::call::Encoding::Message`].
 
 mod blob;
+mod migration;
 mod publish;
 mod request_error;
 mod sql;
+mod sql_script;
 mod store_access;
 
 pub use blob::{BlobOperation, BlobReply, BlobRequest, ObjectId, ObjectInfo};
+pub use migration::{MigrationSet, MigrationSetError, MigrationStatus};
 pub use publish::{PublishError, PublishReply, PublishRequest};
 pub use request_error::RequestError;
 pub use sql::{
     SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlRows, SqlStatement, SqlValue,
 };
+pub use sql_script::{ScriptError, ScriptStatement, SqlDialect};
 
 use serde::{Deserialize, Serialize};
 

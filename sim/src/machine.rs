@@ -13,6 +13,7 @@ mod guests;
 mod homes;
 mod load;
 mod messages;
+mod migrations;
 mod outputs;
 mod receive;
 mod record_replicator;

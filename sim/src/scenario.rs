@@ -3,6 +3,7 @@
 
 mod app;
 mod fault;
+mod migrations;
 mod nodes;
 mod parse;
 mod quantity;
@@ -20,6 +21,7 @@ use wattle_contracts::manifest::{MAX_TEXT_FILE, decode, read_limited};
 use wattle_contracts::record::{App, UpdatePolicy};
 
 pub use self::fault::{Fault, FaultKind};
+pub use self::migrations::MigrationFiles;
 use crate::machine::{Behaviour, GossipBy, OutsideHost};
 use crate::simulated_mesh::fabric::{NetworkLink, Quality};
 use crate::simulated_mesh::nodes::NodeSet;
@@ -82,6 +84,8 @@ pub struct Declared {
     pub files: BTreeMap<LocalName, PathBuf>,
     /// The files of the adapters of each component.
     pub adapters: BTreeMap<LocalName, Vec<PathBuf>>,
+    /// The migrations of its providers, by name.
+    pub migrations: BTreeMap<LocalName, MigrationFiles>,
     /// The update policy, if an earlier version runs.
     pub update: UpdatePolicy,
     /// The nodes on which its new component versions fail to start.

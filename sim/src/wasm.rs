@@ -22,9 +22,10 @@ pub use self::code::{Code, CodeError};
 pub(crate) use self::guests::{GuestOutput, Guests, Job};
 pub(crate) use self::host_call_queue::QueuedPublication;
 pub use self::possible::Impossible;
-pub(crate) use self::store::server::{DiskStores, StoreServer, StoreStep};
+pub(crate) use self::store::server::{DiskStores, StoreServer, StoreStep, migration_status};
 pub use self::store::{
-    SimulatedStore, StoreCall, StoreContext, StoreFactory, StoreReply, StoreRequest, StoreResponse,
+    MigrationRefusal, SimulatedSchema, SimulatedStore, StoreCall, StoreContext, StoreFactory,
+    StoreReply, StoreRequest, StoreResponse,
 };
 use wattle_contracts::call::{CallError, ErrorKind};
 pub(crate) use wattle_runtime::{IncomingMessage as Message, TimerFiring};

@@ -164,6 +164,21 @@ pub enum AuditEvent {
         /// The node.
         to: NodeId,
     },
+    /// An operator read or changed the data of a store on this node. Statements, keys and values are left out.
+    StoreAccessed {
+        /// The provider.
+        store: ComponentId,
+        /// The database or bucket.
+        part: String,
+        /// The key-value operation, or the kinds of the SQL statements.
+        operation: String,
+        /// The operator; none for a user of this node's socket, and in a mesh without operators.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        operator: Option<OperatorKey>,
+        /// The node that forwarded the request; none if it came to this one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        from: Option<NodeId>,
+    },
     /// This node witnessed the head of another node's log.
     Witnessed {
         /// The node that owns the log.

@@ -202,7 +202,9 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
     };
     let position = at.place(raw.contract.span().start);
     let per = raw.per.as_ref().map(|key| label(at, key)).transpose()?;
-    Ok(ManifestProvider { kind, position, on: selector(at, &raw.on)?, per })
+    let migrations =
+        raw.migrations.as_ref().map(|raw| super::migrations::parse(at, raw, &kind)).transpose()?;
+    Ok(ManifestProvider { kind, position, on: selector(at, &raw.on)?, per, migrations })
 }
 
 /// Parses a provider that is embedded in every node.

@@ -79,6 +79,7 @@ pub(super) struct RawProvider {
     pub(super) contract: Text,
     pub(super) backend: Option<Text>,
     pub(super) process: Option<Text>,
+    pub(super) migrations: Option<Spanned<toml::Value>>,
     #[serde(default)]
     pub(super) settings: BTreeMap<Text, Spanned<toml::Value>>,
     #[serde(default)]

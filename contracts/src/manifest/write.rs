@@ -96,6 +96,7 @@ impl Manifest {
                     }
                 }
             }
+            provider.migrations.iter().try_for_each(|one| super::migrations::write(out, one))?;
             selector(out, "on", &provider.on)?;
             per(out, provider.per.as_deref())?;
         }
@@ -388,7 +389,7 @@ mod tests {
                         secrets: BTreeMap::new(),
                     }))),
                 ]
-                .map(|(name, kind)| (name, ManifestProvider { kind, position: (0, 0), on: on.clone(), per: host.clone() }))
+                .map(|(name, kind)| (name, ManifestProvider { on: on.clone(), per: host.clone(), ..ManifestProvider::new(kind) }))
                 .into(),
                 links: vec![
                     LinkSpec {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::call::{CallError, ErrorKind};
 use crate::id::NodeId;
 
 /// An operation on a database.
@@ -124,7 +125,18 @@ pub enum SqlErrorKind {
 impl SqlError {
     /// Creates an error of this kind.
     pub fn new(kind: SqlErrorKind, why: impl Into<String>) -> Self {
-        Self { kind, why: crate::call::CallError::truncate(why.into()) }
+        Self { kind, why: CallError::truncate(why.into()) }
+    }
+
+    /// The error that a component gets for a call that failed.
+    pub fn of_call(error: CallError) -> Self {
+        let kind = match error.kind {
+            ErrorKind::NotLinked | ErrorKind::NotAllowed => SqlErrorKind::Refused,
+            ErrorKind::Unreachable | ErrorKind::Deadline => SqlErrorKind::Unavailable,
+            ErrorKind::Overloaded => SqlErrorKind::Busy,
+            ErrorKind::Trapped | ErrorKind::Cancelled | ErrorKind::Internal => SqlErrorKind::Other,
+        };
+        Self::new(kind, error.message)
     }
 
     fn too_large(why: String) -> Self {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AdapterSpec, Backend, BridgeSpec, FromNode, LinkOptions, ReplicaRange, TimerSpec, Update,
+    AdapterSpec, Backend, BridgeSpec, FromNode, LinkOptions, Migrations, ReplicaRange, TimerSpec,
+    Update,
 };
 use crate::id::{
     AppName, ContractId, Digest, LabelSelector, LinkName, LocalName, NodeId, PublisherKey, Subject,
@@ -123,12 +124,15 @@ pub struct ProviderSpec {
     /// The label for each of whose values there is an independent instance. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub per: Option<String>,
+    /// The migrations of its SQL databases. Needs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub migrations: Option<Migrations>,
 }
 
 impl ProviderSpec {
     /// A provider of this kind without a home, which any node may serve.
     pub fn new(kind: ProviderKind) -> Self {
-        Self { kind, node: None, on: LabelSelector::new(), per: None }
+        Self { kind, node: None, on: LabelSelector::new(), per: None, migrations: None }
     }
 }
 

@@ -183,6 +183,7 @@ impl App {
             || self.components.values().any(ComponentSpec::is_on_all_nodes)
             || self.components.values().any(|spec| !spec.from_node.labels.is_empty())
             || self.providers.values().any(ProviderSpec::is_elected)
+            || self.providers.values().any(|spec| spec.migrations.is_some())
             || self.http.iter().any(|route| !route.on.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
     }
@@ -309,7 +310,7 @@ mod tests {
             let node = kind.is_stateful().then_some(NodeId::from_bytes([3; 32]));
             app.providers.insert(
                 name.clone(),
-                ProviderSpec { kind: kind.clone(), node, on: on.into(), per: None },
+                ProviderSpec { node, on: on.into(), ..ProviderSpec::new(kind.clone()) },
             );
             let grant = Grant {
                 functions: vec!["get".into()],

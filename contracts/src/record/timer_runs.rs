@@ -51,9 +51,14 @@ impl TimerRun {
 
     /// Truncates a failure message and puts it on one line.
     pub fn short_failure(why: &str) -> String {
+        Self::one_line(why, Self::MAX_FAILURE_BYTES)
+    }
+
+    /// The start of `why` as one line of at most `max` bytes.
+    pub(super) fn one_line(why: &str, max: usize) -> String {
         let mut short = String::new();
         for c in why.chars().map(|c| if c.is_control() { ' ' } else { c }) {
-            if short.len() + c.len_utf8() > Self::MAX_FAILURE_BYTES {
+            if short.len() + c.len_utf8() > max {
                 break;
             }
             short.push(c);

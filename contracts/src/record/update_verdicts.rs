@@ -58,6 +58,9 @@ impl UpdateVerdict {
     }
 }
 
+/// Maximum length of a failure's description, in bytes: enough for a file, a line and a database's message.
+const MAX_FAILURE_BYTES: usize = 400;
+
 /// A failure of a new version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UpdateFailure {
@@ -72,7 +75,7 @@ pub struct UpdateFailure {
 impl UpdateFailure {
     /// Creates a failure. The message is truncated, because the verdicts of all apps share one record.
     pub fn new(at: UnixMillis, node: NodeId, why: &str) -> Self {
-        Self { at, node, why: TimerRun::short_failure(why) }
+        Self { at, node, why: TimerRun::one_line(why, MAX_FAILURE_BYTES) }
     }
 }
 

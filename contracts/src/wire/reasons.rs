@@ -35,6 +35,12 @@ pub enum Reason<'a> {
     NodeFailed(NodeId),
     /// A store fails because its data is damaged.
     Damaged,
+    /// A provider is applying its migrations. The detail is the current step.
+    Migrating,
+    /// The migrations of a provider were refused.
+    MigrationFailed,
+    /// A new version failed although its migrations were applied. It follows the name of the component.
+    Migrated,
     /// The backend of this provider failed its check when the app was applied.
     BackendFailed(&'a LocalName),
     /// A manifest is refused because of the entry at this position.
@@ -69,6 +75,9 @@ impl fmt::Display for Reason<'_> {
             Self::HostFailed(provider) => write!(f, "`{provider}`: "),
             Self::NodeFailed(node) => write!(f, "node {}: ", node.short()),
             Self::Damaged => f.write_str("damaged: "),
+            Self::Migrating => f.write_str("migrating: "),
+            Self::MigrationFailed => f.write_str("migration failed: "),
+            Self::Migrated => f.write_str("after its migrations, which stay: "),
             Self::BackendFailed(provider) => write!(f, "provider `{provider}`: "),
             Self::InManifest { file, line, column } => write!(f, "{file}:{line}:{column}: "),
             Self::NoSuchPath => f.write_str("the API has no such path"),
@@ -92,10 +101,13 @@ impl Reason<'_> {
         match self {
             Self::NotOfThisMesh | Self::NodeRevoked | Self::NotRunning { .. } => text == fixed,
             Self::Invitation | Self::NamesTarget(_) | Self::NoSuchPath => text.contains(&fixed),
+            Self::Migrated => text.contains(&fixed),
             Self::NotRelayed(_) => text.contains(&fixed) && text.ends_with(NOT_BEGUN),
             Self::HostFailed(_)
             | Self::NodeFailed(_)
             | Self::Damaged
+            | Self::Migrating
+            | Self::MigrationFailed
             | Self::BackendFailed(_)
             | Self::InManifest { .. }
             | Self::UnreadableRequest => text.starts_with(&fixed),

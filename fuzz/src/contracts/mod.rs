@@ -18,6 +18,7 @@ pub mod grant;
 pub mod http;
 pub mod manifest;
 pub mod message;
+pub mod migration;
 pub mod name;
 pub mod node_certificate;
 #[path = "../place.rs"]
@@ -47,6 +48,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "http_body", holds: http::holds, seeds: http::seeds },
     Target { name: "manifest", holds: manifest::holds, seeds: manifest::seeds },
     Target { name: "message", holds: message::holds, seeds: message::seeds },
+    Target { name: "migration", holds: migration::holds, seeds: migration::seeds },
     Target { name: "name", holds: name::holds, seeds: name::seeds },
     Target { name: "paper", holds: node_certificate::holds, seeds: node_certificate::seeds },
     Target { name: "quantity", holds: quantity::holds, seeds: quantity::seeds },

@@ -105,8 +105,13 @@ fn app() -> App {
         spread: None,
         per: None,
     };
-    let provider =
-        |kind| ProviderSpec { kind, node: Some(node()), on: Default::default(), per: None };
+    let provider = |kind| ProviderSpec {
+        kind,
+        node: Some(node()),
+        on: Default::default(),
+        per: None,
+        migrations: None,
+    };
     let hosts = vec!["*.example.com".to_string()];
     let subjects = vec!["orders.>".parse().unwrap()];
     App {

@@ -446,7 +446,7 @@ fn with_replaced<K: Ord + Clone, V: Clone>(
     all
 }
 
-/// The artifacts of an app's components, with those of their adapters, and the programs and models of its providers.
+/// The artifacts of an app's components, with those of their adapters, and the files of its providers.
 pub fn artifacts_of(app: &App) -> impl Iterator<Item = Digest> {
     let components = app.components.values().flat_map(ComponentSpec::artifacts);
     let files = app.providers.values().filter_map(|provider| match &provider.kind {
@@ -456,7 +456,9 @@ pub fn artifacts_of(app: &App) -> impl Iterator<Item = Digest> {
         },
         _ => None,
     });
-    components.map(|(digest, _)| digest).chain(files)
+    let migrations =
+        app.providers.values().filter_map(|spec| Some(spec.migrations.as_ref()?.digest));
+    components.map(|(digest, _)| digest).chain(files).chain(migrations)
 }
 
 /// Makes each store follow the key rotations of its home node.

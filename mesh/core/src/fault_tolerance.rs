@@ -153,6 +153,7 @@ mod tests {
             node: Some(node(home)),
             on: Default::default(),
             per: None,
+            migrations: None,
         };
         app.providers.insert("carts".parse().unwrap(), carts);
         app.http.push(HttpRoute {

@@ -25,6 +25,7 @@ pub mod invoke;
 pub mod links;
 pub mod live_nodes;
 pub mod membership;
+pub mod migrations;
 pub mod mux;
 pub mod names;
 pub mod node;

@@ -60,6 +60,7 @@ pub fn app(
                 node,
                 on: declared.on.clone(),
                 per: declared.per.clone(),
+                migrations: declared.migrations.as_ref().and_then(|one| one.signed.clone()),
             },
         )
     });

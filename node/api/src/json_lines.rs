@@ -19,14 +19,16 @@ where
     let begun = Some((Box::pin(parts), Vec::new()));
     futures::stream::unfold(begun, move |state| async move {
         let (mut parts, mut buffer) = state?;
+        let mut searched = 0;
         loop {
-            if let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = buffer.drain(..=end).collect();
+            if let Some(end) = buffer.iter().skip(searched).position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = buffer.drain(..=searched + end).collect();
                 return Some(match serde_json::from_slice(&line) {
                     Ok(value) => (Ok(value), Some((parts, buffer))),
                     Err(error) => (Err(broken(error.to_string())), None),
                 });
             }
+            searched = buffer.len();
             match parts.next().await? {
                 Ok(part) if buffer.len() + part.len() > MAX_LINE => {
                     return Some((

@@ -1,6 +1,7 @@
 //! `wattle apply`, and the path by which `deploy` and `revert` declare an app as well.
 
 mod first_calls;
+mod migrations;
 mod remote_backends;
 mod signed_app;
 mod watch;
@@ -16,6 +17,7 @@ use wattle_contracts::id::AppName;
 use wattle_node_api::{ApplyReply, Client};
 
 use self::first_calls::FirstCalls;
+use self::migrations::MigrationWatch;
 pub(crate) use self::signed_app::{SignedApp, as_declared};
 use super::NodeArgs;
 use super::compiling;
@@ -150,7 +152,18 @@ impl Declare {
             return Ok(Applied { app: name, state: State::Declared, notes });
         };
         let (begun, patience) = (Instant::now(), self.wait);
-        let running = watch::until_running(client, app, patience, self.changes.pause);
+        let until = patience.map(|patience| begun + patience);
+        let migrations =
+            |is_final| MigrationWatch { node, manifest: app.manifest(), until, is_final };
+        let running = async {
+            // Components don't start before their migrations, whose time does not count against them.
+            migrations(false).run().await?;
+            let patience = until.map(|until| until.saturating_duration_since(Instant::now()));
+            let (state, mut notes) =
+                watch::until_running(client, app, patience, self.changes.pause).await?;
+            notes.extend(migrations(true).run().await?);
+            anyhow::Ok((state, notes))
+        };
         let (state, more) = match compiling::told(client, Some(&name), running).await {
             Ok(outcome) => outcome,
             Err(error) => {

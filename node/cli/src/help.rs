@@ -31,7 +31,8 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["deploy", "plan", "apply", "apps", "status", "why", "logs", "call", "run", "rm"],
     ),
     ("Versions of apps", &["history", "revert"]),
-    ("Configure running apps", &["link", "config", "secret", "store", "publish", "outbox"]),
+    ("Configure running apps", &["link", "config", "secret", "publish", "outbox"]),
+    ("Data of apps", &["sql", "kv", "store"]),
     (
         "Machines",
         &[

@@ -12,6 +12,7 @@ mod compiling;
 mod completions;
 mod config;
 mod dashboard;
+mod data_access;
 mod demo;
 mod deploy;
 mod dev;
@@ -21,6 +22,7 @@ mod import;
 mod inspect;
 mod invite;
 mod keys;
+mod kv;
 mod leave;
 mod links;
 mod logs;
@@ -49,6 +51,7 @@ mod settings;
 mod sign;
 mod sim;
 mod site;
+mod sql;
 mod status;
 mod store;
 mod survive;
@@ -147,6 +150,10 @@ enum Verb {
     /// List, move, check and delete the data of stores.
     #[command(subcommand)]
     Store(store::StoreVerb),
+    Sql(sql::Sql),
+    /// Read and change the keys of a key-value store.
+    #[command(subcommand)]
+    Kv(kv::KvVerb),
     /// Call a function of a component.
     Call(call::Call),
     Run(run::Run),
@@ -251,6 +258,8 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
             Verb::Config(verb) => done(verb.run().await),
             Verb::Secret(verb) => done(verb.run().await),
             Verb::Store(verb) => done(verb.run().await),
+            Verb::Sql(verb) => done(verb.run().await),
+            Verb::Kv(verb) => done(verb.run().await),
             Verb::Call(verb) => done(verb.run().await),
             Verb::Run(verb) => Ok(verb.run().await),
             Verb::Publish(verb) => done(verb.run().await),

@@ -3,6 +3,7 @@
 mod compiling;
 mod components;
 mod fetch;
+mod migrations;
 mod models;
 mod policy;
 mod programs;

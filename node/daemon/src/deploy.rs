@@ -5,6 +5,7 @@ mod downgrade;
 mod drafts;
 mod elected_stores;
 mod hubs;
+mod migrations;
 mod overrides;
 mod provider_settings;
 mod publishers;

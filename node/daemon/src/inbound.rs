@@ -10,7 +10,7 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, NodeView, PeerService, Reply};
 use wattle_node_storage::state::ArtifactStore;
 
-use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided};
+use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided, is_migration};
 use crate::peers::{is_question, not_running};
 use crate::questions::QuestionService;
 use crate::secrets::SecretService;
@@ -141,9 +141,14 @@ impl InboundDispatcher {
             let (caller, store) = (header.origin(from), &header.route.target);
             return Box::pin(self.stores.serve_transfer(caller, store, payload, body)).await;
         }
+        if is_migration(&header.route) {
+            return Box::pin(self.router.serve_migration(&header.route.target, &payload)).await;
+        }
         let authorized = self.authorizer.admit(from, &mut header).await?;
         if is_question(&header.route) {
-            return Box::pin(self.questions.serve_question(&header.route, &payload)).await;
+            let served =
+                self.questions.serve_question(authorized.origin, &header.route, payload, body);
+            return Box::pin(served).await;
         }
         match authorized.desired.target(&header.route.target)? {
             Target::Provider(spec) if spec.kind.is_key_value() => {

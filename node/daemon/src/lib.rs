@@ -9,6 +9,7 @@ mod apps;
 mod artifacts;
 pub mod backup;
 mod calls;
+mod data_access;
 mod deploy;
 mod exporters;
 mod gateway;

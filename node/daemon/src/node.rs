@@ -29,13 +29,14 @@ use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 use crate::apps::{NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
+use crate::data_access::DataAccess;
 use crate::deploy::Deployer;
 use crate::exporters::MetricSources;
 use crate::gateway::RequestHandler;
 use crate::inbound::InboundDispatcher;
 use crate::peers::PeerClient;
 use crate::prefetch::{self, Prefetcher};
-use crate::providers::{ProviderHost, brokers, check_backends};
+use crate::providers::{ProviderHost, brokers, check_backends, follow_migrations};
 use crate::questions::QuestionService;
 use crate::refresh::{StateRefresher, follow_records};
 use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
@@ -227,6 +228,12 @@ impl Node {
             authorizer.clone(),
             peers.clone(),
             stores.clone(),
+            DataAccess {
+                refresher: refresher.clone(),
+                providers: providers.clone(),
+                audit: audit.clone(),
+                remote_operators,
+            },
             running.clone(),
             logs.clone(),
         ));
@@ -342,6 +349,7 @@ impl Node {
             stop.clone(),
         ));
         tasks.spawn(check_backends(self.providers.clone(), mesh.clone(), stop.clone()));
+        tasks.spawn(follow_migrations(self.providers.clone(), mesh.clone(), stop.clone()));
         let driver = UpdateDriver {
             state: self.state.clone(),
             refresher: self.refresher.clone(),

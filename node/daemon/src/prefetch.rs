@@ -95,7 +95,9 @@ fn missing(prefetcher: &Prefetcher, mesh: &Mesh) -> Vec<Wanted> {
             let ProviderKind::Backend(backend) = &spec.kind else { continue };
             let file = model_file_of(&prefetcher.policy, backend)
                 .or_else(|| program_file_of(&prefetcher.processes, backend));
-            if let Some((digest, publishers)) = file {
+            let migrations =
+                spec.migrations.as_ref().map(|one| (one.digest, prefetcher.policy.publishers()));
+            if let Some((digest, publishers)) = file.or(migrations) {
                 let id = ComponentId::new(app.name.clone(), name.clone());
                 wanted.push(Wanted { id, digest, publishers });
             }

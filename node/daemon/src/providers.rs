@@ -3,6 +3,7 @@
 mod backend_health;
 mod backends;
 pub(crate) mod brokers;
+mod migrations;
 mod outage;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,6 +22,8 @@ use wattle_node_storage::state::{KeyValueTables, ProviderFiles};
 use self::backend_health::BackendHealth;
 pub(crate) use self::backend_health::check_backends;
 use self::brokers::Brokers;
+use self::migrations::MigrationJobs;
+pub(crate) use self::migrations::follow_migrations;
 use crate::apps::{Running, home_in};
 use crate::artifacts::ArtifactLoader;
 use crate::peers::not_running;
@@ -46,6 +49,7 @@ pub(crate) struct ProviderHost {
     brokers: Brokers,
     /// The elected stores that have no home or several, each with the reason.
     home_problems: Mutex<Vec<(ComponentId, String)>>,
+    migrations: MigrationJobs,
 }
 
 impl ProviderHost {
@@ -78,6 +82,7 @@ impl ProviderHost {
             backend_health: BackendHealth::default(),
             brokers: Brokers::default(),
             home_problems: Mutex::default(),
+            migrations: MigrationJobs::default(),
         }
     }
 
@@ -91,10 +96,11 @@ impl ProviderHost {
         &self.backends
     }
 
-    /// The providers whose broker or backend fails, each with the reason.
+    /// The providers whose broker or backend fails, or whose migrations run or fail, each with the reason.
     pub(crate) fn failing(&self) -> impl Iterator<Item = (ComponentId, String)> {
         let homes = self.home_problems.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        self.brokers.away().into_iter().chain(self.backend_health.away()).chain(homes)
+        let migrations = self.migrations.reports().into_iter();
+        migrations.chain(self.brokers.away()).chain(self.backend_health.away()).chain(homes)
     }
 
     /// Replaces the problems of elected stores that this node announces.

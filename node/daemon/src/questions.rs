@@ -18,11 +18,16 @@ use wattle_contracts::call::{
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
-use wattle_node_api::{ComponentCalls, LogQuery, QUESTIONS};
+use wattle_node_api::{
+    ComponentCalls, KEY_VALUE_QUESTION, LogQuery, MAX_ARGUMENTS, MIGRATIONS_QUESTION, QUESTIONS,
+    SQL_QUESTION,
+};
+use wattle_node_providers::keyvalue::in_parts;
 use wattle_runtime::CallContext;
 
 use crate::apps::{Running, call_stats};
 use crate::calls::CallAuthorizer;
+use crate::data_access::DataAccess;
 use crate::peers::{PeerClient, Question, call_header, contract, json_line};
 use crate::state::NodeState;
 use crate::stores::StoreAdmin;
@@ -30,6 +35,12 @@ use crate::telemetry::Logs;
 
 /// Timeout for another node to begin its response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The slowest upload of a question that extends that timeout, in bytes per second.
+const MIN_UPLOAD_RATE: u64 = 16 * 1024;
+
+/// Limits the concurrent questions from other nodes that are too long for one frame.
+static LARGE_QUESTIONS: Semaphore = Semaphore::const_new(2);
 
 /// Delay before an undelivered question is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -45,6 +56,7 @@ pub(crate) struct QuestionService {
     authorizer: Arc<CallAuthorizer>,
     peers: Arc<PeerClient>,
     stores: Arc<StoreAdmin>,
+    data: DataAccess,
     running: Arc<Running>,
     logs: Arc<Logs>,
 }
@@ -55,10 +67,11 @@ impl QuestionService {
         authorizer: Arc<CallAuthorizer>,
         peers: Arc<PeerClient>,
         stores: Arc<StoreAdmin>,
+        data: DataAccess,
         running: Arc<Running>,
         logs: Arc<Logs>,
     ) -> Self {
-        Self { state, authorizer, peers, stores, running, logs }
+        Self { state, authorizer, peers, stores, data, running, logs }
     }
 
     /// Answers a question about this node with lines of JSON. The caller has checked who asks.
@@ -75,6 +88,9 @@ impl QuestionService {
             "delete-store" => self.stores.answer_delete(question),
             "open-store" => self.stores.answer_open(question),
             "copy-store" => self.stores.answer_copy(question),
+            SQL_QUESTION => self.data.answer_sql(question),
+            KEY_VALUE_QUESTION => self.data.answer_key_value(question),
+            MIGRATIONS_QUESTION => self.data.answer_migrations(question),
             unknown => {
                 let version = env!("CARGO_PKG_VERSION");
                 let message =
@@ -112,9 +128,20 @@ impl QuestionService {
     /// Answers a question that an operator has asked through another node, and that was admitted.
     pub(crate) async fn serve_question(
         &self,
+        from: NodeId,
         route: &CallRoute,
-        payload: &[u8],
+        payload: Bytes,
+        body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
+        let (payload, _permit) = match body {
+            Some(body) => {
+                let permit = LARGE_QUESTIONS.acquire().await;
+                (body.collect(MAX_ARGUMENTS).await?, Some(permit))
+            }
+            None => (payload, None),
+        };
+        let payload = &*payload;
+        let proof = (route.encoding == Encoding::Signed).then(|| OperatorCallProof::read(payload));
         let arguments = match route.encoding {
             Encoding::Signed => self.authorizer.authorize_operator_call(route, payload)?,
             _ => std::str::from_utf8(payload).map_err(|_| {
@@ -125,6 +152,8 @@ impl QuestionService {
             target: route.target.clone(),
             name: route.function.clone(),
             arguments: arguments.into(),
+            operator: proof.and_then(Result::ok).map(|(proof, _)| proof.key),
+            from: Some(from),
         };
         let place = ANSWERS.try_acquire().map_err(|_| {
             let message =
@@ -161,20 +190,25 @@ impl QuestionService {
             }
             (true, None) => return Err(CallError::new(ErrorKind::NotAllowed, UNSIGNED)),
         };
-        let context = CallContext::new(Source::Operator, Instant::now() + ANSWER_TIMEOUT);
+        let timeout = ANSWER_TIMEOUT + Duration::from_secs(payload.len() as u64 / MIN_UPLOAD_RATE);
+        let context = CallContext::new(Source::Operator, Instant::now() + timeout);
         let contract = contract(QUESTIONS)?;
         let header = call_header(&context, &question.target, &contract, &question.name, encoding);
         // Bypass the routing statistics: questions say nothing about a node's performance for calls.
         let (mesh, payload) = (self.state.mesh_started()?, Bytes::from(payload));
-        let mut reply = mesh.call(to, header.clone(), payload.clone(), None).await;
+        let send = || {
+            let (payload, body) = in_parts(payload.clone());
+            mesh.call(to, header.clone(), payload, body)
+        };
+        let mut reply = send().await;
         // One of two connections to that node may just have been closed.
         if reply.as_ref().is_err_and(CallError::is_unprocessed) {
             tokio::time::sleep(RETRY_PAUSE).await;
-            reply = mesh.call(to, header, payload, None).await;
+            reply = send().await;
         }
         let reply = reply.map_err(|error| match error.kind {
             ErrorKind::Deadline => {
-                let message = format!("it did not respond within {ANSWER_TIMEOUT:?}");
+                let message = format!("it did not respond within {timeout:?}");
                 CallError::new(error.kind, message)
             }
             _ => error,

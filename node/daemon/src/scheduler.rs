@@ -1,6 +1,7 @@
 //! Drives the reconciler (`wattle_mesh_core::reconciler`): runs its starts as tasks, and applies its other actions to the
 //! running components.
 
+mod migrations;
 mod probe;
 mod start;
 mod statements;

@@ -36,6 +36,8 @@ pub struct Project {
     pub manifest: PathBuf,
     /// The components that are built here. Those whose manifest entry has no `source` are not among them.
     pub parts: Vec<Part>,
+    /// The folders of its SQL migrations.
+    pub migrations: Vec<PathBuf>,
 }
 
 impl Project {
@@ -62,6 +64,8 @@ impl Project {
             .iter()
             .filter_map(|(name, component)| Part::declared(folder, name, component).transpose())
             .collect::<Result<_, _>>()?;
-        Ok(Self { manifest, parts })
+        let migrations = parsed.providers.values().filter_map(|one| one.migrations.as_ref());
+        let migrations = migrations.map(|one| folder.join(&one.path)).collect();
+        Ok(Self { manifest, parts, migrations })
     }
 }

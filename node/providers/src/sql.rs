@@ -5,10 +5,12 @@ mod component;
 mod control;
 mod files;
 mod managed;
+mod migrator;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 mod process;
 mod routed;
+mod script;
 mod serving;
 #[cfg(feature = "sqlite")]
 pub(crate) mod sqlite;
@@ -17,7 +19,6 @@ mod transactions;
 use std::sync::LazyLock;
 
 use futures::future::BoxFuture;
-use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
@@ -28,8 +29,10 @@ use crate::error::{BackendError, Variant};
 pub use self::answer::RowCollector;
 pub use self::component::ComponentDatabases;
 pub use self::managed::Managed;
+pub use self::migrator::{MigrationPlan, Migrator};
 pub use self::routed::{DatabaseLink, RoutedDatabase};
-pub use self::serving::{MAX_TRANSACTION_TIME, ServedDatabases};
+pub use self::script::{ScriptFailure, run_script};
+pub use self::serving::{MAX_TRANSACTION_TIME, ServedDatabases, open_databases};
 #[cfg(feature = "sqlite")]
 pub use self::sqlite::{MemoryDatabases, SqlEnvironment};
 pub use self::transactions::{Owner, Transactions, is_over};
@@ -90,17 +93,6 @@ pub trait Transaction: Send {
 
     /// Commits or rolls back the transaction.
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>>;
-}
-
-/// The SQL error that a component gets for a call that failed.
-pub fn failed(error: CallError) -> SqlError {
-    let kind = match error.kind {
-        ErrorKind::NotLinked | ErrorKind::NotAllowed => SqlErrorKind::Refused,
-        ErrorKind::Unreachable | ErrorKind::Deadline => SqlErrorKind::Unavailable,
-        ErrorKind::Overloaded => SqlErrorKind::Busy,
-        ErrorKind::Trapped | ErrorKind::Cancelled | ErrorKind::Internal => SqlErrorKind::Other,
-    };
-    SqlError::new(kind, error.message)
 }
 
 impl From<SqlError> for BackendError {

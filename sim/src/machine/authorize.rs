@@ -129,6 +129,7 @@ impl Machine {
     ) -> Result<(), Denial> {
         let (desired, node) = (&self.desired, &self.node);
         match &route.source {
+            _ if route.contract == wattle_mesh_core::migrations::contract() => Ok(()),
             Source::Component(caller) => {
                 if !self.is_broken(Mutant::IgnoreGrants) {
                     let is_provided = route.encoding == Encoding::Message;

@@ -328,6 +328,7 @@ impl Machine {
         let how = outcome.as_ref().map(drop).map_err(|kind| *kind);
         cx.happens(SimEvent::CallEnded { call: calling.call, outcome: how });
         self.responded(calling, &outcome, cx);
+        self.schema_answered(calling.call, &outcome, cx);
         if let Some(asked_by) = calling.asked_by {
             self.guest_answered(asked_by, outcome, cx);
         }

@@ -54,7 +54,8 @@ impl Machine {
         match (provider, input) {
             (Some(kind), Input::Store(call)) => {
                 let time = (cx.now, cx.now.plus(header.time_left));
-                let step = self.stores.accept(serve, (target, &kind), call, time, code);
+                let schema = self.schema_for(target, &call.request);
+                let step = self.stores.accept(serve, (target, &kind), (call, schema), time, code);
                 self.perform_store_step(serve, step, cx);
                 return true;
             }

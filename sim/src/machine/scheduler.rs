@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use wattle_contracts::call::{CallError, Source};
 use wattle_contracts::id::{ComponentId, Digest};
+use wattle_mesh_core::migrations::{SchemaNeed, SchemaWait};
 use wattle_mesh_core::reconciler::{
     NodeHoldings, ReconcileAction, ReconcileInputs, Reconciler, ReplicaTable, StartOutcome,
     StartRequest,
@@ -25,16 +26,19 @@ pub(super) struct SimScheduler {
     pub(super) reconciler: Reconciler,
     pub(super) replicas: ReplicaTable,
     /// The starts in progress, by number.
-    starts: BTreeMap<u64, SimStart>,
+    pub(super) starts: BTreeMap<u64, SimStart>,
     last_start: u64,
     deadline: Option<Time>,
 }
 
 #[derive(Debug)]
-struct SimStart {
-    id: ComponentId,
-    request: StartRequest,
-    is_fallback: bool,
+pub(super) struct SimStart {
+    pub(super) id: ComponentId,
+    pub(super) request: StartRequest,
+    pub(super) is_fallback: bool,
+    pub(super) schemas: SchemaWait,
+    /// The call that asks for a schema.
+    pub(super) asked: Option<(u64, SchemaNeed)>,
 }
 
 impl Machine {
@@ -117,7 +121,16 @@ impl Machine {
             replicas.apply(&action);
             let mut begin = |id, request, is_fallback| {
                 *last_start += 1;
-                starts.insert(*last_start, SimStart { id, request, is_fallback });
+                starts.insert(
+                    *last_start,
+                    SimStart {
+                        id,
+                        request,
+                        is_fallback,
+                        schemas: SchemaWait::default(),
+                        asked: None,
+                    },
+                );
                 cx.wake(cx.now.plus(self.settings.start), Wake::Compiled(*last_start));
             };
             match action {
@@ -155,6 +168,9 @@ impl Machine {
         if let Err(why) = sites::check_config(&spec) {
             return self.end_start(number, StartOutcome::Failed(why.to_string()), cx);
         }
+        if self.ask_for_schema(number, cx) {
+            return;
+        }
         let is_real = self.settings.code.as_ref().is_some_and(|code| code.has(&id, spec.digest));
         let (function, input) = match check.filter(|_| is_real).map(|check| check.probe) {
             None => return self.end_start(number, StartOutcome::Ready, cx),
@@ -180,8 +196,8 @@ impl Machine {
         result: Result<CallResults, CallError>,
         cx: &mut Cx<'_>,
     ) {
-        let start = self.scheduler.starts.get(&number);
-        let Some(check) = start.and_then(|start| start.request.check.as_ref()) else { return };
+        let Some(start) = self.scheduler.starts.get(&number) else { return };
+        let Some(check) = &start.request.check else { return };
         let judged = match &check.probe {
             StartupProbe::Instantiate => StartupProbe::judge_instance(result.map(drop)),
             StartupProbe::Request(request) => {
@@ -189,13 +205,16 @@ impl Machine {
                 request.judge(response.map(|response| response.status()))
             }
         };
-        let failed = judged.err().map(|why| StartOutcome::Failed(why.to_string()));
+        let failed =
+            judged.err().map(|why| StartOutcome::Failed(start.schemas.explain(why.to_string())));
         self.end_start(number, failed.unwrap_or(StartOutcome::Ready), cx);
     }
 
-    fn end_start(&mut self, number: u64, outcome: StartOutcome, cx: &mut Cx<'_>) {
+    pub(super) fn end_start(&mut self, number: u64, outcome: StartOutcome, cx: &mut Cx<'_>) {
         let SimScheduler { reconciler, replicas, starts, .. } = &mut self.scheduler;
-        let Some(SimStart { id, request, is_fallback }) = starts.remove(&number) else { return };
+        let Some(SimStart { id, request, is_fallback, .. }) = starts.remove(&number) else {
+            return;
+        };
         let actions = if !is_fallback {
             reconciler.handle_started(cx.now, &self.desired, id, request, outcome)
         } else if outcome == StartOutcome::Ready {

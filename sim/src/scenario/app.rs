@@ -107,7 +107,11 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
         } else {
             None
         };
-        providers.insert(name, ProviderSpec { kind, node, on: provider.on, per: provider.per });
+        let migrations = provider.migrations.and_then(|declared| declared.signed);
+        providers.insert(
+            name,
+            ProviderSpec { kind, node, on: provider.on, per: provider.per, migrations },
+        );
     }
     Ok(App {
         name: manifest.app,

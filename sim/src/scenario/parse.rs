@@ -133,6 +133,8 @@ fn declared(
     let mut manifest = Manifest::parse(&file, &text)?;
     let folder = Path::new(&file).parent().unwrap_or(Path::new(""));
     app::link_used(&mut manifest, folder).map_err(|why| at.error(place.clone(), why))?;
+    let migrations = super::migrations::read(&mut manifest, folder)
+        .map_err(|why| at.error(place.clone(), why))?;
     let components = || manifest.components.iter();
     let files = components().map(|(name, one)| (name.clone(), folder.join(&one.wasm))).collect();
     let adapters = components().map(|(name, one)| {
@@ -152,7 +154,7 @@ fn declared(
         None => NodeSet::default(),
     };
     let when = time_or(at, &raw.at, DECLARED_AT)?;
-    Ok(Declared { app, files, adapters, update, fails_on, at: when, on })
+    Ok(Declared { app, files, adapters, migrations, update, fails_on, at: when, on })
 }
 
 fn expect(at: Text<'_>, raw: &RawExpect) -> Result<Expect, ScenarioError> {

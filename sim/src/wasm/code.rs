@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
+use wattle_contracts::provider::MigrationSet;
 use wattle_contracts::record::{App, ComponentSpec, ProviderKind, Version};
+use wattle_mesh_core::migrations::Schema;
 use wattle_mesh_core::routes::Routes;
 use wattle_runtime::{
     Actor, ActorConfig, BindError, Component, EngineError, Function, Limits, LoadError,
@@ -14,7 +16,7 @@ use wattle_runtime::{
 use super::compiler::{Compiler, MEMORY, components_of};
 use super::host_call_queue::Shared;
 use super::possible::unsimulated_store;
-use super::{SimulatedStore, StoreFactory};
+use super::{SimulatedSchema, SimulatedStore, StoreFactory};
 use crate::scenario::{LoadKind, Scenario};
 use crate::simulated_mesh::{CallPlan, RequestPlan};
 
@@ -23,6 +25,8 @@ use crate::simulated_mesh::{CallPlan, RequestPlan};
 pub struct Code {
     components: Arc<BTreeMap<(ComponentId, Digest), Component>>,
     stores: Option<StoreFactory>,
+    /// The files of migrations, by their digest.
+    migrations: Arc<BTreeMap<Digest, Arc<MigrationSet>>>,
 }
 
 /// An error that prevents running a scenario's components.
@@ -118,7 +122,17 @@ impl Code {
         scenario: &Scenario,
         components: BTreeMap<(ComponentId, Digest), Component>,
     ) -> Result<Self, CodeError> {
-        let code = Self { components: Arc::new(components), stores: None };
+        let migrations = scenario.apps.iter().flat_map(|declared| {
+            declared.migrations.iter().filter_map(|(name, files)| {
+                let digest = declared.app.providers.get(name)?.migrations.as_ref()?.digest;
+                Some((digest, files.clone().ok()?))
+            })
+        });
+        let code = Self {
+            components: Arc::new(components),
+            stores: None,
+            migrations: Arc::new(migrations.collect()),
+        };
         for load in &scenario.load {
             match &load.what {
                 LoadKind::Call(plan) => code.check(scenario, plan)?,
@@ -147,6 +161,19 @@ impl Code {
     /// Creates an empty SQL or blob store.
     pub(super) fn create_store(&self, kind: &ProviderKind) -> Option<Box<dyn SimulatedStore>> {
         self.stores?(kind)
+    }
+
+    /// The `schema` of `provider` with its files, if its databases are simulated.
+    pub(crate) fn schema(
+        &self,
+        provider: &ComponentId,
+        schema: Schema<'_>,
+    ) -> Option<SimulatedSchema> {
+        let is_simulated = self.stores.is_some() && schema.backend.is_embedded();
+        let files =
+            Arc::clone(self.migrations.get(&schema.migrations.digest).filter(|_| is_simulated)?);
+        let (provider, migrations) = (provider.clone(), schema.migrations.clone());
+        Some(SimulatedSchema { provider, migrations, files, has_previous: false })
     }
 
     /// Whether all components are stubs.

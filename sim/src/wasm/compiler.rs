@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use wattle_contracts::artifact::MAX_ARTIFACT;
@@ -59,6 +60,15 @@ impl Compiler {
                 File::open(file).and_then(|file| read_limited(file, MAX_ARTIFACT)).map_err(failed)
             }
         };
+        let mut links = declared.app.links.iter().filter(|link| link.from == id.name);
+        if let Some(file) = links.find_map(|link| declared.migrations.get(&link.to)?.clone().err())
+        {
+            return Err(CodeError::Read {
+                id: id.clone(),
+                file,
+                error: ErrorKind::NotFound.into(),
+            });
+        }
         let file = declared.files.get(&id.name).cloned().unwrap_or_default();
         let bytes = read(&file)?;
         let own = declared.adapters.get(&id.name).into_iter().flatten();

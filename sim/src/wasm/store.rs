@@ -8,15 +8,17 @@ pub(super) mod client;
 mod key_value;
 pub(super) mod server;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::{ComponentId, ContractId, NodeId};
+use wattle_contracts::id::{ComponentId, ContractId, Digest, NodeId};
 use wattle_contracts::provider::{
-    BlobReply, BlobRequest, KeyValueReply, KeyValueRequest, SqlOperation, SqlReply, SqlRequest,
+    BlobReply, BlobRequest, KeyValueReply, KeyValueRequest, MigrationSet, MigrationStatus,
+    SqlOperation, SqlReply, SqlRequest,
 };
-use wattle_contracts::record::{AccessRequest, ProviderKind};
+use wattle_contracts::record::{AccessRequest, Migrations, ProviderKind};
 use wattle_mesh_core::links::{Import, ImportTarget};
 use wattle_mesh_core::time::Time;
 
@@ -32,8 +34,43 @@ pub trait SimulatedStore: Send {
     /// Executes a call. Returns `None` if the call waits for a lock, and is to be tried again.
     fn execute(&mut self, call: &StoreCall, context: &StoreContext<'_>) -> Option<StoreResponse>;
 
+    /// Applies the migrations that its databases lack, and returns the outcome and the virtual time that they took. Returns
+    /// `None` if they wait for a lock.
+    fn migrate(
+        &mut self,
+        _: &SimulatedSchema,
+        _: &StoreContext<'_>,
+    ) -> Option<(Result<(), MigrationRefusal>, Duration)> {
+        Some((
+            Err(MigrationRefusal { why: "this is not an SQL database".into(), is_fresh: true }),
+            Duration::ZERO,
+        ))
+    }
+
     /// Drops the state that a restart of the node loses.
     fn restart(&mut self) {}
+}
+
+/// The migrations of one version of a provider.
+#[derive(Debug, Clone)]
+pub struct SimulatedSchema {
+    /// The provider.
+    pub provider: ComponentId,
+    /// The list in its declaration.
+    pub migrations: Migrations,
+    /// The files.
+    pub files: Arc<MigrationSet>,
+    /// Whether a previous version of the app may still serve.
+    pub has_previous: bool,
+}
+
+/// The failure of migrations.
+#[derive(Debug, Clone)]
+pub struct MigrationRefusal {
+    /// The file, the line and the database's message.
+    pub why: String,
+    /// Whether the databases have no migration at all.
+    pub is_fresh: bool,
 }
 
 /// An operation on a store.
@@ -45,6 +82,8 @@ pub enum StoreRequest {
     Sql(SqlRequest),
     /// An operation of `wasi:blobstore`.
     Blob(BlobRequest),
+    /// The request of a start to apply the schema with this id.
+    Migrate(Digest),
 }
 
 /// The reply to the [`StoreRequest`] of the same name.
@@ -56,6 +95,8 @@ pub enum StoreReply {
     Sql(SqlReply),
     /// A reply of `wasi:blobstore`.
     Blob(BlobReply),
+    /// The status of a schema.
+    Migrate(MigrationStatus),
 }
 
 /// A request with its caller and its body.
@@ -115,7 +156,16 @@ impl StoreRequest {
             }
             Self::Sql(request) => (client::SQL.clone(), request.function()),
             Self::Blob(request) => (client::blob_contract(request).clone(), request.function()),
+            Self::Migrate(_) => (wattle_mesh_core::migrations::contract(), "migrate"),
         }
+    }
+
+    /// Whether it runs only after the migrations that are due. An open transaction goes on.
+    pub(crate) fn waits_for_migrations(&self) -> bool {
+        matches!(
+            self,
+            Self::Sql(SqlRequest { operation: SqlOperation::Run(_) | SqlOperation::Begin, .. })
+        )
     }
 
     /// The contract, function, resource and size that a link has to grant. Ending a transaction needs no grant.
@@ -125,7 +175,8 @@ impl StoreRequest {
             Self::Sql(SqlRequest {
                 operation: SqlOperation::Commit(_) | SqlOperation::RollBack(_),
                 ..
-            }) => return None,
+            })
+            | Self::Migrate(_) => return None,
             Self::Sql(request) => {
                 let asked = AccessRequest::Database(&request.database);
                 (&*client::SQL, request.function(), asked, request.size() as u64)
@@ -145,6 +196,7 @@ impl StoreCall {
             StoreRequest::KeyValue(request) => &request.bucket,
             StoreRequest::Sql(request) => &request.database,
             StoreRequest::Blob(request) => &request.container,
+            StoreRequest::Migrate(_) => return Err(ErrorKind::NotLinked),
         };
         let link = import.named(name).ok_or(ErrorKind::NotLinked)?;
         if link.options.grant.bytes_per_call.is_some_and(|limit| self.data.len() as u64 > limit) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{ConfigName, LabelSelector, NodeId, NodeValueName, SubjectPattern};
-use crate::record::{Backend, ProviderKind, ProviderSpec};
+use crate::record::{Backend, Migrations, ProviderKind, ProviderSpec};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct OpenProvider {
@@ -23,11 +23,13 @@ pub(super) struct OpenProvider {
     on: LabelSelector,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     per: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    migrations: Option<Migrations>,
 }
 
 impl From<ProviderSpec> for OpenProvider {
     fn from(spec: ProviderSpec) -> Self {
-        let ProviderSpec { kind, node, on, per } = spec;
+        let ProviderSpec { kind, node, on, per, migrations } = spec;
         let contract = kind.contract().to_owned();
         let (mut hosts, mut subjects) = (Vec::new(), Vec::new());
         let (backend, settings, secrets) = match kind {
@@ -41,14 +43,24 @@ impl From<ProviderSpec> for OpenProvider {
                 (Backend::EMBEDDED.to_owned(), BTreeMap::new(), BTreeMap::new())
             }
         };
-        Self { contract, backend, settings, secrets, hosts, subjects, node, on, per }
+        Self { contract, backend, settings, secrets, hosts, subjects, node, on, per, migrations }
     }
 }
 
 impl From<OpenProvider> for ProviderSpec {
     fn from(provider: OpenProvider) -> Self {
-        let OpenProvider { contract, backend, settings, secrets, hosts, subjects, node, on, per } =
-            provider;
+        let OpenProvider {
+            contract,
+            backend,
+            settings,
+            secrets,
+            hosts,
+            subjects,
+            node,
+            on,
+            per,
+            migrations,
+        } = provider;
         let own = ProviderKind::embedded(&contract).filter(|_| backend == Backend::EMBEDDED);
         let kind = match own {
             Some(ProviderKind::HttpClient { .. }) => ProviderKind::HttpClient { hosts },
@@ -61,6 +73,6 @@ impl From<OpenProvider> for ProviderSpec {
                 secrets,
             })),
         };
-        Self { kind, node, on, per }
+        Self { kind, node, on, per, migrations }
     }
 }

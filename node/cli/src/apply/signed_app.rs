@@ -41,7 +41,7 @@ struct SignedFile {
 }
 
 impl SignedApp {
-    /// Reads a manifest with its components, their adapters, and the programs and models of its providers. Each file
+    /// Reads a manifest with its components, their adapters, and the programs, models and migrations of its providers. Each file
     /// is passed to `signed`, along with whether it is built in this project.
     pub(crate) fn read(
         path: &Path,
@@ -78,8 +78,17 @@ impl SignedApp {
         }
         link_used(&mut written, &file, &files, &all)?;
         for (name, provider) in &mut written.providers {
-            let ProviderKind::Backend(backend) = &mut provider.kind else { continue };
             let (line, column) = provider.position;
+            if let Some(declared) = &mut provider.migrations {
+                let path = folder.join(&declared.path);
+                let read =
+                    super::migrations::read(&path, &provider.kind, |file| signed(true, file));
+                let (bytes, migrations) =
+                    read.with_context(|| format!("{file}:{line}:{column}: provider `{name}`"))?;
+                all.push(SignedFile { path, digest: migrations.digest, bytes: bytes.into() });
+                declared.signed = Some(migrations);
+            }
+            let ProviderKind::Backend(backend) = &mut provider.kind else { continue };
             let model = ModelFolder::of(backend);
             let program = match Process::of(backend) {
                 Some(Ok(process)) if process.digest().is_none() => Some(process.program),

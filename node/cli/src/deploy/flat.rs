@@ -28,8 +28,16 @@ pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Di
         settings.extend(code.map(|code| ("code".to_string(), code)));
         parts.insert(format!("component {name}"), settings);
     }
-    for name in manifest.providers.keys() {
-        let settings = settings(take(&mut table, "provider", name.as_str()));
+    for (name, provider) in &manifest.providers {
+        let mut written = take(&mut table, "provider", name.as_str());
+        written.remove("migrations");
+        let mut settings = settings(written);
+        if let Some(signed) = provider.migrations.as_ref().and_then(|one| one.signed.as_ref()) {
+            settings.insert("migrations".into(), signed.digest.hex().chars().take(SHOWN).collect());
+            settings.extend(
+                signed.files.iter().map(|(path, sum)| (format!("migration {path}"), sum.clone())),
+            );
+        }
         parts.insert(format!("provider {name}"), settings);
     }
     for link in list(&mut table, "link") {

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use wattle_contracts::id::{Digest, LocalName};
-use wattle_contracts::manifest::{Manifest, ManifestComponent, ManifestProvider};
+use wattle_contracts::manifest::{
+    Manifest, ManifestComponent, ManifestMigrations, ManifestProvider,
+};
 use wattle_contracts::record::{App, UpdatePolicy};
 use wattle_node_api::AppFiles;
 
@@ -76,7 +78,7 @@ impl Plan {
         self.is_new
             || self.changes.iter().all(|change| match change.kind {
                 ChangeKind::Added => true,
-                ChangeKind::Changed => change.settings.iter().all(|setting| setting.name == CODE),
+                ChangeKind::Changed => change.settings.iter().all(SettingChange::is_code),
                 ChangeKind::Removed => false,
             })
     }
@@ -132,7 +134,14 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
     });
     let providers = app.providers.iter().map(|(name, spec)| {
         let (kind, on) = (spec.kind.clone(), spec.on.clone());
-        (name.clone(), ManifestProvider { kind, position: (0, 0), on, per: spec.per.clone() })
+        let migrations = spec
+            .migrations
+            .clone()
+            .map(|signed| ManifestMigrations { path: name.as_str().into(), signed: Some(signed) });
+        (
+            name.clone(),
+            ManifestProvider { kind, position: (0, 0), on, per: spec.per.clone(), migrations },
+        )
     });
     Manifest {
         app: app.name.clone(),
@@ -163,6 +172,14 @@ impl std::fmt::Display for Plan {
             }
         }
         Ok(())
+    }
+}
+
+impl SettingChange {
+    /// Whether it replaces code, or adds a migration.
+    fn is_code(&self) -> bool {
+        let is_migration = self.name.starts_with("migration ") && self.before.is_none();
+        self.name == CODE || self.name == "migrations" || is_migration
     }
 }
 
@@ -230,10 +247,7 @@ mod tests {
             .into_iter()
             .map(|(name, provider)| {
                 let node = Some(NodeId::from_bytes([2; 32]));
-                (
-                    name,
-                    ProviderSpec { kind: provider.kind, node, on: provider.on, per: provider.per },
-                )
+                (name, ProviderSpec { node, on: provider.on, ..ProviderSpec::new(provider.kind) })
             })
             .collect();
         (app.links, app.http) = (manifest.links, manifest.http);

@@ -9,12 +9,15 @@ use anyhow::{Result, bail};
 use futures::StreamExt as _;
 use http::Method;
 use wattle_contracts::artifact;
-use wattle_contracts::id::{AppName, Digest, LocalName};
+use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
+use wattle_contracts::provider::MigrationStatus;
 use wattle_contracts::record::{RecordBody, RecordKey, TimerSpec};
 use wattle_node_api::signing::Asked;
-use wattle_node_api::{ApplyReply, AppsReply, Client, LogLine};
+use wattle_node_api::{
+    ApplyReply, AppsReply, Client, LogLine, MIGRATIONS_QUESTION, NodesReply, QuestionRequest,
+};
 use wattle_project::{BuildError, Part, Project};
 
 use super::alone::{LOCAL_HOST, alone};
@@ -135,6 +138,7 @@ impl Session {
         }
         let reply =
             app.apply_as(manifest.clone(), &self.client, Changes::AT_ONCE, &mut self.sent).await?;
+        self.until_migrated(&manifest).await?;
         self.until_running(&next.app).await?;
         print(&notes(&reply.notes))?;
         match self.running.replace(next) {
@@ -166,6 +170,35 @@ impl Session {
         }
         built?;
         Ok(true)
+    }
+
+    /// Waits until the databases of an app have its migrations.
+    async fn until_migrated(&self, manifest: &Manifest) -> Result<()> {
+        for (name, provider) in &manifest.providers {
+            let Some(signed) = provider.migrations.as_ref().and_then(|one| one.signed.as_ref())
+            else {
+                continue;
+            };
+            let nodes: NodesReply = self.client.get("/v1/nodes").await?;
+            let Some(node) = nodes.nodes.first().map(|node| node.id) else { continue };
+            let target = ComponentId::new(manifest.app.clone(), name.clone());
+            let (question, arguments) =
+                (MIGRATIONS_QUESTION.into(), serde_json::to_string(&signed.digest)?);
+            let request = QuestionRequest { node, target, question, arguments, proof: None };
+            loop {
+                let lines = self.client.post_lines("/v1/questions", &request).await?;
+                match Box::pin(lines).next().await.transpose()? {
+                    Some(MigrationStatus::Applied) => break,
+                    Some(MigrationStatus::Failed(why) | MigrationStatus::Unreachable(why)) => {
+                        bail!(
+                            "a migration of `{name}` failed: {why}; a new `wattle dev` begins with empty databases"
+                        )
+                    }
+                    _ => tokio::time::sleep(POLL_INTERVAL).await,
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Waits until all components of an app run the declared version.

@@ -70,7 +70,11 @@ impl Watcher {
 }
 
 fn marks(project: &Project, others: &[PathBuf]) -> Marks {
-    let sources = project.parts.iter().flat_map(|part| part.sources());
+    let sources = project
+        .parts
+        .iter()
+        .flat_map(|part| part.sources())
+        .chain(project.migrations.iter().cloned());
     let files = sources.chain([project.manifest.clone()]).chain(others.iter().cloned());
     let files = sources::paths(files);
     let mark = |path: PathBuf| {

@@ -66,6 +66,26 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("secret put", &["wattle secret put shop/basket token < token.txt"]),
     ("secret rm", &["wattle secret rm shop/basket token"]),
     ("secret ls", &["wattle secret ls"]),
+    (
+        "sql",
+        &[
+            "wattle sql shop/orders 'SELECT count(*) FROM orders'",
+            "wattle sql chain/shop --cell north --file report.sql --csv",
+        ],
+    ),
+    (
+        "kv get",
+        &[
+            "wattle kv get shop/carts ann",
+            "wattle kv get chain/prices tea --bucket prices --cell north",
+        ],
+    ),
+    (
+        "kv put",
+        &["wattle kv put shop/carts ann tea", "wattle kv put shop/carts logo --file logo.png"],
+    ),
+    ("kv ls", &["wattle kv ls shop/carts", "wattle kv ls shop/carts eu/ --limit 20"]),
+    ("kv rm", &["wattle kv rm shop/carts ann"]),
     ("store ls", &["wattle store ls", "wattle store ls shop", "wattle store ls --cell north"]),
     ("store mv", &["wattle store mv shop/carts --to K9EhpqYs"]),
     (

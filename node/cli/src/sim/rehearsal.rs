@@ -141,6 +141,9 @@ impl Rehearsal<'_> {
             if let Some(before) = before.providers.get(name) {
                 provider.on = before.on.clone();
             }
+            if let Some(migrations) = &mut provider.migrations {
+                migrations.path = self.absolute(&migrations.path);
+            }
         }
         let policy = &mut next.update;
         policy.healthy_after_millis = policy.healthy_after_millis.min(MAX_HEALTHY_AFTER_MILLIS);

@@ -44,6 +44,10 @@ pub(super) fn undeclare(app: &App, around: &Around<'_>) -> (Manifest, Vec<String
     }
     for ((name, provider), spec) in manifest.providers.iter_mut().zip(app.providers.values()) {
         provider.on = provider_on(&id(name), spec, around, &mut notes);
+        if let Some((declared, signed)) = provider.migrations.as_mut().zip(spec.migrations.as_ref())
+        {
+            declared.path = file_of(&id(name), signed.digest, around, &mut notes);
+        }
     }
     manifest.links = links(app, around, &mut notes);
     (manifest, notes)
@@ -168,6 +172,7 @@ mod tests {
             node: Some(NodeId::from_bytes([1; 32])),
             on: Default::default(),
             per: None,
+            migrations: None,
         };
         app.providers.insert("db".parse().unwrap(), db);
         app

@@ -43,6 +43,11 @@ impl Caller {
         !matches!(self, Caller::Operator { role, .. } if !role.covers_all())
     }
 
+    /// Their key, if they are an operator.
+    pub(super) fn key(&self) -> Option<OperatorKey> {
+        if let Caller::Operator { key, .. } = self { Some(*key) } else { None }
+    }
+
     /// Whether they may only read.
     pub(super) fn is_viewer(&self) -> bool {
         matches!(self, Caller::Operator { role: Role::Viewer, .. })

@@ -97,6 +97,7 @@ mod tests {
             node: Some(node),
             on: Default::default(),
             per: None,
+            migrations: None,
         };
         app.providers.insert(store.name.clone(), spec);
         let key = RecordKey::App(app.name.clone());

@@ -1,12 +1,13 @@
-//! Errors of the signed file of a provider: the program of a process, or a model.
+//! Errors of the signed file of a provider: the program of a process, a model, or migrations.
 
 use wattle_contracts::id::{ComponentId, Digest, IdError};
 use wattle_contracts::manifest::ProcessError;
+use wattle_contracts::provider::MigrationSetError;
 
 use super::fetch::ArtifactFetchError;
 use super::policy::RunRefusal;
 
-/// The reason why a provider's program or model can't be declared or used.
+/// The reason why a provider's program, model or migrations can't be declared or used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProviderFileError {
     /// The backend is unknown, or the node failed to read or fetch the file.
@@ -54,6 +55,18 @@ pub(crate) enum ProviderFileError {
     /// The file is not a model.
     #[error("its file {0} is not a model")]
     NotAModel(Digest),
+    /// The migrations were not uploaded.
+    #[error("its migrations were not uploaded: apply it with this version of wattle")]
+    MigrationsNotSent,
+    /// The file is not a valid set of migrations.
+    #[error(transparent)]
+    Migrations(#[from] MigrationSetError),
+    /// The file has other migrations than the declaration lists.
+    #[error("its migrations differ from those in {0}")]
+    OtherMigrations(Digest),
+    /// The backend is neither SQLite nor PostgreSQL.
+    #[error("its backend has no migrations")]
+    NoDialect,
 }
 
 impl ProviderFileError {

@@ -60,8 +60,7 @@ impl HostServices for NodeHostServices {
     }
 
     fn sql(&self, source: &ComponentId, database: &str) -> Result<Arc<dyn SqlDatabase>, SqlError> {
-        let opened = sql::open(&self.router, source, database)
-            .map_err(wattle_node_providers::sql::failed)?;
+        let opened = sql::open(&self.router, source, database).map_err(SqlError::of_call)?;
         Ok(Arc::new(opened))
     }
 

@@ -13,18 +13,17 @@ use wattle_contracts::provider::{
 use wattle_contracts::record::AccessRequest;
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
-use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::whole;
-use wattle_node_providers::sql::{CONTRACT, DatabaseLink, RoutedDatabase, ServedDatabases, failed};
+use wattle_node_providers::sql::{CONTRACT, DatabaseLink, RoutedDatabase, ServedDatabases};
 use wattle_runtime::CallContext;
 
 use super::CallRouter;
 use super::grants::AuthorizedCall;
 use super::provider_calls::{Route, body_permit, encode, reply_in_parts, unreadable_request};
 use crate::peers::call_header;
-use crate::providers::ProviderHost;
 use crate::state::upgrade;
 use crate::telemetry::{SYSTEM, SpanError, SpanKind, SpanStart, end_span};
 
@@ -86,9 +85,10 @@ impl DatabaseLink for LinkedDatabase {
         let request = SqlRequest { database: self.database.clone(), operation };
         // The serving node checks this too. Checking early avoids encoding and sending an oversized request.
         request.check()?;
-        let router = upgrade(&self.router).map_err(failed)?;
+        let router = upgrade(&self.router).map_err(SqlError::of_call)?;
         let (context, span) = router.tracer.span_of_part(context, || span_of(&request));
-        let reply = match self.send(&router, &context, request, at).await.map_err(failed) {
+        let reply = match self.send(&router, &context, request, at).await.map_err(SqlError::of_call)
+        {
             Ok(SqlReply::Failed(error)) => Err(error),
             reply => reply,
         };
@@ -131,8 +131,9 @@ impl LinkedDatabase {
         match router.route_along(&desired, link, context, at, "provider of SQL databases")? {
             Route::Local(server) => {
                 let caller = (router.state.id(), &self.source);
-                let databases = router.databases();
-                Ok(databases.execute(caller, (provider, server), request, context.deadline).await)
+                Ok(router
+                    .execute_sql(&desired, caller, (provider, server), request, context.deadline)
+                    .await)
             }
             Route::Remote(to) => {
                 let request = encode(provider, &request)?;
@@ -144,9 +145,27 @@ impl LinkedDatabase {
 }
 
 impl CallRouter {
-    fn databases(&self) -> ServedDatabases<'_, ProviderHost> {
+    /// Executes a request on this node, after the migrations that are due.
+    async fn execute_sql(
+        &self,
+        desired: &DesiredState,
+        caller: (NodeId, &ComponentId),
+        (provider, server): (&ComponentId, LocalProvider<'_>),
+        request: SqlRequest,
+        until: Instant,
+    ) -> SqlReply {
+        // An open transaction goes on, since migrations wait for its locks. Boxed, since the wait is rare.
+        if matches!(request.operation, Op::Run(_) | Op::Begin)
+            && self.providers.lacks_schema(desired, provider)
+            && let Err(error) =
+                Box::pin(self.providers.wait_for_schema(desired, provider, until)).await
+        {
+            return SqlReply::Failed(error);
+        }
         let transactions = self.providers.backends().transactions();
-        ServedDatabases { node: self.state.id(), backends: &*self.providers, transactions }
+        let databases =
+            ServedDatabases { node: self.state.id(), backends: &*self.providers, transactions };
+        databases.execute(caller, (provider, server), request, until).await
     }
 
     /// Answers an operation that has come from another node.
@@ -181,7 +200,8 @@ impl CallRouter {
                     return Err(CallError::new(ErrorKind::NotAllowed, message));
                 };
                 let caller = (authorized.origin, component);
-                self.databases().execute(caller, (provider, server), request, until).await
+                self.execute_sql(&authorized.desired, caller, (provider, server), request, until)
+                    .await
             }
             Err(error) => SqlReply::Failed(error),
         };

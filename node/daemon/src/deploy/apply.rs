@@ -186,6 +186,7 @@ impl Deployer {
                 .map_err(|why| failed(request, name, declared, why))?;
         }
         self.check_hubs(&app)?;
+        self.check_migrations(&app, &manifest, request).await?;
         if has_rights_to(&app.name) {
             self.check_servers(&app, &manifest, request).await?;
         }

@@ -1,7 +1,9 @@
 //! The version history of apps: a version is saved before it is replaced, so that it can be reverted to.
 
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
-use wattle_contracts::record::{App, AppVersion, ComponentSpec, Record, RecordKey, VersionHealth};
+use wattle_contracts::record::{
+    App, AppVersion, ComponentSpec, ProviderSpec, Record, RecordKey, VersionHealth,
+};
 use wattle_contracts::wire::OPEN_RECORDS;
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::rollout::Outcome;
@@ -10,6 +12,7 @@ use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_local::timestamp::rfc3339;
 
 use super::apply::ApplyError;
+use super::migrations::evidence;
 use super::{Deployer, drafts};
 use crate::apps::signer;
 
@@ -50,7 +53,17 @@ impl Deployer {
             });
             fails && !runs
         };
+        let cannot_migrate = |(name, spec): (&LocalName, &ProviderSpec)| {
+            let evidence = |mesh| evidence(mesh, &ComponentId::new(app.clone(), name.clone()));
+            spec.migrations.is_some()
+                && self.state.mesh().is_some_and(|mesh| !evidence(mesh).may_be_applied())
+        };
         Some(match desired.update(app).map(|update| &update.outcome) {
+            Some(Outcome::Done) | None
+                if desired.app(app)?.providers.iter().any(cannot_migrate) =>
+            {
+                VersionHealth::Unproven
+            }
             Some(Outcome::Done) => VersionHealth::Healthy,
             Some(Outcome::WentBack(_) | Outcome::Stopped(_)) => VersionHealth::Failed,
             Some(Outcome::UnderWay) => VersionHealth::Unproven,

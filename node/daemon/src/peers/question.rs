@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wattle_contracts::call::{CallError, CallRoute, ErrorKind, Source};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, NodeId, OperatorKey};
 
 /// The package of the contract of questions: namespace and name.
 const PACKAGE: (&str, &str) = ("wattle", "node");
@@ -18,6 +18,10 @@ pub(crate) struct Question {
     pub(crate) name: String,
     /// The arguments, as the JSON that the operator has signed.
     pub(crate) arguments: String,
+    /// The operator who has signed it, or whose token came with it.
+    pub(crate) operator: Option<OperatorKey>,
+    /// The node that has forwarded it, if any.
+    pub(crate) from: Option<NodeId>,
 }
 
 impl Question {

@@ -133,7 +133,7 @@ fn is_networked(backend: &Backend) -> bool {
 /// Whether this node, which serves the provider `name`, checks it before any request: it runs a component that is linked
 /// to it, or no serving node does and this one has the lowest id. If all of them checked, a database would get a
 /// connection from every node of the mesh.
-fn watches(
+pub(super) fn watches(
     providers: &ProviderHost,
     mesh: &Mesh,
     app: &App,

@@ -8,7 +8,6 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
 use wattle_mesh_core::reconciler::{START_RETRY_DELAY, StartRequest};
-use wattle_mesh_core::rollout::ProbeError;
 use wattle_mesh_core::sites;
 use wattle_mesh_net::Mesh;
 use wattle_node_api::Status;
@@ -16,6 +15,7 @@ use wattle_node_storage::audit::Audit;
 use wattle_runtime::{Actor, ActorConfig};
 
 use super::MAX_INSTANCES_PER_COMPONENT;
+use super::migrations::wait_for_schemas;
 use super::probe::probe;
 use super::values::RELOAD_INTERVAL;
 use crate::apps::{ComponentConfig, Running, Updates};
@@ -41,8 +41,9 @@ pub(super) enum StartError {
     /// The runtime can't bind its imports.
     #[error("{0}")]
     Bind(String),
-    #[error(transparent)]
-    Probe(#[from] ProbeError),
+    /// Its databases can't be migrated, or it has failed its probe.
+    #[error("{0}")]
+    Check(String),
     /// The task of the start has panicked.
     #[error("internal error on this node: {0}")]
     Panic(String),
@@ -127,13 +128,18 @@ impl Starter {
             let outcome = async {
                 let config = wait_for_config(&starter, &id, &request.spec).await;
                 let started = starter.prepare(&mesh, &id, &request.spec, config).await?;
+                let is_on_trial =
+                    request.check.as_ref().is_some_and(|check| check.update.is_some());
+                let node = (&*starter.state, &*starter.refresher, &mesh);
+                let schemas = wait_for_schemas(node, &starter.host_services, &id, is_on_trial);
+                let schemas = schemas.await.map_err(StartError::Check)?;
                 if let Some(check) = &request.check {
                     let probed = probe(&check.probe, &started.actor);
                     let passed = match check.update {
                         Some(_) => starter.refresher.as_probed(&mesh, &id.app, probed).await,
                         None => probed.await,
                     };
-                    passed?;
+                    passed.map_err(|why| StartError::Check(schemas.explain(why.to_string())))?;
                 }
                 Ok(started)
             };

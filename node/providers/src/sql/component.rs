@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use wattle_contracts::provider::{SqlError, SqlReply, SqlStatement};
 use wattle_runtime::{Actor, CallContext, ComponentTransaction};
 
-use super::{Databases, RowCollector, Transaction, failed};
+use super::{Databases, RowCollector, Transaction};
 use crate::error::BackendError;
 
 /// A component's databases, for one request.
@@ -25,7 +25,7 @@ impl Databases for ComponentDatabases {
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
         Box::pin(async move {
             let ran = self.actor.sql(self.context.clone(), database, statement).await;
-            checked(ran.map_err(failed)??)
+            checked(ran.map_err(SqlError::of_call)??)
         })
     }
 
@@ -35,7 +35,7 @@ impl Databases for ComponentDatabases {
     ) -> BoxFuture<'a, Result<Box<dyn Transaction>, SqlError>> {
         Box::pin(async move {
             let begun = self.actor.begin_transaction(self.context.clone(), database).await;
-            Ok(Box::new(begun.map_err(failed)??) as Box<dyn Transaction>)
+            Ok(Box::new(begun.map_err(SqlError::of_call)??) as Box<dyn Transaction>)
         })
     }
 
@@ -47,11 +47,13 @@ impl Databases for ComponentDatabases {
 
 impl Transaction for ComponentTransaction {
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
-        Box::pin(async move { checked(Self::run(self, statement).await.map_err(failed)??) })
+        Box::pin(
+            async move { checked(Self::run(self, statement).await.map_err(SqlError::of_call)??) },
+        )
     }
 
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
-        Box::pin(async move { Self::end(*self, commit).await.map_err(failed)? })
+        Box::pin(async move { Self::end(*self, commit).await.map_err(SqlError::of_call)? })
     }
 }
 

@@ -8,6 +8,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest,
 };
+use wattle_contracts::record::Backend;
 
 use super::{ComponentDatabases, Databases, Managed, Owner, Transactions};
 use crate::backends::{BackendSource, LocalProvider, Service};
@@ -72,19 +73,28 @@ impl<B: BackendSource> ServedDatabases<'_, B> {
         provider: &ComponentId,
         local: LocalProvider<'_>,
     ) -> Result<Arc<dyn Databases>, SqlError> {
-        let opened = match local {
-            LocalProvider::Backend(backend) => self.backends.open_backend(provider, backend).await,
+        match local {
+            LocalProvider::Backend(backend) => {
+                open_databases(self.backends, provider, backend).await
+            }
             LocalProvider::Component(actor, context) => {
-                return Ok(Arc::new(ComponentDatabases { actor, context }));
+                Ok(Arc::new(ComponentDatabases { actor, context }))
             }
-        };
-        match opened {
-            Ok(Service::Sql(databases)) => Ok(databases),
-            Ok(_) => {
-                let why = format!("`{provider}` has no SQL databases");
-                Err(SqlError::new(SqlErrorKind::Other, why))
-            }
-            Err(why) => Err(SqlError::new(SqlErrorKind::Unavailable, why.to_string())),
         }
+    }
+}
+
+/// The databases of `provider` on its `backend`.
+pub async fn open_databases(
+    backends: &impl BackendSource,
+    provider: &ComponentId,
+    backend: &Backend,
+) -> Result<Arc<dyn Databases>, SqlError> {
+    match backends.open_backend(provider, backend).await {
+        Ok(Service::Sql(databases)) => Ok(databases),
+        Ok(_) => {
+            Err(SqlError::new(SqlErrorKind::Other, format!("`{provider}` has no SQL databases")))
+        }
+        Err(why) => Err(SqlError::new(SqlErrorKind::Unavailable, why.to_string())),
     }
 }

@@ -54,6 +54,8 @@ impl Machine {
             self.desired.target(&to).map_err(|error| error.kind)?;
             let route = match calling.input {
                 Input::Http(_) => route(Source::Gateway, to, Encoding::Message),
+                // A request for migrations.
+                Input::Store(_) => route(Source::Component(to.clone()), to, Encoding::Message),
                 _ => route(Source::Operator, to, Encoding::Wave),
             };
             return Ok((route, LinkOptions::ONCE));

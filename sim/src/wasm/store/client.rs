@@ -5,11 +5,11 @@ use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
-use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::call::CallError;
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::provider::{
     BlobOperation, BlobReply, BlobRequest, KeyValueOperation, KeyValueReply, KeyValueRequest,
-    SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlStatement,
+    SqlError, SqlOperation, SqlReply, SqlRequest, SqlStatement,
 };
 use wattle_contracts::wire;
 use wattle_runtime::{
@@ -165,23 +165,12 @@ impl DatabaseClient {
         let request = SqlRequest { database: self.name.clone(), operation };
         request.check()?;
         let reply = self.client.call(StoreRequest::Sql(request), Vec::new()).await;
-        match reply.map_err(sql_error)?.0 {
+        match reply.map_err(SqlError::of_call)?.0 {
             StoreReply::Sql(SqlReply::Failed(error)) => Err(error),
             StoreReply::Sql(reply) => Ok(reply),
-            _ => Err(sql_error(unexpected_reply())),
+            _ => Err(SqlError::of_call(unexpected_reply())),
         }
     }
-}
-
-/// The SQL error that a component gets for a failed call, as on a real node.
-fn sql_error(error: CallError) -> SqlError {
-    let kind = match error.kind {
-        ErrorKind::NotLinked | ErrorKind::NotAllowed => SqlErrorKind::Refused,
-        ErrorKind::Unreachable | ErrorKind::Deadline => SqlErrorKind::Unavailable,
-        ErrorKind::Overloaded => SqlErrorKind::Busy,
-        ErrorKind::Trapped | ErrorKind::Cancelled | ErrorKind::Internal => SqlErrorKind::Other,
-    };
-    SqlError::new(kind, error.message)
 }
 
 impl SqlDatabase for DatabaseClient {
@@ -200,7 +189,7 @@ impl SqlDatabase for DatabaseClient {
         Box::pin(async move {
             let SqlReply::Begun { transaction: id, .. } = self.call(SqlOperation::Begin).await?
             else {
-                return Err(sql_error(unexpected_reply()));
+                return Err(SqlError::of_call(unexpected_reply()));
             };
             let (database, is_over) = (self.clone(), AtomicBool::new(false));
             Ok(Arc::new(TransactionClient { database, id, is_over }) as Arc<dyn SqlTransaction>)

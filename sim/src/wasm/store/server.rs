@@ -8,16 +8,21 @@ use std::time::Duration;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{
-    BlobOperation, BlobReply, KeyValueReply, SqlError, SqlErrorKind, SqlOperation, SqlReply,
+    BlobOperation, BlobReply, KeyValueReply, MigrationStatus, SqlError, SqlErrorKind, SqlOperation,
+    SqlReply,
 };
 use wattle_contracts::record::ProviderKind;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::time::Time;
 use wattle_runtime::{Actor, CallContext};
 
 use super::client::{collect, stream_of};
 use super::key_value::SimulatedKeyValue;
-use super::{SimulatedStore, StoreCall, StoreContext, StoreReply, StoreRequest, StoreResponse};
-use crate::wasm::http::pack;
+use super::{
+    SimulatedSchema, SimulatedStore, StoreCall, StoreContext, StoreReply, StoreRequest,
+    StoreResponse,
+};
+use crate::wasm::http::{pack, unpack};
 use crate::wasm::{CallResults, Code, internal};
 
 /// The time of a request, apart from its flush and its computation.
@@ -56,6 +61,8 @@ pub(crate) struct StoreServer {
 struct PendingRequest {
     store: StoreKey,
     call: Arc<StoreCall>,
+    /// The migrations that precede it.
+    schema: Option<SimulatedSchema>,
     arrived: Time,
     deadline: Time,
 }
@@ -83,7 +90,7 @@ impl StoreServer {
         &mut self,
         id: u64,
         (provider, kind): (&ComponentId, &ProviderKind),
-        call: &Arc<StoreCall>,
+        (call, schema): (&Arc<StoreCall>, Option<SimulatedSchema>),
         (arrived, deadline): (Time, Time),
         code: &Code,
     ) -> StoreStep {
@@ -98,8 +105,10 @@ impl StoreServer {
                 None => return respond(failure(call, "this store can't be simulated")),
             },
         };
-        self.pending
-            .insert(id, PendingRequest { store: key, call: Arc::clone(call), arrived, deadline });
+        self.pending.insert(
+            id,
+            PendingRequest { store: key, call: Arc::clone(call), schema, arrived, deadline },
+        );
         if is_write { StoreStep::Flush } else { StoreStep::Resume(Duration::ZERO) }
     }
 
@@ -129,11 +138,50 @@ impl StoreServer {
             }
             return Some(respond(failure(&call, "the disk is full")));
         }
-        let Some(response) = store.execute(&pending.call, &context) else {
+        let Some(response) = execute(&mut **store, &pending, &context) else {
             self.pending.insert(id, pending);
             return Some(StoreStep::Resume(LOCK_RETRY_DELAY));
         };
         Some(respond(response))
+    }
+}
+
+/// Executes a request after its migrations. Returns `None` if either waits for a lock.
+fn execute(
+    store: &mut dyn SimulatedStore,
+    pending: &PendingRequest,
+    context: &StoreContext<'_>,
+) -> Option<StoreResponse> {
+    let is_migration = matches!(pending.call.request, StoreRequest::Migrate(_));
+    let status = |status| StoreResponse::from(StoreReply::Migrate(status));
+    let Some(schema) = &pending.schema else {
+        return if is_migration {
+            Some(status(MigrationStatus::NotDeclared))
+        } else {
+            store.execute(&pending.call, context)
+        };
+    };
+    let Some((outcome, takes)) = store.migrate(schema, context) else {
+        return is_migration.then(|| status(MigrationStatus::Running("waiting for a lock".into())));
+    };
+    let response = match outcome {
+        Ok(()) if is_migration => status(MigrationStatus::Applied),
+        Err(refusal) if is_migration => status(MigrationStatus::Failed(refusal.why)),
+        Err(refusal) if refusal.is_fresh && !schema.has_previous => {
+            let error =
+                SqlError::new(SqlErrorKind::Unavailable, Reason::MigrationFailed.with(refusal.why));
+            StoreReply::Sql(SqlReply::Failed(error)).into()
+        }
+        _ => store.execute(&pending.call, context)?,
+    };
+    Some(StoreResponse { takes: takes + response.takes, ..response })
+}
+
+/// The status in the results of a request for migrations.
+pub(crate) fn migration_status(results: &[u8]) -> MigrationStatus {
+    match unpack(results) {
+        Ok((StoreReply::Migrate(status), _)) => status,
+        _ => MigrationStatus::Unreachable("the reply does not fit the request".into()),
     }
 }
 
@@ -150,6 +198,7 @@ fn failure(call: &StoreCall, why: &str) -> StoreResponse {
             StoreReply::Sql(SqlReply::Failed(SqlError::new(SqlErrorKind::Other, why)))
         }
         StoreRequest::Blob(_) => StoreReply::Blob(BlobReply::Failed(why.into())),
+        StoreRequest::Migrate(_) => StoreReply::Migrate(MigrationStatus::Failed(why.into())),
     })
 }
 
@@ -169,7 +218,7 @@ pub(in crate::wasm) async fn serve_with(
             let answer = actor.blobs(context, request, data).await?;
             (StoreReply::Blob(answer.reply), collect(answer.data).await?)
         }
-        StoreRequest::Sql(_) => {
+        StoreRequest::Sql(_) | StoreRequest::Migrate(_) => {
             return Err(internal("a component that acts as an SQL database can't be simulated"));
         }
     };

@@ -68,7 +68,13 @@ impl Caller {
 
 fn store_on(home: u8) -> DesiredState {
     let node = Some(node(home));
-    provided(ProviderSpec { kind: ProviderKind::KeyValue, node, on: Default::default(), per: None })
+    provided(ProviderSpec {
+        kind: ProviderKind::KeyValue,
+        node,
+        on: Default::default(),
+        per: None,
+        migrations: None,
+    })
 }
 
 #[test]

@@ -1,20 +1,26 @@
 //! A simulated SQL provider: SQLite in memory, and its open transactions in virtual time.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::FutureExt as _;
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::provider::{
-    SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest,
+    SqlDialect, SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest,
 };
+use wattle_mesh_core::migrations::retry_delay;
 use wattle_mesh_core::time::Time;
 use wattle_node_providers::sql::{
-    Databases as _, MAX_TRANSACTION_TIME, Managed, MemoryDatabases, SqlEnvironment, Transaction,
-    is_over,
+    Databases as _, MAX_TRANSACTION_TIME, Managed, MemoryDatabases, Migrator, SqlEnvironment,
+    Transaction, is_over,
 };
 use wattle_sim::wasm::{
-    SimulatedStore, StoreCall, StoreContext, StoreReply, StoreRequest, StoreResponse,
+    MigrationRefusal, SimulatedSchema, SimulatedStore, StoreCall, StoreContext, StoreReply,
+    StoreRequest, StoreResponse,
 };
+
+/// The virtual time after which a migration counts as endless. A real node has no such limit.
+const MAX_MIGRATION_TIME: Duration = Duration::from_secs(600);
 
 /// The databases of one provider.
 #[derive(Default)]
@@ -23,6 +29,8 @@ pub(super) struct SimulatedSql {
     /// By id. Ids are not reused after a restart.
     open: BTreeMap<u64, SimulatedTransaction>,
     last_id: u64,
+    /// The schemas that were applied since the node started, or that failed, by the digests of their files.
+    migrated: BTreeMap<Digest, (Result<(), MigrationRefusal>, Time)>,
 }
 
 struct SimulatedTransaction {
@@ -32,6 +40,23 @@ struct SimulatedTransaction {
 }
 
 impl SimulatedSql {
+    fn end_abandoned(&mut self, context: &StoreContext<'_>) {
+        self.open.retain(|_, open| open.until > context.now && !(context.is_gone)(open.owner.0));
+    }
+
+    async fn apply(&self, schema: &SimulatedSchema, is_fresh: &mut bool) -> Result<(), SqlError> {
+        let SimulatedSchema { provider, migrations, files, .. } = schema;
+        let migrator = Migrator {
+            databases: &self.databases,
+            dialect: SqlDialect::Sqlite,
+            provider,
+            migrations,
+        };
+        let plan = migrator.plan().await?;
+        *is_fresh = plan.is_fresh;
+        migrator.apply(&plan, files, &|_| {}).await.map(drop)
+    }
+
     async fn handle(
         &mut self,
         call: &StoreCall,
@@ -84,7 +109,7 @@ impl SimulatedStore for SimulatedSql {
     }
 
     fn execute(&mut self, call: &StoreCall, context: &StoreContext<'_>) -> Option<StoreResponse> {
-        self.open.retain(|_, open| open.until > context.now && !(context.is_gone)(open.owner.0));
+        self.end_abandoned(context);
         let environment = SqlEnvironment::new(context.wall, context.seed, context.time_left);
         let (result, takes) = environment.run(|| self.handle(call, context).now_or_never());
         let reply = match result? {
@@ -98,15 +123,40 @@ impl SimulatedStore for SimulatedSql {
         Some(StoreResponse { takes, ..StoreReply::Sql(reply).into() })
     }
 
+    fn migrate(
+        &mut self,
+        schema: &SimulatedSchema,
+        context: &StoreContext<'_>,
+    ) -> Option<(Result<(), MigrationRefusal>, Duration)> {
+        let digest = schema.migrations.digest;
+        if let Some((outcome, _)) =
+            self.migrated.get(&digest).filter(|(_, until)| context.now < *until)
+        {
+            return Some((outcome.clone(), Duration::ZERO));
+        }
+        self.end_abandoned(context);
+        let (environment, mut is_fresh) =
+            (SqlEnvironment::new(context.wall, context.seed, MAX_MIGRATION_TIME), false);
+        let (result, takes) = environment.run(|| self.apply(schema, &mut is_fresh).now_or_never());
+        let (outcome, until) = match result? {
+            Ok(()) => (Ok(()), Time::NEVER),
+            Err(SqlError { kind: SqlErrorKind::Busy, .. }) => return None,
+            Err(SqlError { why, .. }) => {
+                (Err(MigrationRefusal { why, is_fresh }), context.now.plus(retry_delay(takes)))
+            }
+        };
+        self.migrated.insert(digest, (outcome.clone(), until));
+        Some((outcome, takes))
+    }
+
     fn restart(&mut self) {
         self.open.clear();
+        self.migrated.clear();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use wattle_contracts::provider::{SqlStatement, SqlValue};
 
     use super::*;

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, OperatorKey};
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{AnswerLine, LogLine, LogQuery, MAX_QUESTIONS, QuestionRequest, json_lines};
 
@@ -42,7 +42,7 @@ pub(super) async fn ask(
     if let Err(why) = check(&caller, &request) {
         return failure(StatusCode::FORBIDDEN, why);
     }
-    match answer(&questions, request).await {
+    match answer(&questions, caller.key(), request).await {
         Ok(answer) => ndjson(Body::from_stream(answer)),
         Err(error) => call_failure(error),
     }
@@ -67,8 +67,9 @@ pub(super) async fn ask_all(
     }
 
     let fan_out = Arc::new(Semaphore::new(MAX_FAN_OUT));
-    let answers = iter(requests)
-        .map(move |request| lines_of(Arc::clone(&questions), Arc::clone(&fan_out), request));
+    let answers = iter(requests).map(move |request| {
+        lines_of(Arc::clone(&questions), Arc::clone(&fan_out), caller.key(), request)
+    });
     ndjson(Body::from_stream(answers.flatten_unordered(None).map(Ok::<_, Infallible>)))
 }
 
@@ -83,18 +84,22 @@ fn check(caller: &Caller, request: &QuestionRequest) -> Result<(), String> {
 
 async fn answer(
     questions: &QuestionService,
+    operator: Option<OperatorKey>,
     request: QuestionRequest,
 ) -> Result<BodyStream, CallError> {
     let QuestionRequest { node: to, target, question, arguments, proof } = request;
     let proof = proof.map(|proof| proof.read()).transpose();
     let proof = proof.map_err(|why| CallError::new(ErrorKind::NotAllowed, why.to_string()))?;
-    questions.ask(to, Question { target, name: question, arguments }, proof).await
+    questions
+        .ask(to, Question { target, name: question, arguments, operator, from: None }, proof)
+        .await
 }
 
 /// The response lines of one node, followed by an end marker.
 fn lines_of(
     questions: Arc<QuestionService>,
     fan_out: Arc<Semaphore>,
+    operator: Option<OperatorKey>,
     request: QuestionRequest,
 ) -> BoxStream<'static, String> {
     let from = request.node;
@@ -104,7 +109,7 @@ fn lines_of(
     };
     let begun = async move {
         let _permit = fan_out.acquire().await;
-        answer(&questions, request).await
+        answer(&questions, operator, request).await
     };
     let values = once(begun).flat_map(move |answer| {
         // Parse and serialize again, so that one node can't forge the response of another.

@@ -1,0 +1,229 @@
+//! The files of a provider's migrations, and the status of a database that is asked to apply them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ScriptError, ScriptStatement, SqlDialect, SqlRequest};
+use crate::artifact;
+use crate::id::Digest;
+use crate::manifest::decode;
+use crate::record::Migration;
+
+/// Maximum number of migrations of a provider. An app's record lists them for two versions.
+const MAX_FILES: usize = 500;
+/// Maximum total size of the migrations of a provider, in bytes.
+const MAX_BYTES: usize = 16 << 20;
+/// Maximum length of a migration's path, in bytes.
+const MAX_PATH: usize = 128;
+/// Maximum number of databases with migrations. Each has a transaction open while they are applied.
+const MAX_DATABASES: usize = 8;
+/// Length of a checksum, in hexadecimal digits.
+const CHECKSUM_DIGITS: usize = 16;
+
+/// The endings of backups, and of the files with which other tools undo a migration.
+const IGNORED: [&str; 9] =
+    ["~", ".bak", ".orig", ".old", ".rej", ".swp", ".tmp", ".sig", ".down.sql"];
+
+/// The comments after which other tools expect the statements that undo a migration.
+const DOWN_MARKERS: [&str; 3] = ["+goose down", "+migrate down", "migrate:down"];
+
+/// The validated migrations of a provider.
+#[derive(Debug, Clone)]
+pub struct MigrationSet {
+    dialect: SqlDialect,
+    /// The text of each file, by path. It is the same in every encoding and with any line endings.
+    texts: BTreeMap<String, String>,
+}
+
+/// The reason why a folder is not a set of migrations.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum MigrationSetError {
+    /// The artifact is not a folder.
+    #[error("expected a folder of numbered .sql files")]
+    NotAFolder,
+    /// The folder has no migration.
+    #[error("the folder has no migration: add one, such as 001_init.sql")]
+    Empty,
+    /// A limit is exceeded.
+    #[error(
+        "a provider can have {MAX_FILES} migrations of {} MiB together, for {MAX_DATABASES} databases: load large data with \
+         wattle sql --file",
+        MAX_BYTES >> 20
+    )]
+    TooLarge,
+    /// Two files of one database have the same number.
+    #[error("{0} and {1} have the same number: renumber the newer one")]
+    SameNumber(String, String),
+    /// The file has a name that no migration can have.
+    #[error("{0}: {1}")]
+    Name(String, &'static str),
+    /// The file is not a valid script.
+    #[error("{0}:{1}: {2}")]
+    Text(String, usize, String),
+}
+
+/// The status of a provider's databases with respect to the migrations of one version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MigrationStatus {
+    /// The databases have all of them.
+    Applied,
+    /// They are being applied, and this is the current step.
+    Running(String),
+    /// The databases can't be reached, for this reason.
+    Unreachable(String),
+    /// They were refused, for this reason. Nothing was changed.
+    Failed(String),
+    /// The records of the serving node don't have this version.
+    NotDeclared,
+    /// The update has not reached these databases.
+    NotDue,
+}
+
+impl MigrationSet {
+    /// Reads the migrations in a packed folder, which may be signed.
+    pub fn read(packed: &[u8], dialect: SqlDialect) -> Result<Self, MigrationSetError> {
+        Self::of_files(artifact::files(packed).ok_or(MigrationSetError::NotAFolder)?, dialect)
+    }
+
+    /// Reads the migrations among `files`, each with its path. Other files, such as a README, are ignored.
+    pub fn of_files<'a>(
+        files: impl IntoIterator<Item = (&'a str, &'a [u8])>,
+        dialect: SqlDialect,
+    ) -> Result<Self, MigrationSetError> {
+        let (mut texts, mut bytes) = (BTreeMap::new(), 0);
+        let mut databases = BTreeMap::<&str, BTreeMap<i64, &str>>::new();
+        for (path, content) in files {
+            let wrong = |why| MigrationSetError::Name(path.into(), why);
+            let Some((database, number)) = classify(path).map_err(wrong)? else { continue };
+            if let Some(other) = databases.entry(database).or_default().insert(number, path) {
+                return Err(MigrationSetError::SameNumber(other.into(), path.into()));
+            }
+            bytes += content.len();
+            if bytes > MAX_BYTES || texts.len() == MAX_FILES || databases.len() > MAX_DATABASES {
+                return Err(MigrationSetError::TooLarge);
+            }
+            texts.insert(path.to_owned(), text_of(path, content, dialect)?);
+        }
+        if texts.is_empty() { Err(MigrationSetError::Empty) } else { Ok(Self { dialect, texts }) }
+    }
+
+    /// The checksum of each file, by its path.
+    pub fn checksums(&self) -> BTreeMap<String, String> {
+        let checksum =
+            |text: &str| Digest::of(text.as_bytes()).hex().chars().take(CHECKSUM_DIGITS).collect();
+        self.texts.iter().map(|(path, text)| (path.clone(), checksum(text))).collect()
+    }
+
+    /// The statements of the file `path`, if it is one of the set.
+    pub fn statements(&self, path: &str) -> Option<Vec<ScriptStatement<'_>>> {
+        self.dialect.split(self.texts.get(path)?).ok()
+    }
+}
+
+/// The database and the number of a migration; `None` for a file that is not meant as one.
+fn classify(path: &str) -> Result<Option<(&str, i64)>, &'static str> {
+    let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
+    let (is_sql, is_numbered) =
+        (name.ends_with(".sql"), name.starts_with(|c: char| c.is_ascii_digit()));
+    if name.starts_with('.')
+        || IGNORED.iter().any(|end| name.ends_with(end))
+        || !(is_sql || is_numbered)
+    {
+        return Ok(None);
+    }
+    if !is_sql {
+        return Err(
+            "the name of a migration must end in .sql: rename the file, or move it out of the folder",
+        );
+    }
+    if path.len() > MAX_PATH || path.contains(char::is_control) {
+        return Err(
+            "the path of a migration must have at most 128 bytes, and no control character",
+        );
+    }
+    let unnumbered = "the name of a migration must begin with a number of at most 18 digits, as in 001_init.sql: rename \
+                      the file, or move it out of the folder";
+    let (database, number) = Migration::place(path).filter(|_| is_numbered).ok_or(unnumbered)?;
+    if path.matches('/').count() > 1 || SqlRequest::check_name(database).is_err() {
+        return Err(
+            "a subfolder has the migrations of one database, and its name: letters, digits, `-` and `_`",
+        );
+    }
+    Ok(Some((database, number)))
+}
+
+fn text_of(path: &str, content: &[u8], dialect: SqlDialect) -> Result<String, MigrationSetError> {
+    let wrong = |line, why: &str| MigrationSetError::Text(path.into(), line, why.into());
+    let text = decode(path, content).map_err(|error| wrong(error.line, &error.message))?;
+    let text = text.replace("\r\n", "\n").trim_ascii_end().to_owned();
+    let is_down = |line: &str| {
+        let comment = line.trim_start().strip_prefix("--").unwrap_or_default();
+        let comment = comment.trim_start().to_ascii_lowercase();
+        DOWN_MARKERS.iter().any(|marker| comment.starts_with(marker))
+    };
+    if let Some(at) = text.lines().position(is_down) {
+        return Err(wrong(at + 1, "this section would undo the migration at once: remove it"));
+    }
+    match dialect.split(&text) {
+        Ok(statements) if statements.is_empty() => {
+            Err(wrong(1, "the file has no statement, and could not be edited once it is applied"))
+        }
+        Ok(_) => Ok(text),
+        Err(ScriptError { line, problem }) => Err(wrong(line, problem)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "CREATE TABLE café (a);\nSELECT 1;\n";
+
+    fn read(files: &[(&str, &[u8])]) -> Result<BTreeMap<String, String>, String> {
+        let set = MigrationSet::of_files(files.iter().copied(), SqlDialect::Sqlite);
+        set.map(|set| set.checksums()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn encodings_line_endings_and_other_files_change_no_checksum() {
+        let plain = read(&[("1.sql", TEXT.as_bytes())]).unwrap();
+        let windows = format!("\u{feff}{}\r\n", TEXT.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for content in [windows.as_bytes(), &utf16, TEXT.trim_end().as_bytes()] {
+            assert_eq!(read(&[("1.sql", content)]).unwrap(), plain);
+        }
+        for other in ["README.md", "1.sql~", "1.sql.bak", "1.down.sql", "._1.sql", "docs/a/b.png"] {
+            assert_eq!(read(&[("1.sql", TEXT.as_bytes()), (other, b"\xff'")]).unwrap(), plain);
+        }
+        assert_ne!(read(&[("1.sql", b"CREATE TABLE cafe (a);")]).unwrap(), plain);
+    }
+
+    #[test]
+    fn a_bad_file_is_refused_by_its_name() {
+        let (text, huge) = (TEXT.as_bytes(), vec![b' '; MAX_BYTES]);
+        for (path, content, problem) in [
+            ("001_copy.sql", text, "1.sql and 001_copy.sql have the same number"),
+            ("default/1.sql", text, "1.sql and default/1.sql have the same number"),
+            ("schema.sql", text, "schema.sql: the name of a migration must begin with a number"),
+            (
+                "2_tax/up.sql",
+                text,
+                "2_tax/up.sql: the name of a migration must begin with a number",
+            ),
+            ("2.sql.txt", text, "2.sql.txt: the name of a migration must end in .sql"),
+            ("a b/2.sql", text, "a b/2.sql: a subfolder"),
+            ("2.sql", b"-- later\n", "2.sql:1: the file has no statement"),
+            ("2.sql", b"SELECT 1;\nSELECT 'caf\xe9';", "2.sql:2: this is not UTF-8"),
+            ("2.sql", b"SELECT 1;\n\nSELECT 'a;", "2.sql:3: a string begins here"),
+            ("2.sql", b"SELECT 1;\n-- +goose Down\nSELECT 2;", "2.sql:2: this section would undo"),
+            ("2.sql", &huge, "a provider can have 500 migrations of 16 MiB"),
+        ] {
+            let error = read(&[("1.sql", text), (path, content)]).unwrap_err();
+            assert!(error.starts_with(problem), "{error}");
+        }
+        assert!(read(&[("README.md", text)]).unwrap_err().contains("no migration"));
+        assert_eq!(read(&[("1.SQL", text), ("archive/1.sql", text)]).unwrap().len(), 2);
+    }
+}

@@ -1,0 +1,132 @@
+//! Operators' access to the data of SQL databases and key-value stores. Each request is a question to the serving node, and
+//! its response ends with [`DataLine::Done`] or [`DataLine::Failed`].
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use wattle_contracts::provider::SqlValue;
+
+/// The question whose arguments are an [`SqlQuery`].
+pub const SQL_QUESTION: &str = "sql";
+
+/// The question whose arguments are a [`KeyValueQuery`].
+pub const KEY_VALUE_QUESTION: &str = "kv";
+
+/// The question for the status of a provider's migrations. Its argument is the digest of their artifact.
+pub const MIGRATIONS_QUESTION: &str = "migrations";
+
+/// Maximum size of the arguments of a question, in bytes: enough for the largest value of a store.
+pub const MAX_ARGUMENTS: usize = 32 << 20;
+
+/// Statements to run in one transaction.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SqlQuery {
+    /// The name of the database.
+    pub database: String,
+    /// The statements, separated by semicolons.
+    pub script: String,
+    /// The timeout of all of them.
+    pub timeout_millis: u64,
+}
+
+/// An operation on a bucket.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct KeyValueQuery {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The operation.
+    pub action: KeyValueAction,
+}
+
+/// The operation of a [`KeyValueQuery`].
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum KeyValueAction {
+    /// Reads the value of a key.
+    Get(String),
+    /// Sets the value of a key.
+    Put(String, Base64Bytes),
+    /// Deletes a key.
+    Rm(String),
+    /// Lists the keys that begin with a prefix.
+    Ls(String),
+}
+
+/// One line of a response.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DataLine {
+    /// The start of the result of a statement.
+    Statement {
+        /// The line on which the statement begins.
+        line: usize,
+        /// The names of its columns, if it has any.
+        columns: Vec<String>,
+        /// The number of rows that it has changed, if it returns none.
+        changed: Option<u64>,
+    },
+    /// More rows of that result.
+    Rows(Vec<Vec<SqlCell>>),
+    /// The value of the key.
+    Value(Base64Bytes),
+    /// The key does not exist.
+    NoSuchKey,
+    /// More keys.
+    Keys(Vec<String>),
+    /// Some other buckets that have keys, if this one has none.
+    OtherBuckets(Vec<String>),
+    /// The request has succeeded.
+    Done,
+    /// The request has failed, for this reason.
+    Failed(String),
+}
+
+/// An SQL value in a form that JSON keeps exactly.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SqlCell {
+    /// SQL `NULL`.
+    Null,
+    /// True or false.
+    Boolean(bool),
+    /// An integer.
+    Integer(i64),
+    /// A floating-point number in the shortest text that identifies it, or `NaN`, `inf` or `-inf`.
+    Real(String),
+    /// Text.
+    Text(String),
+    /// Bytes.
+    Blob(Base64Bytes),
+}
+
+impl From<SqlValue> for SqlCell {
+    fn from(value: SqlValue) -> Self {
+        match value {
+            SqlValue::Null => Self::Null,
+            SqlValue::Boolean(value) => Self::Boolean(value),
+            SqlValue::Integer(value) => Self::Integer(value),
+            SqlValue::Real(value) => Self::Real(format!("{value:?}")),
+            SqlValue::Text(value) => Self::Text(value),
+            SqlValue::Blob(value) => Self::Blob(Base64Bytes(value)),
+        }
+    }
+}
+
+/// Bytes that are serialized in Base64.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Base64Bytes(pub Vec<u8>);
+
+impl Serialize for Base64Bytes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&STANDARD.encode(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for Base64Bytes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        STANDARD
+            .decode(String::deserialize(deserializer)?)
+            .map(Self)
+            .map_err(serde::de::Error::custom)
+    }
+}

@@ -1,0 +1,171 @@
+//! The migrations of an app's providers: reading their folders, and waiting until the databases have applied them.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use wattle_contracts::call::ErrorKind;
+use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::manifest::Manifest;
+use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
+use wattle_contracts::record::{Migrations, ProviderKind};
+use wattle_mesh_core::sites::nodes_by_site;
+use wattle_node_api::{ClientError, MIGRATIONS_QUESTION, NodeInfo, NodesReply};
+
+use crate::data_access::serving_node;
+use crate::output::shown;
+use crate::questions::Asker;
+use crate::site::declared_app;
+use crate::{NodeArgs, sign};
+
+/// Time for a declaration to reach a database's node, and for that node to reach the database.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+
+/// Interval between two questions to one node.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Interval between two reports of a migration in progress.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Maximum number of sites that are asked at once.
+const MAX_CONCURRENT: usize = 32;
+
+/// Reads the migrations in the folder `path`. Returns the file that `signed` makes of them, and its list.
+pub(super) fn read(
+    path: &Path,
+    kind: &ProviderKind,
+    signed: impl Fn(Vec<u8>) -> Result<Vec<u8>>,
+) -> Result<(Vec<u8>, Migrations)> {
+    let (name, dialect) =
+        (path.display(), SqlDialect::of_kind(kind).context("its backend has no migrations")?);
+    if path.is_file() && path.extension().is_some_and(|end| end.eq_ignore_ascii_case("sql")) {
+        bail!("{name} is one file: `migrations` names the folder of numbered .sql files");
+    }
+    let packed = sign::read_files(path)?;
+    let files = MigrationSet::read(&packed, dialect)
+        .with_context(|| format!("the migrations in {name}"))?;
+    let file = signed(packed)?;
+    let migrations = Migrations { digest: Digest::of(&file), files: files.checksums() };
+    Ok((file, migrations))
+}
+
+/// A wait for the migrations that are due. Those on trial are not: the update reports their failure.
+pub(super) struct MigrationWatch<'a> {
+    pub(super) node: &'a NodeArgs,
+    pub(super) manifest: &'a Manifest,
+    /// The operator's limit for the wait.
+    pub(super) until: Option<Instant>,
+    /// Whether the components run already. Before that, only a failed migration is an error.
+    pub(super) is_final: bool,
+}
+
+impl MigrationWatch<'_> {
+    /// Waits for the databases of each site, and returns notes about those whose status is unknown.
+    pub(super) async fn run(&self) -> Result<Vec<String>> {
+        let mut notes = Vec::new();
+        for (name, declared) in &self.manifest.providers {
+            let Some(migrations) = declared.migrations.as_ref().and_then(|one| one.signed.as_ref())
+            else {
+                continue;
+            };
+            let provider = ComponentId::new(self.manifest.app.clone(), name.clone());
+            notes.extend(self.wait_for_provider(&provider, migrations.digest).await?);
+        }
+        Ok(notes)
+    }
+
+    async fn wait_for_provider(
+        &self,
+        provider: &ComponentId,
+        digest: Digest,
+    ) -> Result<Option<String>> {
+        let client = self.node.client()?;
+        let app = declared_app(&client, provider).await?;
+        let Some(spec) = app.as_ref().and_then(|app| app.providers.get(&provider.name)) else {
+            return Ok(None);
+        };
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let sites: Vec<Vec<&NodeInfo>> = match &spec.per {
+            Some(label) => {
+                let all = nodes.nodes.iter().map(|node| (node, &node.labels));
+                nodes_by_site(label, &spec.on, all).into_values().collect()
+            }
+            None => vec![nodes.nodes.iter().collect()],
+        };
+        let (asker, names) = (Asker::new(self.node, &nodes)?, nodes.names());
+        let waits =
+            stream::iter(&sites).map(async |site| match serving_node(provider, spec, site) {
+                Some(node) => {
+                    let place = format!("`{provider}` on {}", shown(&names.short(node.id)));
+                    self.wait_on(&asker, node, (provider, digest), &place).await
+                }
+                None => Ok(Some(format!("`{provider}`: no node that serves it responds"))),
+            });
+        let unknown: Vec<Option<String>> =
+            waits.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
+        let mut unknown = unknown.into_iter().flatten();
+        let Some(why) = unknown.next() else { return Ok(None) };
+        let more = match unknown.count() {
+            0 => String::new(),
+            count => format!(" (and at {count} more sites)"),
+        };
+        Ok(Some(format!(
+            "migrations are not confirmed, and are applied before the next statement: {why}{more}"
+        )))
+    }
+
+    /// Waits for the databases on one node. Returns the reason if that node can't tell their status.
+    async fn wait_on(
+        &self,
+        asker: &Asker,
+        node: &NodeInfo,
+        (provider, digest): (&ComponentId, Digest),
+        place: &str,
+    ) -> Result<Option<String>> {
+        let (app, begun, mut told) = (&provider.app, Instant::now(), None::<Instant>);
+        loop {
+            let status = async {
+                let lines = asker.ask(node.id, provider, MIGRATIONS_QUESTION, &digest).await?;
+                Ok::<_, ClientError>(lines.try_collect::<Vec<MigrationStatus>>().await?.pop())
+            };
+            let status = status.await;
+            let is_late = self.until.is_some_and(|until| Instant::now() >= until);
+            let is_settled = is_late || begun.elapsed() >= SETTLE_TIME;
+            match status {
+                Ok(Some(MigrationStatus::Applied | MigrationStatus::NotDue)) => return Ok(None),
+                Ok(Some(MigrationStatus::Failed(why))) => {
+                    bail!(
+                        "`{app}` is declared, but a migration of {place} failed, and changed nothing: {why}"
+                    )
+                }
+                Ok(Some(MigrationStatus::Running(step))) if is_late => {
+                    bail!(
+                        "`{app}` is declared, but {place} is still migrating: {step}; see: wattle status {app}"
+                    )
+                }
+                Ok(Some(MigrationStatus::Running(step))) => {
+                    if told.is_none_or(|told| told.elapsed() >= NOTICE_INTERVAL) {
+                        eprintln!("wattle: migrating {place}: {}", shown(&step));
+                        told = Some(Instant::now());
+                    }
+                }
+                Ok(Some(MigrationStatus::Unreachable(_))) | Err(_) if !self.is_final => {
+                    return Ok(None);
+                }
+                Err(ClientError::Refused(error)) if error.kind == Some(ErrorKind::NotAllowed) => {
+                    return Ok(Some(format!("{place}: {}", error.error)));
+                }
+                _ if !is_settled => {}
+                Ok(Some(MigrationStatus::Unreachable(why))) => {
+                    bail!(
+                        "`{app}` is declared, but {place} can't be migrated yet, and keeps trying: {why}"
+                    )
+                }
+                Ok(_) => return Ok(Some(format!("{place}: it does not have this version yet"))),
+                Err(error) => return Ok(Some(format!("{place}: {error}"))),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The path of `wattle sql` and `wattle kv` to the node that serves a store.
+
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use clap::Args;
+use futures::TryStreamExt as _;
+use serde::Serialize;
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::manifest::read_limited;
+use wattle_contracts::record::ProviderSpec;
+use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::routing::carries;
+use wattle_node_api::{DataLine, MemberStatus, NodeInfo, NodesReply};
+use wattle_node_local::input::read_file;
+
+use crate::NodeArgs;
+use crate::output::shown;
+use crate::questions::Asker;
+use crate::site::{SiteArgs, declared_app};
+
+/// The flags that select the instance of a store, and the node through which it is reached.
+#[derive(Args)]
+pub(crate) struct StoreArgs {
+    #[command(flatten)]
+    site: SiteArgs,
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+}
+
+impl StoreArgs {
+    /// Sends a question about `store` to its node, and passes the response to `on_line` until that returns false. Fails
+    /// unless the node confirms its success.
+    pub(crate) async fn ask(
+        &self,
+        store: &ComponentId,
+        (question, arguments): (&str, &impl Serialize),
+        on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
+    ) -> Result<()> {
+        let client = self.node.client()?;
+        let app = declared_app(&client, store).await?;
+        let Some(spec) = app.as_ref().and_then(|app| app.providers.get(&store.name)) else {
+            bail!("no provider `{store}` is declared in this mesh; see: wattle apps");
+        };
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let (candidates, place) =
+            match self.site.instance(store, &Target::Provider(spec), &nodes)? {
+                Some(instance) => (instance.nodes, format!(" at {}", instance.site)),
+                None => (nodes.nodes.iter().collect(), String::new()),
+            };
+        let Some(node) = serving_node(store, spec, &candidates) else {
+            bail!("`{store}`{place} can't be reached now: no node that serves it responds");
+        };
+        let on_node = || format!("`{store}`{place} on {}", shown(&nodes.names().short(node.id)));
+        let asker = Asker::new(&self.node, &nodes)?;
+        let lines = asker.ask::<DataLine, _>(node.id, store, question, arguments).await;
+        let mut lines = Box::pin(lines.with_context(on_node)?);
+        let interrupted =
+            || format!("the response of {} was interrupted, so the outcome is unknown", on_node());
+        loop {
+            match lines.try_next().await.with_context(interrupted)?.with_context(interrupted)? {
+                DataLine::Done => return Ok(()),
+                DataLine::Failed(why) => return Err(anyhow!(why)),
+                line => {
+                    if !on_line(line)? {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The live node that serves `store`, among the nodes of one site or of the whole mesh.
+pub(crate) fn serving_node<'a>(
+    store: &ComponentId,
+    spec: &ProviderSpec,
+    nodes: &[&'a NodeInfo],
+) -> Option<&'a NodeInfo> {
+    let is_home = |node: &NodeInfo| spec.node == Some(node.id);
+    let serves = |node: &&NodeInfo| {
+        if spec.kind.is_stateful() {
+            is_home(node) || node.runs.contains(store)
+        } else {
+            carries(&node.labels, &spec.on)
+        }
+    };
+    let live =
+        nodes.iter().copied().filter(|node| node.is_self || node.status == MemberStatus::Alive);
+    live.filter(serves).max_by_key(|node| (is_home(node), node.is_self, node.connected))
+}
+
+/// Reads a file of at most `max` bytes; standard input for `-`.
+pub(crate) fn read_input(path: &Path, max: usize) -> Result<Vec<u8>> {
+    if path != Path::new("-") {
+        return read_file(path, max).with_context(|| format!("can't read {}", path.display()));
+    }
+    if io::stdin().is_terminal() {
+        eprintln!("wattle: reading standard input; end it with Ctrl-D");
+    }
+    read_limited(io::stdin().lock(), max).context("can't read standard input")
+}

@@ -1,0 +1,81 @@
+//! `wattle sql`.
+
+mod results;
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::{ArgGroup, Args};
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::manifest::{MAX_TEXT_FILE, decode};
+use wattle_contracts::provider::SqlRequest;
+use wattle_node_api::{DataLine, SQL_QUESTION, SqlQuery};
+
+use self::results::StatementResult;
+use crate::data_access::{StoreArgs, read_input};
+use crate::output::{print, print_json};
+use crate::units::{MILLISECONDS, whole};
+
+/// Run SQL statements on a database of an app.
+///
+/// Several statements run in one transaction. This needs a deployer's right for the app, and is audited on the
+/// database's node.
+#[derive(Args)]
+#[command(group(ArgGroup::new("script").required(true)))]
+pub(super) struct Sql {
+    /// The provider of the database.
+    #[arg(value_name = "APP/PROVIDER")]
+    provider: ComponentId,
+    /// The statements, separated by semicolons; `-` reads them from standard input.
+    #[arg(value_name = "SQL", group = "script")]
+    statements: Option<String>,
+    /// Read the statements from this file; `-` for standard input.
+    #[arg(long, short, value_name = "FILE", group = "script")]
+    file: Option<PathBuf>,
+    /// The database, as components name it.
+    #[arg(long, value_name = "NAME", default_value = SqlRequest::DEFAULT)]
+    database: String,
+    /// Print CSV.
+    #[arg(long, conflicts_with = "json")]
+    csv: bool,
+    /// Timeout of all statements together, in milliseconds or with a unit (5min); at most one hour.
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = whole::<u64>(MILLISECONDS))]
+    timeout: u64,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+impl Sql {
+    pub(super) async fn run(self) -> Result<()> {
+        let script = match self.statements.filter(|text| text != "-") {
+            Some(text) => text,
+            None => {
+                let path = self.file.unwrap_or_else(|| "-".into());
+                decode(&path.display().to_string(), &read_input(&path, MAX_TEXT_FILE)?)?
+            }
+        };
+        let query = SqlQuery { database: self.database, script, timeout_millis: self.timeout };
+        let mut results: Vec<StatementResult> = Vec::new();
+        let mut collect = |line| {
+            match (line, results.last_mut()) {
+                (DataLine::Statement { line, columns, changed }, _) => {
+                    results.push(StatementResult { line, columns, changed, rows: Vec::new() });
+                }
+                (DataLine::Rows(rows), Some(last)) => last.rows.extend(rows),
+                _ => {}
+            }
+            Ok(true)
+        };
+        self.store.ask(&self.provider, (SQL_QUESTION, &query), &mut collect).await?;
+        if self.store.node.json {
+            print_json(&results::json(&results))
+        } else if self.csv {
+            if let Some(changed) = results::changes(&results) {
+                eprintln!("{changed}");
+            }
+            print(&results::csv(&results))
+        } else {
+            print(&results::tables(&results))
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The requests with which a start has its databases migrated, at the calling and at the serving end.
+//!
+//! Any member may send one, along no link: it names a version that is declared, and returns no data.
+
+use tokio::time::Instant;
+use wattle_contracts::call::{CallError, CallRoute, Encoding, ErrorKind, Source};
+use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::provider::MigrationStatus;
+use wattle_contracts::wire;
+use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::migrations::{ASK_TIMEOUT, SchemaNeed, contract};
+use wattle_mesh_net::Reply;
+use wattle_runtime::CallContext;
+
+use super::provider_calls::{encode, wire_error};
+use super::retry::RetryableCall;
+use super::selection::UNCONSTRAINED;
+use super::{CallRouter, NodeHostServices};
+use crate::peers::{call_header, not_running};
+use crate::state::upgrade;
+
+/// The only function of the contract.
+const MIGRATE: &str = "migrate";
+
+/// Whether a call is a request for migrations.
+pub(crate) fn is_migration(route: &CallRoute) -> bool {
+    route.function == MIGRATE && route.contract == contract()
+}
+
+impl NodeHostServices {
+    /// Asks the node that serves a provider at this site to apply a schema.
+    pub(crate) async fn ask_to_migrate(&self, need: &SchemaNeed) -> MigrationStatus {
+        let asked =
+            async { upgrade(&self.router)?.route_migration(&need.provider, need.schema).await };
+        asked.await.unwrap_or_else(|error| MigrationStatus::Unreachable(error.message))
+    }
+}
+
+impl CallRouter {
+    async fn route_migration(
+        &self,
+        provider: &ComponentId,
+        schema: Digest,
+    ) -> Result<MigrationStatus, CallError> {
+        if let Some(status) = self.providers.migrate(provider, schema).await {
+            return Ok(status);
+        }
+        let desired = self.state.desired();
+        let Target::Provider(spec) = desired.target(provider)? else {
+            return Ok(MigrationStatus::NotDeclared);
+        };
+        let context =
+            CallContext::new(Source::Component(provider.clone()), Instant::now() + ASK_TIMEOUT);
+        let header = call_header(&context, provider, &contract(), MIGRATE, Encoding::Message);
+        let payload = encode(provider, &schema)?;
+        let reply = match spec.node {
+            Some(home) => self.send_home(home, header, payload, None).await?,
+            None if spec.kind.is_stateful() => {
+                return Err(CallError::new(
+                    ErrorKind::Unreachable,
+                    format!("`{provider}` has no home yet"),
+                ));
+            }
+            None => {
+                self.send_along(&UNCONSTRAINED, RetryableCall::new(header, payload, None)).await?
+            }
+        };
+        wire::decode(&reply.payload).map_err(|error| wire_error(provider, &error))
+    }
+
+    /// Answers such a request from another node.
+    pub(crate) async fn serve_migration(
+        &self,
+        provider: &ComponentId,
+        payload: &[u8],
+    ) -> Result<Reply, CallError> {
+        let schema = wire::decode(payload).map_err(|error| wire_error(provider, &error))?;
+        let elsewhere =
+            || CallError::new(ErrorKind::Unreachable, not_running(provider, self.state.id()));
+        let status = self.providers.migrate(provider, schema).await.ok_or_else(elsewhere)?;
+        encode(provider, &status).map(Reply::new)
+    }
+}

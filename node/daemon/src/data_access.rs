@@ -1,0 +1,59 @@
+//! Serves `wattle sql` and `wattle kv` on the node that has the store, and audits them.
+
+mod keyvalue;
+mod sql;
+
+use std::sync::Arc;
+
+use futures::{Stream, StreamExt as _, stream};
+use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_mesh_net::BodyStream;
+use wattle_node_api::DataLine;
+use wattle_node_storage::audit::Audit;
+
+use crate::peers::{Question, json_line};
+use crate::providers::ProviderHost;
+use crate::refresh::StateRefresher;
+
+/// Reads and changes the data of this node's stores for operators, whose rights the caller has checked.
+pub(crate) struct DataAccess {
+    pub(crate) refresher: Arc<StateRefresher>,
+    pub(crate) providers: Arc<ProviderHost>,
+    pub(crate) audit: Arc<Audit>,
+    /// Whether operators may reach this node other than through its own socket.
+    pub(crate) remote_operators: bool,
+}
+
+impl DataAccess {
+    /// Reports the status of a provider's migrations.
+    pub(crate) fn answer_migrations(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let (providers, provider, digest) =
+            (Arc::clone(&self.providers), question.target.clone(), question.read()?);
+        let status = async move { json_line(&providers.migration_status(&provider, digest).await) };
+        Ok(BodyStream::new(stream::once(status)))
+    }
+
+    /// Admits an access to the database or bucket `part`, and records it before it begins.
+    fn admit(&self, question: &Question, part: &str, operation: String) -> Result<(), CallError> {
+        let Question { target, operator, from, .. } = question;
+        if operator.is_some() && !self.remote_operators {
+            let why =
+                "this node accepts operators' calls only through its own socket (rule: operator)";
+            return Err(CallError::new(ErrorKind::NotAllowed, why));
+        }
+        let (store, part, operator, from) = (target.clone(), part.to_owned(), *operator, *from);
+        self.audit.note(AuditEvent::StoreAccessed { store, part, operation, operator, from });
+        Ok(())
+    }
+}
+
+/// The response with these groups of lines. The work that produces them ends when the operator disconnects.
+fn response(groups: impl Stream<Item = Vec<DataLine>> + Send + 'static) -> BodyStream {
+    BodyStream::new(groups.flat_map(stream::iter).map(|line| json_line(&line)))
+}
+
+/// The error for a request that can't be executed as it is.
+fn invalid(why: impl ToString) -> CallError {
+    CallError::new(ErrorKind::NotLinked, why.to_string())
+}

@@ -1,0 +1,115 @@
+//! An operator's SQL statements. They don't wait for migrations, whose failure they may have to repair.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream;
+use tokio::time::timeout;
+use wattle_contracts::call::CallError;
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::provider::{
+    ScriptStatement, SqlDialect, SqlErrorKind, SqlReply, SqlRequest, SqlRows,
+};
+use wattle_contracts::record::{Backend, LimitSpec};
+use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_net::BodyStream;
+use wattle_node_api::{DataLine, SqlQuery};
+use wattle_node_providers::sql::{ScriptFailure, open_databases, run_script};
+
+use super::{DataAccess, invalid, response};
+use crate::peers::Question;
+use crate::providers::ProviderHost;
+
+/// Number of rows in one line of the response.
+const ROWS_PER_LINE: usize = 200;
+
+/// The first words that the audit log repeats. Any other may be a secret that was pasted by mistake.
+const KEYWORDS: [&str; 12] = [
+    "ALTER", "CREATE", "DELETE", "DROP", "EXPLAIN", "INSERT", "PRAGMA", "REPLACE", "SELECT",
+    "TRUNCATE", "UPDATE", "WITH",
+];
+
+impl DataAccess {
+    /// Runs the statements of an [`SqlQuery`].
+    pub(crate) fn answer_sql(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let (query, provider) = (question.read::<SqlQuery>()?, question.target.clone());
+        let desired = self.refresher.fresh_desired_state();
+        let backend = match desired.target(&provider)? {
+            Target::Provider(spec) if spec.kind.is_sql() => {
+                self.providers.served_backend(&provider, spec)?.clone()
+            }
+            _ => return Err(invalid(format!("`{provider}` is not a provider of SQL databases"))),
+        };
+        SqlRequest::check_name(&query.database).map_err(invalid)?;
+        let kind = |statement: &ScriptStatement<'_>| {
+            KEYWORDS
+                .into_iter()
+                .find(|known| statement.keyword().eq_ignore_ascii_case(known))
+                .unwrap_or("other")
+        };
+        let kinds: BTreeSet<&str> = split(&backend, &query.script)?.iter().map(kind).collect();
+        self.admit(question, &query.database, Vec::from_iter(kinds).join(", "))?;
+        let providers = Arc::clone(&self.providers);
+        Ok(response(stream::once(async move {
+            let time = Duration::from_millis(query.timeout_millis).min(LimitSpec::MAX_TIME);
+            let late = |_| {
+                Err(format!(
+                    "no result within {time:?}, so the statements were cancelled: raise --timeout. A commit that had begun may have succeeded"
+                ))
+            };
+            let lines = timeout(time, run(&providers, &provider, &backend, &query))
+                .await
+                .unwrap_or_else(late);
+            lines.unwrap_or_else(|why| vec![DataLine::Failed(why)])
+        })))
+    }
+}
+
+fn split<'a>(backend: &Backend, script: &'a str) -> Result<Vec<ScriptStatement<'a>>, CallError> {
+    // PostgreSQL's rules are closest to the standard.
+    match SqlDialect::of(backend).unwrap_or(SqlDialect::Postgres).split(script) {
+        Ok(statements) if statements.is_empty() => Err(invalid("there is no statement")),
+        statements => statements.map_err(|error| invalid(format!("line {}: {error}", error.line))),
+    }
+}
+
+async fn run(
+    providers: &ProviderHost,
+    provider: &ComponentId,
+    backend: &Backend,
+    query: &SqlQuery,
+) -> Result<Vec<DataLine>, String> {
+    let statements = split(backend, &query.script).map_err(|error| error.message)?;
+    let databases =
+        open_databases(providers, provider, backend).await.map_err(|error| error.why)?;
+    let replies = run_script(&*databases, &query.database, &statements).await;
+    let replies = replies.map_err(|ScriptFailure { line, error }| {
+        let line = line.filter(|_| statements.len() > 1).map(|line| format!("line {line}: "));
+        let effect = if error.kind == SqlErrorKind::Unavailable {
+            "the outcome is unknown"
+        } else {
+            "nothing was changed"
+        };
+        format!("{}{error}; {effect}", line.unwrap_or_default())
+    })?;
+    if statements.iter().any(|statement| !statement.keyword().eq_ignore_ascii_case("select")) {
+        providers.forget_failed_migrations(provider);
+    }
+    let mut lines = Vec::new();
+    for (&ScriptStatement { line, .. }, reply) in statements.iter().zip(replies) {
+        let (SqlRows { columns, rows, .. }, changed) = match reply {
+            SqlReply::Rows(found) => (found, None),
+            SqlReply::Changed(count) => (SqlRows::default(), Some(count)),
+            _ => (SqlRows::default(), None),
+        };
+        lines.push(DataLine::Statement { line, columns, changed });
+        let mut rows =
+            rows.into_iter().map(|row| row.into_iter().map(Into::into).collect()).peekable();
+        while rows.peek().is_some() {
+            lines.push(DataLine::Rows(rows.by_ref().take(ROWS_PER_LINE).collect()));
+        }
+    }
+    lines.push(DataLine::Done);
+    Ok(lines)
+}

@@ -1,0 +1,98 @@
+//! Checks the migrations of a version that is about to be declared.
+
+use wattle_contracts::id::{ComponentId, LocalName};
+use wattle_contracts::manifest::Manifest;
+use wattle_contracts::record::{App, MigrationConflict, RecordKey, UpdateVerdicts};
+use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::migrations::{MigrationEvidence, Schema, check_history};
+use wattle_mesh_net::Mesh;
+use wattle_node_api::ApplyRequest;
+
+use super::{ApplyError, Deployer};
+use crate::artifacts::ProviderFileError;
+
+/// The reason why the migrations of a provider can't be declared.
+#[derive(Debug, thiserror::Error)]
+enum MigrationsRefused {
+    #[error(transparent)]
+    Files(#[from] ProviderFileError),
+    #[error(
+        "the migration {0}. A database may have applied it, so nothing was changed; if none has, add --new-stores"
+    )]
+    History(#[from] MigrationConflict),
+}
+
+impl Deployer {
+    /// Checks that the migrations of `app` are signed, and continue those that its databases may have.
+    pub(super) async fn check_migrations(
+        &self,
+        app: &App,
+        manifest: &Manifest,
+        request: &ApplyRequest,
+    ) -> Result<(), ApplyError> {
+        for (name, declared) in
+            manifest.providers.iter().filter(|(_, one)| one.migrations.is_some())
+        {
+            self.check_migrations_of(app, name, request).await.map_err(|why| {
+                let ((line, column), file) = (declared.position, request.file.clone());
+                ApplyError::Provider {
+                    file,
+                    line,
+                    column,
+                    provider: name.clone(),
+                    why: why.to_string(),
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    async fn check_migrations_of(
+        &self,
+        app: &App,
+        name: &LocalName,
+        request: &ApplyRequest,
+    ) -> Result<(), MigrationsRefused> {
+        let schema = app
+            .providers
+            .get(name)
+            .and_then(Schema::of)
+            .ok_or(ProviderFileError::MigrationsNotSent)?;
+        let provider = ComponentId::new(app.name.clone(), name.clone());
+        let fetched = self.loader.fetch_missing(&provider, [schema.migrations.digest]).await;
+        fetched.map_err(ProviderFileError::from)?;
+        self.loader.migration_files(&provider, schema).await?;
+        let Some(mesh) = self.state.mesh().filter(|_| !request.new_stores) else { return Ok(()) };
+        Ok(check_history(
+            app,
+            name,
+            &mesh.records().versions(&app.name),
+            evidence(mesh, &provider),
+        )?)
+    }
+}
+
+/// The reports of all nodes about the migrations that are declared for `provider`.
+pub(super) fn evidence(mesh: &Mesh, provider: &ComponentId) -> MigrationEvidence {
+    let (records, view, mut evidence) = (mesh.records(), mesh.view(), MigrationEvidence::default());
+    let Some(record) = records.get(&RecordKey::App(provider.app.clone())) else { return evidence };
+    let Some(app) = record.app() else { return evidence };
+    for report in records.iter().filter_map(UpdateVerdicts::of) {
+        if let Some(verdict) = report.apps.get(&app.name) {
+            evidence.add_verdict(app, &provider.name, verdict);
+        }
+    }
+    // Without an update, the homes are the only witnesses.
+    for runs in view.nodes.values().map(|node| &node.runs) {
+        match (runs.failing.get(provider), runs.components.get(provider)) {
+            (Some(failure), _) if failure.declaration.app == record.version.at => {
+                evidence.has_failure |= Reason::MigrationFailed.matches(&failure.why);
+            }
+            (None, Some(served)) => {
+                evidence.has_success |= app.update.is_none() && served.app == record.version.at
+            }
+            _ => {}
+        }
+    }
+    evidence
+}

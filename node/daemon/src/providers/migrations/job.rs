@@ -1,0 +1,194 @@
+//! The task that brings the databases of one provider to one schema.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+use wattle_contracts::call::TraceContext;
+use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::provider::{SqlDialect, SqlError, SqlErrorKind};
+use wattle_contracts::record::{Backend, Migrations, Version};
+use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::migrations::{Schema, retry_delay};
+use wattle_node_providers::sql::{Databases, Migrator, open_databases};
+
+use crate::artifacts::ProviderFileError;
+use crate::providers::ProviderHost;
+
+/// Pause before the next attempt, when the database is busy or unreachable, or the files are missing.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Time after which a job in progress appears in the status.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+
+/// The progress or the outcome of a job. `is_fresh` tells that the databases have no migration at all.
+#[derive(Clone)]
+pub(super) enum JobState {
+    /// The databases are being checked or migrated, and this is the current step.
+    Running(String),
+    /// The databases lack migrations whose files this node has yet to get.
+    Fetching { step: String, is_fresh: bool },
+    /// The last attempt did not reach the databases.
+    Unreachable(String),
+    /// These databases have the schema. A backend that is opened again may lead to others.
+    Applied(Weak<dyn Databases>),
+    /// The migrations were refused.
+    Failed { why: String, is_fresh: bool, retry_at: Instant },
+}
+
+impl JobState {
+    pub(super) fn is_in_progress(&self) -> bool {
+        matches!(self, Self::Running(_) | Self::Fetching { .. })
+    }
+}
+
+/// A running or finished job. Dropping it rolls back the migrations in progress.
+pub(super) struct Job {
+    backend: Backend,
+    digest: Digest,
+    /// The version of the app's record when it began.
+    declared: Option<Version>,
+    begun: Instant,
+    asked: Instant,
+    state: watch::Receiver<JobState>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Job {
+    pub(super) fn start(
+        host: Arc<ProviderHost>,
+        provider: ComponentId,
+        schema: Schema<'_>,
+        declared: Option<Version>,
+    ) -> Self {
+        let (sender, state) = watch::channel(JobState::Running("checking the database".into()));
+        let (backend, migrations) = (schema.backend.clone(), schema.migrations.clone());
+        let (digest, now) = (migrations.digest, Instant::now());
+        let work = JobTask { host, provider, backend: backend.clone(), migrations, state: sender };
+        let task = AbortOnDropHandle::new(tokio::spawn(work.run()));
+        Self { backend, digest, declared, begun: now, asked: now, state, _task: task }
+    }
+
+    pub(super) fn is_for(&self, schema: Schema<'_>) -> bool {
+        self.digest == schema.migrations.digest && self.backend == *schema.backend
+    }
+
+    pub(super) fn is_applied(&self) -> bool {
+        matches!(&*self.state.borrow(), JobState::Applied(databases) if databases.strong_count() > 0)
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(*self.state.borrow(), JobState::Failed { .. })
+    }
+
+    /// Whether its outcome still holds, now that the app's record has the version `declared`.
+    pub(super) fn is_valid(&self, declared: Option<Version>) -> bool {
+        match &*self.state.borrow() {
+            JobState::Applied(databases) => databases.strong_count() > 0,
+            JobState::Failed { retry_at, .. } => {
+                self.declared == declared && Instant::now() < *retry_at
+            }
+            _ => true,
+        }
+    }
+
+    /// Records a request, and returns the state.
+    pub(super) fn ask(&mut self) -> watch::Receiver<JobState> {
+        self.asked = Instant::now();
+        self.state.clone()
+    }
+
+    pub(super) fn is_asked_within(&self, time: Duration) -> bool {
+        self.asked.elapsed() < time
+    }
+
+    /// The text for this node's statement. The health check reports an unreachable backend.
+    pub(super) fn report(&self) -> Option<String> {
+        match &*self.state.borrow() {
+            JobState::Running(step) | JobState::Fetching { step, .. } => {
+                (self.begun.elapsed() >= REPORT_DELAY).then(|| Reason::Migrating.with(step))
+            }
+            JobState::Failed { why, .. } => Some(Reason::MigrationFailed.with(why)),
+            JobState::Unreachable(_) | JobState::Applied(_) => None,
+        }
+    }
+}
+
+struct JobTask {
+    host: Arc<ProviderHost>,
+    provider: ComponentId,
+    backend: Backend,
+    migrations: Migrations,
+    state: watch::Sender<JobState>,
+}
+
+impl JobTask {
+    async fn run(self) {
+        loop {
+            let (begun, mut is_fresh) = (Instant::now(), false);
+            let state = match self.attempt(&mut is_fresh).await {
+                Ok(state) => state,
+                Err(SqlError { kind: SqlErrorKind::Busy, why }) => {
+                    JobState::Running(format!("waiting for a lock: {why}"))
+                }
+                Err(SqlError { kind: SqlErrorKind::Unavailable, why }) => {
+                    JobState::Unreachable(why)
+                }
+                Err(SqlError { why, .. }) => {
+                    tracing::warn!(provider = %self.provider, why, "its migrations have failed");
+                    self.log("error", &format!("failed, and nothing was changed: {why}"));
+                    JobState::Failed {
+                        why,
+                        is_fresh,
+                        retry_at: Instant::now() + retry_delay(begun.elapsed()),
+                    }
+                }
+            };
+            let has_ended = matches!(state, JobState::Applied(_) | JobState::Failed { .. });
+            self.state.send_replace(state);
+            if has_ended {
+                return self.host.state.wake_scheduler();
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn attempt(&self, is_fresh: &mut bool) -> Result<JobState, SqlError> {
+        let Self { host, provider, backend, migrations, state } = self;
+        let refused =
+            |why: ProviderFileError| SqlError::new(SqlErrorKind::Refused, why.to_string());
+        let dialect =
+            SqlDialect::of(backend).ok_or_else(|| refused(ProviderFileError::NoDialect))?;
+        let databases = open_databases(&**host, provider, backend).await?;
+        let migrator = Migrator { databases: &*databases, dialect, provider, migrations };
+        let plan = migrator.plan().await?;
+        *is_fresh = plan.is_fresh;
+        if !plan.is_complete() {
+            let fetching = |step| JobState::Fetching { step, is_fresh: plan.is_fresh };
+            let is_first = !matches!(*state.borrow(), JobState::Fetching { .. });
+            if is_first && !host.loader.artifacts().holds(migrations.digest) {
+                state.send_replace(fetching("fetching the files".into()));
+            }
+            let files =
+                match host.loader.migration_files(provider, Schema { backend, migrations }).await {
+                    Err(ProviderFileError::Fetch(why)) => {
+                        return Ok(fetching(format!("waiting for the files: {why}")));
+                    }
+                    files => files.map_err(refused)?,
+                };
+            let on_step = |step| _ = state.send_replace(JobState::Running(step));
+            for path in migrator.apply(&plan, &files, &on_step).await? {
+                tracing::info!(%provider, file = path, "applied a migration");
+                self.log("info", &format!("applied {path}"));
+            }
+        }
+        Ok(JobState::Applied(Arc::downgrade(&databases)))
+    }
+
+    /// Adds a line to the provider's log.
+    fn log(&self, level: &str, line: &str) {
+        self.host.logs.push(&self.provider, TraceContext::default(), level, "migrations", line);
+    }
+}
