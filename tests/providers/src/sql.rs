@@ -1,6 +1,7 @@
 //! The same statements on every backend of `wattle:sql`: a component must not notice which one it has.
 
 mod control;
+mod migrations;
 mod postgres;
 mod values;
 

@@ -53,6 +53,7 @@ mod links;
 mod logs;
 mod manifests;
 mod messages;
+mod migrations;
 mod nat;
 mod neighbours;
 mod networks;

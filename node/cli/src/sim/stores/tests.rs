@@ -206,6 +206,43 @@ mod sql {
     }
 
     #[test]
+    fn an_update_migrates_before_it_serves_and_is_rolled_back_if_that_fails() {
+        let init = "CREATE TABLE guests (name text PRIMARY KEY, times integer); INSERT INTO guests VALUES ('anna', 10)";
+        let version = |files: &[&str]| {
+            let folder = tempfile::tempdir().unwrap();
+            for (text, number) in files.iter().zip(1..) {
+                std::fs::write(folder.path().join(format!("{number}.sql")), text).unwrap();
+            }
+            let db = format!("{}migrations = {:?}\n", provider("db", "wattle:sql"), folder.path());
+            scenario(&["guestbook"], &(db + &link("guestbook", "wattle:sql", "db")), "")
+        };
+        let mut all = version(&[init]);
+        let double = "UPDATE guests SET times = times * 2";
+        all.apps.extend(
+            [&[init, double, "SELEKT"][..], &[init, double, double]]
+                .into_iter()
+                .flat_map(|files| version(files).apps),
+        );
+        let mut mesh = Mesh::new(&all);
+        mesh.assert_call("sign", r#""anna""#, "ok(11)");
+        let mut update = |to: usize, expected: &str| {
+            mesh.0.declare(FRONT, &all.apps[to].app, &all.apps[to].update);
+            mesh.wait(30);
+            let ended = format!("{:?}", mesh.0.take_seen());
+            mesh.assert_call("guests", "", expected);
+            ended
+        };
+        let ended = update(1, r#"ok([("anna", 11)])"#);
+        assert!(
+            ended.contains("WentBack") && ended.contains("migration failed: 3.sql:1: "),
+            "{ended}"
+        );
+        assert!(!update(2, r#"ok([("anna", 44)])"#).contains("WentBack"));
+        mesh.restart_home();
+        mesh.assert_call("sign", r#""anna""#, "ok(45)");
+    }
+
+    #[test]
     fn a_writer_waits_for_an_open_transaction() {
         let mut mesh = Mesh::new(&guestbook("", ""));
         mesh.assert_call("sign", r#""anna""#, "ok(1)");
