@@ -60,6 +60,7 @@ mod networks;
 mod orphans;
 mod outgoing_http;
 mod parity;
+mod per_site;
 mod provider_settings;
 mod providers;
 mod publisher_rotation;
