@@ -1,16 +1,18 @@
 //! Prefetches the files of components that would fail over to this node, and of the providers that it serves. A file
-//! that only a lost node held would keep an app down until that node returns.
+//! that only a lost node held would keep an app down until that node returns. A hub also keeps the files of per-cell
+//! components, since a new site can fetch them nowhere else.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
+use wattle_contracts::id::{CellName, ComponentId, Digest, LabelSelector, NodeId, PublisherKey};
 use wattle_contracts::record::ProviderKind;
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_core::placement;
-use wattle_mesh_net::Mesh;
+use wattle_mesh_core::placement::{self, Candidate};
+use wattle_mesh_core::routing::carries;
+use wattle_mesh_net::{Mesh, View};
 use wattle_node_providers::backends::processes::Processes;
 use wattle_node_storage::state::ArtifactStore;
 
@@ -88,17 +90,21 @@ pub(crate) async fn run(prefetcher: Prefetcher, mesh: Mesh, stop: CancellationTo
 fn missing(prefetcher: &Prefetcher, mesh: &Mesh) -> Vec<Wanted> {
     let desired = prefetcher.refresher.fresh_desired_state();
     let mut wanted = spares(prefetcher, mesh, &desired);
+    let (me, view) = (prefetcher.state.id(), mesh.view());
     for app in desired.apps() {
-        for (name, spec) in
-            app.providers.iter().filter(|(_, spec)| prefetcher.state.carries(&spec.on))
-        {
+        for (name, spec) in &app.providers {
+            let id = ComponentId::new(app.name.clone(), name.clone());
+            if !prefetcher.state.carries(&spec.on)
+                && !keeps_for_sites(&view, me, &id, spec.per.as_deref(), &spec.on)
+            {
+                continue;
+            }
             let ProviderKind::Backend(backend) = &spec.kind else { continue };
             let file = model_file_of(&prefetcher.policy, backend)
                 .or_else(|| program_file_of(&prefetcher.processes, backend));
             let migrations =
                 spec.migrations.as_ref().map(|one| (one.digest, prefetcher.policy.publishers()));
             if let Some((digest, publishers)) = file.or(migrations) {
-                let id = ComponentId::new(app.name.clone(), name.clone());
                 wanted.push(Wanted { id, digest, publishers });
             }
         }
@@ -119,7 +125,11 @@ fn spares(prefetcher: &Prefetcher, mesh: &Mesh, desired: &DesiredState) -> Vec<W
         .filter(|digest| prefetcher.artifacts.holds(*digest))
         .collect();
     for app in desired.apps() {
-        for (name, spec) in &app.components {
+        let next = desired.update(&app.name).filter(|update| update.outcome.is_mixed());
+        let next = next.into_iter().flat_map(|update| &update.declared.components);
+        let next = next.filter(|(_, spec)| spec.per.is_some()).map(|one| (one, false));
+        for ((name, spec), is_in_force) in app.components.iter().map(|one| (one, true)).chain(next)
+        {
             // Most are here already, which is cheaper to check than the failover order.
             if spec.artifacts().all(|(digest, _)| held.contains(&digest)) {
                 continue;
@@ -127,7 +137,10 @@ fn spares(prefetcher: &Prefetcher, mesh: &Mesh, desired: &DesiredState) -> Vec<W
             let id = ComponentId::new(app.name.clone(), name.clone());
             let scaled = prefetcher.replicas.scaled(&id, spec);
             let successors = placement::successors(&id, &scaled, &candidates, SPARE_COPIES);
-            if spec.replicas > 0 && successors.contains(&prefetcher.state.id()) {
+            let me = prefetcher.state.id();
+            let is_spare = (is_in_force && successors.contains(&me))
+                || keeps_for_sites(&view, me, &id, spec.per.as_deref(), &spec.on);
+            if spec.replicas > 0 && is_spare {
                 wanted.extend(spec.artifacts().map(|(digest, publisher)| Wanted {
                     id: id.clone(),
                     digest,
@@ -137,4 +150,25 @@ fn spares(prefetcher: &Prefetcher, mesh: &Mesh, desired: &DesiredState) -> Vec<W
         }
     }
     wanted
+}
+
+/// Whether the node `me` is one of those in a hub that keep the files of the per-cell `id` for the other sites.
+fn keeps_for_sites(
+    view: &View,
+    me: NodeId,
+    id: &ComponentId,
+    per: Option<&str>,
+    on: &LabelSelector,
+) -> bool {
+    if per != Some(CellName::LABEL) || view.is_partial {
+        return false;
+    }
+    let cell = view.alive().filter(|node| !node.from_summary);
+    let cell: Vec<_> =
+        cell.map(|node| Candidate { node: node.id, labels: &node.about.labels }).collect();
+    let copies = u32::try_from(SPARE_COPIES).unwrap_or(u32::MAX);
+    !cell.iter().any(|node| carries(node.labels, on))
+        && placement::place_replicas(id, copies, &LabelSelector::new(), None, &cell)
+            .nodes
+            .contains(&me)
 }

@@ -15,7 +15,7 @@ use wattle_contracts::record::{
 };
 use wattle_contracts::secret::SecretError;
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_net::Mesh;
+use wattle_mesh_net::{Mesh, NodeView};
 
 use super::{SecretService, owner};
 use crate::pace::Pace;
@@ -36,9 +36,11 @@ impl SecretService {
         let (me, view) = (self.state.id(), self.state.view().unwrap_or_default());
         let shops: BTreeSet<_> =
             eligible.iter().filter_map(|node| Some(&view.node(*node)?.cell)).collect();
-        let others = view.alive().filter(|node| !node.is_self && !shops.contains(&node.cell));
-        let mut others: Vec<_> = others.collect();
-        others.sort_by_key(|node| node.from_summary);
+        // A leaf sees only hubs besides its own cell. Any other node is in a hub itself.
+        let is_in_hub = |node: &&NodeView| node.from_summary == view.is_partial;
+        let others = view.alive().filter(is_in_hub);
+        let others: Vec<_> =
+            others.filter(|node| !node.is_self && !shops.contains(&node.cell)).collect();
         let cell = others.first().map(|node| &node.cell);
         let others = others.iter().filter(|node| Some(&node.cell) == cell).take(CUSTODIANS);
         let custodians = [me].into_iter().chain(others.map(|node| node.id));
